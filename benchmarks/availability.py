@@ -1,4 +1,4 @@
-"""Duration of a cluster failover for a client: the time without writes after a master ends or falls silent."""
+"""Duration of a cluster failover for a client: the time without writes after a master exits or stops responding."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.waiting import eventually
 from tests.support.writers import ContinuousWriter
 
 NODE_TIMEOUT_MS: Final = 15_000
-"""The default of both servers. Clusters of tests have a shorter one."""
+"""The default of both servers. Test clusters use a shorter one."""
 SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGSTOP)
 """After SIGSTOP, the master answers nothing, and no connection is closed or refused."""
 FAILOVER_SECONDS: Final = 60.0
@@ -26,7 +26,7 @@ KINDS: tuple[Kind, Kind] = ("ours", "real")
 
 
 def measure(repetitions: int, progress: Progress) -> Section:
-    """End a master of a new cluster, `repetitions` times for each kind and signal."""
+    """Signal a master of a new cluster, `repetitions` times for each kind and signal."""
     return Section(
         command="a client that writes all the time, default timeouts",
         unit="s",

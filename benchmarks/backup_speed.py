@@ -1,4 +1,4 @@
-"""Time and memory of ``backup``, ``restore`` and ``import``, beside redis-cli and beside the load at a node's start."""
+"""Time and memory of ``backup``, ``restore`` and ``import``, compared with redis-cli and with loading at startup."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def _round(source: Server, keys: int, repetitions: int, *, loads: bool) -> Itera
 
 
 def measure_restore(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Bring the same keys to our nodes in three ways: by a file at the start, by ``restore``, and by ``import``."""
+    """Load the same keys into our nodes in three ways: from a file at startup, by ``restore``, and by ``import``."""
     keys = int(mixed_keys.KEYS * scale)
     with RealRedis() as source:
         mixed_keys.fill(source, keys)
@@ -144,8 +144,8 @@ def _load(cluster: ClusterFixture, keys: int, *command: str) -> Run:
 
 
 def run_cli(*command: str) -> Run:
-    """Run a tool. The peak of its memory is read while it runs, because getrusage counts this process's too."""
-    # Our tool has the build of the nodes, and keeps its bytecode as an installed program does.
+    """Run a CLI. Its peak memory is sampled while it runs, because getrusage would include that of this process."""
+    # Our CLI uses the same build as the nodes, and caches its bytecode as an installed program does.
     environment = os.environ | {
         "PYTHONPATH": f"{package_path()}{os.pathsep}{REPOSITORY}",
         "PYTHONDONTWRITEBYTECODE": "",
@@ -158,7 +158,7 @@ def run_cli(*command: str) -> Run:
         while tool.returncode is None:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 tool.wait(0.005)
-            with contextlib.suppress(OSError, AssertionError):  # The tool has ended.
+            with contextlib.suppress(OSError, AssertionError):  # The CLI has exited.
                 peak = max(peak, status_bytes(tool.pid, "VmHWM"))
         errors.seek(0)
         assert tool.returncode == 0, (command, errors.read())

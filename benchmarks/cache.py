@@ -1,4 +1,4 @@
-"""Caches at `maxmemory`, stores of sessions that expire, and queues: CPU time, and the longest waits."""
+"""CPU time and worst-case latency of caches at `maxmemory`, session stores with expiring keys, and queues."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ RECORD: Final = ["HSET", "h:__rand_int__", "a", "1", "b", "2", "c", "3", "d", "4
 EVENT: Final = ["XADD", "stream", "*", "user", "__rand_int__", "action", "viewed"]
 
 Load = Callable[[Server, float], Iterator[float]]
-"""Fills an empty server, to a scale, and then yields one measurement after another."""
+"""A workload: it fills an empty server at the given scale, and then yields one measurement after another."""
 
 
 def loads() -> dict[str, Load]:
@@ -89,7 +89,7 @@ def _each_us(server: Server, words: list[str], keys: float, count: float, pipeli
 
 
 def _until(condition: Callable[[], bool]) -> None:
-    """Wait for a condition. Ask seldom, because the answers take the server's time, too."""
+    """Wait for a condition. Poll rarely, because each poll adds to the server's CPU time."""
     deadline = time.monotonic() + 120
     while not condition():
         assert time.monotonic() < deadline
@@ -204,7 +204,7 @@ def measure_rates(repetitions: int, scale: float, progress: Progress) -> Section
 
 
 def measure_waits(scale: float, progress: Progress) -> Section:
-    """Measure how long one client waits at most while others, or the server itself, work on a million keys."""
+    """Measure one client's worst-case latency while other clients, or the server itself, work on a million keys."""
     keys = int(1_000_000 * scale)
     waits: dict[str, list[float]] = defaultdict(list)
 

@@ -1,4 +1,4 @@
-"""Throughput of a durable shard: beside the same shard without the setting, and beside redis-server with WAIT 1."""
+"""Throughput of a durable shard, compared with the same shard without durable writes and with Redis using WAIT 1."""
 
 from __future__ import annotations
 

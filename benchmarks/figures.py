@@ -1,4 +1,4 @@
-"""The figures of both servers, and the JSON files that keep them."""
+"""The measurements of both servers, and the JSON files that store them."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Section:
 
 
 def ratio(row: Row) -> float | None:
-    """Return our median as a share of the peer's, unless that is missing or zero."""
+    """Return our median as a fraction of the peer's, unless that is missing or zero."""
     peers = statistics.median(row.real) if row.real else 0
     return statistics.median(row.ours) / peers if peers and row.ours else None
 

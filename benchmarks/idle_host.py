@@ -1,7 +1,7 @@
-"""Waiting until the other guests of a virtual machine's host leave it the processor.
+"""Waits until the host of a virtual machine is idle enough for a measurement.
 
-The kernel counts the time that they take as "steal". With a fifth of the time stolen, servers that share two cores with
-their clients serve half as many requests, and comparisons depend on chance.
+The kernel reports the CPU time that other guests take as "steal". With 20 % steal, servers that share two cores with
+their clients serve half as many requests, and comparisons become unreliable.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ LOOK_S: Final = 0.1
 GIVE_UP_S: Final = 30.0
 
 _STEAL: Final = 8
-"""The place of the stolen time in the first line of /proc/stat."""
+"""The column of the steal time in the first line of /proc/stat."""
 
 
 def wait_for_idle_host() -> None:
-    """Return when little of the processor's time is stolen, or after GIVE_UP_S."""
+    """Wait until CPU steal is low, for at most GIVE_UP_S."""
     give_up = time.monotonic() + GIVE_UP_S
     while _stolen_share() > STOLEN_MAX and time.monotonic() < give_up:
         pass
 
 
 def _stolen_share() -> float:
-    """Keep one core busy for a moment, because only a busy core shows it. Return the share that was stolen."""
+    """Return the fraction of CPU time that is stolen. This keeps one core busy, because idle cores show no steal."""
     before, began = stolen_seconds(), time.monotonic()
     while time.monotonic() - began < LOOK_S:
         pass

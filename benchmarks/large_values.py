@@ -1,4 +1,4 @@
-"""The CPU time of RESTORE for large collections, and the longest wait of others while large values arrive."""
+"""CPU time of RESTORE for large collections, and the worst-case latency of other clients while large values arrive."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def _wait_rows(repetitions: int, payloads: Mapping[str, bytes], text: bytes, pro
 
 
 def _writes(kind: Kind, repetitions: int, payloads: Mapping[str, bytes], text: bytes) -> Iterator[tuple[str, Wait]]:
-    """Yield the waits at a master without and with a replica, and at that replica."""
+    """Yield the PING latencies at a master without and with a replica, and at that replica."""
     setting, restoring = encode("SET", "key", text), encode("RESTORE", "key", 0, payloads["string"], "REPLACE")
     with KINDS[kind](repl_diskless_sync_delay=0) as master, KINDS[kind]() as replica:
         for _ in range(repetitions):
@@ -129,7 +129,7 @@ def _writes(kind: Kind, repetitions: int, payloads: Mapping[str, bytes], text: b
 
 
 def _moves(kind: Kind, repetitions: int, payloads: Mapping[str, bytes]) -> Iterator[tuple[str, Wait]]:
-    """Yield the waits at the target of a slot that moves back and forth."""
+    """Yield the PING latencies at the target of a slot that is migrated back and forth."""
     with ClusterFixture(masters=2, kind=kind) as cluster:
         source, target = cluster.calm().nodes
         for name, payload in payloads.items():

@@ -1,4 +1,4 @@
-"""Latency of single requests: the median for one client, the slowest hundredth and thousandth for many."""
+"""Latency of single requests: the median for one client, and p99 and p99.9 for many."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ RUNS_MAX: Final = {"Sentinel": 3}
 """With its default, Sentinel waits for 30 seconds in each run."""
 BESIDE: Final = {"three members": "Sentinel", "Sentinel client": "Sentinel"}
 REST_SECONDS: Final = (1.0, 2.0)
-"""The clients write for a random time first, so that the fault meets the servers' timers at any moment."""
+"""The clients write for a random time first, so that the fault is not aligned with the servers' timers."""
 
 
 class Run(NamedTuple):
@@ -62,7 +62,7 @@ def missing() -> str | None:
 
 
 def measure(repetitions: int, progress: Progress) -> Section:
-    """Unplug the master of each setup `repetitions` times. The other servers run beside ours, since all mostly wait."""
+    """Unplug the master of each setup `repetitions` times. The setups run concurrently, since all mostly wait."""
 
     def run_all(setups: dict[str, Setup]) -> dict[str, list[Run]]:
         return {

@@ -1,4 +1,4 @@
-"""CPU time of the server for being watched: INFO, and one scrape of its metrics."""
+"""Server CPU time spent on monitoring: INFO, and one scrape of the metrics."""
 
 from __future__ import annotations
 

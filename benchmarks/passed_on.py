@@ -1,4 +1,4 @@
-"""CPU time of a request that a replica's plain port passes on, beside one through HAProxy to the same master."""
+"""CPU time of a request that a replica's plain port proxies to its master, compared with HAProxy."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ LOADS: dict[str, tuple[list[str], int, int]] = {
 
 @contextlib.contextmanager
 def _haproxy(master: Server, master_port: int) -> Iterator[tuple[processes.Process, int]]:
-    """Run HAProxy without checks in front of one port. Return the process and its port."""
+    """Run HAProxy without health checks in front of one port. Return the process and its port."""
     lease = lease_port()
     conf = master.directory / "haproxy.cfg"
     conf.write_text(HAPROXY.format(port=lease.port, master_port=master_port))
@@ -55,7 +55,7 @@ def _haproxy(master: Server, master_port: int) -> Iterator[tuple[processes.Proce
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Run each load `repetitions` times on both ways in turn."""
+    """Run each load `repetitions` times through both proxies in turn."""
     total: dict[tuple[str, str], list[float]] = defaultdict(list)
     beside_master: dict[tuple[str, str], list[float]] = defaultdict(list)
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)

@@ -1,4 +1,4 @@
-"""Time to move slots with their keys from one master to another, and the waits of other clients meanwhile."""
+"""Time to migrate slots with their keys between masters, and the latency of other clients meanwhile."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _ENDS = ("giving", "receiving")
 
 @attrs.frozen
 class Move:
-    """The keys per second of a move, and the wait of a client in milliseconds: p99 and the longest one."""
+    """The keys per second of a migration, and a client's p99 and maximum latency in milliseconds."""
 
     rate: float
     p99_ms: float
@@ -144,7 +144,7 @@ def measure_atomic_migrations(repetitions: int, scale: float, progress: Progress
 
 
 def _there_and_back(first: Server, second: Server) -> tuple[float, float, float]:
-    """Return the processor seconds and the seconds of one move, and a writer's longest wait in ms during the other."""
+    """Return the CPU and elapsed seconds of a migration, and a writer's maximum latency in ms on the way back."""
     before = _cpu_seconds(first) + _cpu_seconds(second)
     seconds = _migrate_atomically(first, second)
     used = _cpu_seconds(first) + _cpu_seconds(second) - before
@@ -171,7 +171,10 @@ def _migrate_atomically(source: Server, target: Server) -> float:
 
 
 def _is_idle(server: Server) -> bool:
-    """Return whether a move has left no work. Valkey frees keys in a thread, and a child's time counts at its end."""
+    """Return whether all work of a migration has finished.
+
+    Valkey frees keys in a background thread, and the CPU time of a child is counted only when it exits.
+    """
     has_child = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text()
     return server.info("memory")["lazyfree_pending_objects"] == "0" and not has_child
 
@@ -198,7 +201,7 @@ def _writes(owner: Server, other: Server, key: str) -> Iterator[list[float]]:
 
 
 def measure_large_hash(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Move one large hash with MIGRATE, and measure the waits of clients of both nodes."""
+    """Move one large hash with MIGRATE, and measure the latency of clients of both nodes."""
     fields = max(int(FIELDS * scale), FIELDS_PER_REQUEST)
     waits: dict[tuple[Kind, str], list[float]] = defaultdict(list)
     for _ in range(repetitions):
@@ -224,7 +227,7 @@ def measure_large_hash(repetitions: int, scale: float, progress: Progress) -> Se
 
 
 def _move_hash(source: Server, target: Server, fields: int) -> tuple[float, float]:
-    """Return the p99 of the waits in milliseconds at both nodes."""
+    """Return the p99 latency in milliseconds at both nodes."""
     for start in range(0, fields, FIELDS_PER_REQUEST):
         numbers = range(start, min(start + FIELDS_PER_REQUEST, fields))
         source.call("HSET", LARGE_KEY, *(f"{word}:{number}" for number in numbers for word in ("field", "value")))

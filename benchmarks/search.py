@@ -1,4 +1,4 @@
-"""CPU time of search: a tag query beside a tenth of the documents, and full text beside SQLite's FTS5."""
+"""CPU time of search: how a tag query scales with ten times the documents, and full text against SQLite's FTS5."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from benchmarks.figures import Progress, Row, Section
 from tests.support.processes import BUILD_VARIABLE
 
 if BUILD_VARIABLE in os.environ:
-    # The servers come from the same directory as hashslot. So these are of the build that pip installs.
+    # The servers are imported from the same directory as hashslot, so they use the build that pip installs.
     sys.path.insert(0, os.path.abspath(os.environ[BUILD_VARIABLE]))
 from hashslot.clusters import Cluster
 
@@ -58,7 +58,7 @@ def measure(repetitions: int, progress: Progress) -> Section:
 
 
 def _start() -> float:
-    """Return the seconds that a start takes when the fork server is there."""
+    """Return the seconds that a start takes when the fork server is already running."""
     with Cluster():
         pass
     began = time.perf_counter()
@@ -86,7 +86,7 @@ def _reset() -> float:
 
 
 def _fail_over() -> float:
-    """Return the seconds from the order to kill a master until its successor accepts a client's write."""
+    """Return the seconds from the request to kill a master until its successor accepts a client's write."""
     with Cluster() as servers, servers.client() as client:
         client.set("order:17", "paid")
         began = time.perf_counter()

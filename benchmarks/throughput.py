@@ -97,7 +97,7 @@ def run(server: Server, test: str, pipeline: int, requests: int) -> dict[str, fl
 
 
 def redis_benchmark(server: Server, what: list[str], pipeline: int, requests: int) -> dict[str, float]:
-    """Return the requests per second by redis-benchmark's name of the test. The one of MSET would be the command."""
+    """Return the requests per second by test name. redis-benchmark would name the MSET test by its whole command."""
     lines = benchmark_table(server, what, pipeline, requests)
     return {"MSET (10 keys)" if what is MSET else line["test"]: float(line["rps"]) for line in lines}
 

@@ -40,7 +40,7 @@ class Scene(NamedTuple):
     beside_master: Connect
     """The client that runs on the master's machine, and is unplugged with it."""
     ways: list[list[Connect]]
-    """The other clients. Writes go on when one client of each list is served."""
+    """The other clients. Writes count as resumed once one client of each list is served."""
 
 
 class Servers(NamedTuple):
@@ -84,7 +84,7 @@ def durable_shards(
     has_tls: bool = False,
     way: Literal["client port", "passed on", "Sentinel"] = "client port",
 ) -> Iterator[Servers]:
-    """Start durable shards. `way` is the way on which the clients reach the master."""
+    """Start durable shards. `way` selects how the clients reach the master."""
     directives: dict[str, Any] = {} if way == "client port" else {"cluster_plain_port": PLAIN_PORT}
     tls = shared_certificates() if has_tls else None
 

@@ -89,7 +89,8 @@ class Catalog:
     def module_commands(self, name: bytes) -> list[bytes]:
         """Return the commands of JSON and search that a command name or ``@category`` covers, if they have no bits.
 
-        They have none under redis-7.0: its canonical rules would name them unasked, and Redis 7.0 could not read that.
+        They have none under redis-7.0, because generated ACL rules would then list them, and Redis 7.0 could not load
+        those rules.
         """
         self._build()
         return self._module_names.get(name.lower(), [])

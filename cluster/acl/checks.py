@@ -131,11 +131,11 @@ The implementation is in cluster.sessions.key_positions.
 NeededPrefix = tuple[int, bytes, int]
 """The position of the argument that names a search index, a prefix of the index, and the permission on its keys."""
 PrefixFinder = Callable[["Command", list[bytes]], list[NeededPrefix]]
-"""Function (row, argv) → the needs of a command of search. The implementation is in cluster.commands.modules."""
+"""Function (row, argv) → the key prefixes that a search command accesses. See cluster.commands.modules."""
 
 
 def every_key(_row: Command, _argv: list[bytes]) -> list[NeededPrefix]:
-    """Return the needs of a request whose indexes are not known."""
+    """Require access to all keys, for a request whose indexes are not known."""
     return [(0, b"", READ), (0, b"", WRITE)]
 
 

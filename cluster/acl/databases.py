@@ -18,7 +18,7 @@ _CATEGORIES_OF_DATA: Final = frozenset({"@keyspace", "@read", "@write", "@search
 
 
 def parse_databases(text: bytes) -> frozenset[int]:
-    """Parse the list behind ``db=``. Raises RuleError."""
+    """Parse the list after ``db=``. Raises RuleError."""
     words = text.split(b",")
     if not all(map(_NUMBER.fullmatch, words)):
         raise RuleError(errors.SYNTAX)

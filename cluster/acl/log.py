@@ -34,7 +34,7 @@ class LogEntry:
 
     @property
     def text_bytes(self) -> int:
-        """The length of the texts that a client has chosen."""
+        """The total length of the strings that the client controls."""
         return len(self.subject) + len(self.user_name) + len(self.client_info)
 
     def repeats(self, other: LogEntry) -> bool:

@@ -17,7 +17,7 @@ _MARK: Final = b"5a17ed0001"
 _SALT_END: Final = len(_MARK) + 2 * SALT_BYTES
 _KEY_BYTES: Final = 19
 _ITERATIONS: Final = 4096
-"""The number that SCRAM uses. All clients wait while a login is checked."""
+"""The iteration count that SCRAM uses. Hashing blocks the event loop, so all clients wait for it."""
 
 
 def hash_password(password: bytes) -> bytes:
@@ -36,7 +36,7 @@ def salted(stored: bytes, new_salt: Callable[[], bytes]) -> bytes:
 
 
 def matches(stored: bytes, hashed: bytes) -> bool:
-    """Return whether a stored password is ``hashed``, or its salted form. A nearly right one takes no longer."""
+    """Return whether a stored password is ``hashed`` or its salted form, using a constant-time comparison."""
     if compare_digest(stored, hashed):
         return True
     return is_salted(stored) and not is_salted(hashed) and compare_digest(stored, _derive(stored[:_SALT_END], hashed))

@@ -48,7 +48,7 @@ class Selector:
         """Under redis-7.0: whether each command of JSON and search is allowed, if a rule has named it."""
         self.databases: frozenset[int] | None = None
         """The databases that may be used; None: all."""
-        # The checks fill these four on first use, and each rule empties them.
+        # These four caches are filled on first use, and cleared by each new rule.
         self._allowed_names: set[bytes] = set()
         self._key_globs: list[tuple[Glob, int]] = []
         self._prefix_globs: list[tuple[Glob, int]] = []
@@ -136,7 +136,7 @@ class Selector:
                 self._note_command_rule(word[:1], word[1:].lower())
 
     def _choose_databases(self, word: bytes) -> bool:
-        """Apply a rule about databases; return False if the word is none."""
+        """Apply a rule about databases; return False if the word is no such rule."""
         if word in _DATABASE_WORDS:
             self.databases = _DATABASE_WORDS[word]
         elif word.startswith(b"db="):
@@ -151,7 +151,7 @@ class Selector:
         """Apply a rule to the commands that have no bits. Return True if it concerns only these."""
         covered = self.catalog.module_commands(name)
         if name.startswith(b"@") and name[1:] in self.catalog.categories:
-            # The commands without a rule follow those that stand for them.
+            # A module command without a rule of its own inherits the permission of the core commands mapped to it.
             self.module_rules.update({command: allow for command in covered if command in self.module_rules})
             return False
         if covered:

@@ -73,7 +73,7 @@ class User:
         self._has_unrestricted_addition = other._has_unrestricted_addition
 
     def accepts_password(self, password: bytes) -> bool:
-        """Check a password; the comparison takes equally long for nearly right and wrong ones."""
+        """Check a password with a constant-time comparison."""
         return self.accepts_hash(hash_password(password))
 
     def accepts_hash(self, hashed: bytes) -> bool:

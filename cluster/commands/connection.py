@@ -99,7 +99,10 @@ def reset(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _authenticate(client: Session, argv: list[bytes], name: bytes, password: bytes) -> bool:
-    """Log the client in. Return False if it waits for its refusal. Then, and on CommandError, nothing has changed."""
+    """Authenticate the client. Return False if the error reply is deferred.
+
+    In that case, and on CommandError, the session is unchanged.
+    """
     server = client.server
     user = server.acl.authenticate(name, password)
     if user is None:
@@ -327,7 +330,7 @@ def client_no_touch(client: Session, argv: list[bytes]) -> bytes:
 
 @command("client|capa")
 def client_capa(client: Session, argv: list[bytes]) -> bytes:
-    """Note what the client can handle. Unknown capabilities are ignored."""
+    """Record what the client can handle. Unknown capabilities are ignored."""
     if b"redirect" in map(bytes.lower, argv[2:]):
         client.follows_redirects = True
     return OK

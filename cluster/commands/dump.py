@@ -55,7 +55,7 @@ def restore_asking(client: Session, argv: list[bytes]) -> bytes | None:
 
 
 def _take_piece(client: Session, argv: list[bytes], partial: PartialValue | None) -> bytes:
-    """Add a piece to the large value that this connection sends (large_values.py)."""
+    """Add a piece to the large value that this connection is sending (large_values.py)."""
     if argv[5] == b"0":
         partial = PartialValue(argv[1], argv[3])
     elif partial is None:
@@ -161,7 +161,7 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
 
 
 def _for_any_server(client: Session, request: list[bytes], value: object) -> list[list[bytes]]:
-    """Return commands with the effect of a RESTORE that servers of both families accept."""
+    """Return commands that have the effect of a RESTORE, and that both Redis and Valkey accept."""
     times: list[list[bytes]] = []
     if isinstance(value, ExpiringHash):
         times, value = list(field_time_commands(request[1], value)), value.without_times()
@@ -172,7 +172,7 @@ _ADVICE: Final = (
     "The sender may still have the damaged value. "
     "A redis-server that uses it can end with ASSERTION FAILED or Guru Meditation."
 )
-"""The words of Redis's crash reports help to find their cause in the logs of a mixed cluster."""
+"""Quotes Redis's crash reports, so that a search of a mixed cluster's logs finds their cause."""
 
 
 def _restored(client: Session, key: bytes, payload: bytes) -> object:
@@ -198,7 +198,7 @@ def _restored(client: Session, key: bytes, payload: bytes) -> object:
 
 
 def _trusts_payloads(client: Session) -> bool:
-    """Return whether damage inside a payload is repaired instead of refused.
+    """Return whether corruption inside a payload is repaired instead of refused.
 
     This is so where Redis checks only the frame of a payload (sanitize-dump-payload).
     """

@@ -38,7 +38,7 @@ class _Rules(NamedTuple):
     past_time_expires: bool
     """True if a field that gets a time in the past has the event hexpired, and not hdel."""
     rounding_ms: int
-    """Added to a time before it is cut to seconds."""
+    """Added to a time before it is truncated to seconds."""
 
 
 _REDIS: Final = _Rules(
@@ -78,7 +78,7 @@ def _parse(client: Session, parse: Callable[[Grammar], T], key: bytes | None = N
 
 
 def _in_usual_order(client: Session, argv: list[bytes], words_per_field: int) -> list[bytes]:
-    """Return a request of a master or a file with its options before its fields, and any other request as it is."""
+    """Move the options of a replicated or AOF command before its fields. Return other requests unchanged."""
     ordered = with_fields_last(argv, words_per_field) if client.is_master_link else argv
     if ordered is not argv:
         client.server.replication.note_command_of_redis_8_8(client)

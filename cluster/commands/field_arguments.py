@@ -31,7 +31,7 @@ _GET_OPTIONS: Final = [frozenset({*UNITS, b"PERSIST"})]
 
 
 class FieldRequest:
-    """The arguments of a request behind its key."""
+    """The arguments of a request after its key."""
 
     def __init__(self) -> None:
         self.words: list[bytes] = []
@@ -57,11 +57,11 @@ class Grammar:
         return _redis_fields(argv, 2, _NOT_POSITIVE)
 
     def fields_to_read(self, argv: list[bytes]) -> list[bytes]:
-        """Parse HTTL and its three relatives."""
+        """Parse HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME."""
         return _redis_fields(argv, 2, _NOT_POSITIVE)
 
     def expire(self, argv: list[bytes], unit: bytes, now_ms: int) -> FieldRequest:
-        """Parse HEXPIRE and its three relatives."""
+        """Parse HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT."""
         request = FieldRequest()
         self._take_time(request, argv, unit, argv[2], now_ms)
         if argv[3].upper() in (b"NX", b"XX", b"GT", b"LT"):
@@ -83,7 +83,7 @@ class Grammar:
         return request
 
     def setex(self, argv: list[bytes], now_ms: int) -> FieldRequest:
-        """Parse HSETEX. The arity leaves a word behind the longest valid options."""
+        """Parse HSETEX. The arity guarantees one more argument after the longest valid list of options."""
         request, position = FieldRequest(), 2
         while (option := argv[position].upper()) != b"FIELDS":
             if option in _TIME_OPTIONS:
@@ -136,7 +136,7 @@ class ValkeyGrammar(Grammar):
 
 
 def with_fields_last(argv: list[bytes], words_per_field: int) -> list[bytes]:
-    """Move the options behind the fields before them. A master of Redis 8.8 sends its client's order."""
+    """Move trailing options before the fields. A Redis 8.8 master replicates them in the order its client used."""
     for position in range(2, len(argv) - 1):
         if argv[position].upper() == b"FIELDS":
             end = position + 2 + words_per_field * (parse_int64(argv[position + 1]) or 0)

@@ -67,7 +67,7 @@ def _parse_box(width: bytes, height: bytes, unit: bytes) -> tuple[float, float, 
 
 
 def _parse_polygon(words: list[bytes]) -> Shape:
-    """Parse the number of vertices and their places. Further words may follow. Raises CommandError."""
+    """Parse the number of vertices and their coordinates. Further words may follow. Raises CommandError."""
     count = parse_int32(words[0], b"ERR invalid number of vertices")
     if count < 3 or 2 * count >= len(words):
         raise CommandError(b"ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
@@ -225,7 +225,7 @@ class Search:
         return self._parse_shape(name, argv[index:])
 
     def _parse_shape(self, name: bytes, words: list[bytes]) -> int:
-        """Do the same for an option that only GEOSEARCH and GEOSEARCHSTORE have."""
+        """Parse an option that only GEOSEARCH and GEOSEARCHSTORE have."""
         if name == b"STOREDIST" and self.store_key is not None:
             self.stores_distance = True
             return 0

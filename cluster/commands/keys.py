@@ -277,7 +277,7 @@ def dbsize(client: Session, argv: list[bytes]) -> bytes:
 
 
 _FLUSH_NOW_US = 5000
-"""Time for which FLUSHALL SYNC frees memory before it replies. Later turns of the event loop free the rest."""
+"""Time for which FLUSHALL SYNC frees memory before it replies. Later event-loop iterations free the rest."""
 
 
 def _flushes_lazily(client: Session, argv: list[bytes]) -> bool:

@@ -29,11 +29,11 @@ from cluster.sessions.arguments import parse_double
 from cluster.settings import Settings
 
 ELEMENTS_MIN: Final = 5000
-"""Collections with fewer elements move in one piece."""
+"""Collections with fewer elements are migrated with a single RESTORE."""
 PIECES_PER_STEP: Final = 4
 """A piece has 64 elements. The target serves its other clients between two steps."""
 IN_ONE_PIECE: Final = b""
-"""The outcome that the target does not take this value in pieces."""
+"""The result if the target does not accept this value in pieces."""
 PIECE: Final = b"PIECE"
 COMPLETE: Final = b"COMPLETE"
 OUT_OF_ORDER: Final = b"ERR The pieces of this value are not complete"

@@ -148,7 +148,7 @@ def lmpop(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _refuse_lowest(number: int) -> None:
-    """Refuse the one count or rank that has no positive counterpart."""
+    """Reject INT64_MIN as a count or rank, because it cannot be negated."""
     if number == _LOWEST:
         raise CommandError(b"ERR value is out of range, value must between %d and %d" % (-INT64_MAX, INT64_MAX))
 

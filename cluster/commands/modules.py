@@ -64,7 +64,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft.drop": (-2, "write", [], "commands", "Delete an index and its documents"),
     "ft.dropindex": (-2, "write", [], "commands", "Delete an index"),
     "ft.info": (-2, "readonly", [], "commands", "Describe an index"),
-    # A master of Redis sends these commands to its replicas, and writes them to its append-only file.
+    # A Redis master sends these commands to its replicas, and writes them to its append-only file.
     "ft._aliasaddifnx": (3, _GROWS, [], "commands", "Add an alias unless it exists"),
     "ft._aliasdelifx": (2, "write", [], "commands", "Remove an alias if it exists"),
     "ft._alterifnx": (-2, _GROWS, [], "commands", "Add fields to an index unless they exist"),
@@ -106,7 +106,7 @@ prefixes of a request. A command without an entry needs all keys."""
 
 
 def needed_prefixes(server: Server, row: Command, argv: list[bytes]) -> list[NeededPrefix]:
-    """Return the key permissions that a request of search needs."""
+    """Return the key permissions that a search command needs."""
     try:
         finder = SEARCH_RIGHTS[row.name.decode()][1]
         find = getattr(importlib.import_module("cluster.search.permissions"), finder) if finder else None
@@ -139,7 +139,7 @@ class _LateHandler:
         if not self._only_drops:
             types.admit_write(DOCUMENT, client)
             return self._handler(client, argv)
-        reply = self._handler(client, argv)  # No replica keeps an operator from dropping an index.
+        reply = self._handler(client, argv)  # Dropping an index is allowed whatever the replicas support.
         types.note_write(DOCUMENT)
         return reply
 

@@ -60,7 +60,7 @@ def _subscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | None:
     channels = client.server.channels
     is_guest = client.is_plain and not client.authenticated and not client.server.acl.default.needs_no_password
     if client.subscriptions is not None and client.subscriptions.is_of_guest != is_guest:
-        channels.remove_all(client)  # No ACL rule has allowed the subscriptions of a guest.
+        channels.remove_all(client)  # Subscriptions made before authentication were never checked against the ACL.
     confirmations = []
     for name in names:
         channels.add(client, kind, name, is_guest=is_guest)

@@ -22,7 +22,7 @@ from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 Span = tuple[int, int]
-"""A half-open range of ranks; empty if the second is not greater than the first."""
+"""A half-open range of ranks; empty if its end is not greater than its start."""
 
 _OPEN: Final = 0
 _BY_RANK: Final = 1

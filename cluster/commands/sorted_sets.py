@@ -95,7 +95,7 @@ def add_members(client: Session, argv: list[bytes], flags: int = 0) -> tuple[byt
     for score in scores:
         member = argv[index + 1]
         index += 2
-        current = members.score(member) if flags else None  # Only options need the present score.
+        current = members.score(member) if flags else None  # Only options need the current score.
         if flags & (_XX if current is None else _NX):
             continue
         if current is not None:

@@ -51,7 +51,10 @@ def _limits(client: Session, stream: StreamValue) -> Limits:
 
 
 def _takes_records(client: Session, stream: StreamValue) -> bool:
-    """Return False if a client's group leaves no place for a master's records. Raises CommandError for a client."""
+    """Return False if a user's consumer group has the name reserved for producer records.
+
+    That applies to commands from the master. For an ordinary client, this raises CommandError instead.
+    """
     if stream.can_hold_records():
         return True
     if client.is_master_link:
@@ -80,7 +83,7 @@ def _create_group(key: bytes, stream: StreamValue, effects: list[list[bytes]]) -
 def add_record(
     client: Session, key: bytes, stream: StreamValue, producer: bytes, message: bytes, entry_id: StreamId
 ) -> list[list[bytes]]:
-    """Record the entry that a message became, and return the effects."""
+    """Record the id of the entry that was added for a message, and return the commands to propagate."""
     effects: list[list[bytes]] = []
     if not _takes_records(client, stream):
         return effects

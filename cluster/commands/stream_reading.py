@@ -41,7 +41,7 @@ _OPTION_WORDS: Final = {b"BLOCK": 2, b"CLAIM": 2, b"COUNT": 2, b"GROUP": 3, b"NO
 """The number of words of each option, with its name."""
 _NO_CLAIM: Final = -1
 _RETRY_MS: Final = 100
-"""The time until a blocked client with CLAIM looks again, while no entry is pending."""
+"""The time until a blocked client with CLAIM retries, while no entry is pending."""
 
 
 class ReadRequest:
@@ -191,7 +191,7 @@ def xreadgroup(client: Session, argv: list[bytes]) -> bytes | None:
 
 
 def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
-    """Do for a consumer what :func:`_read` does for other clients."""
+    """Read new entries for a consumer, like :func:`_read` for XREAD."""
     db = client.db
     found: list[bytes] = []
     for place, key in enumerate(request.keys):
@@ -435,7 +435,7 @@ def _time_until_idle(db: Database, key: bytes, request: ReadRequest) -> int:
 
 
 def _read_again(client: Session, request: ReadRequest) -> bytes | None:
-    """Repeat the request of a blocked client. Return None if it has to wait on. Raises CommandError."""
+    """Repeat the request of a blocked client. Return None if it stays blocked. Raises CommandError."""
     db = client.db
     if request.has_group:
         for key in request.keys:

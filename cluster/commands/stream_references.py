@@ -179,7 +179,7 @@ def trim_by_policy(
 ) -> tuple[int, list[list[bytes]]]:
     """Trim a stream. Return the number of removed entries, and the effects.
 
-    DELREF and ACKED go entry by entry, also with ``~``. Entries behind one that must stay are removed as by XDEL.
+    DELREF and ACKED go entry by entry, also with ``~``. Entries after one that must stay are removed as by XDEL.
     """
     length_before = stream.length
     deletion = _Deletion(client, key, stream, policy)
@@ -197,7 +197,7 @@ def trim_by_policy(
 
 
 def _choose(stream: StreamValue, trim: Trim, deletion: _Deletion) -> tuple[int, list[StreamId]]:
-    """Return how many entries go from the beginning, and the ids of those that go behind an entry that stays.
+    """Return how many entries to remove from the start, and the ids to delete after the first retained entry.
 
     As in Redis 8.8, the search ends with the first node that ordinary trimming would not remove as a whole.
     """

@@ -100,9 +100,9 @@ def xadd(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _reply_to_duplicate(client: Session, key: bytes, stream: StreamValue, options: TrimOptions) -> bytes | None:
-    """Return the id of the entry that a producer's message became earlier, or None if the message is new."""
+    """Return the entry id already recorded for a producer's message, or None if the message is new."""
     if client.is_master_link:
-        # Redis 8.8 has decided already: it passes on a new message with its id, and a duplicate with ``*``.
+        # Redis 8.8 has decided already: it replicates a new message with its id, and a duplicate with ``*``.
         return None if options.says_sequence else client.encoder.null
     record = find_record(client, stream, options.producer, options.message)
     if record is None:

@@ -139,7 +139,7 @@ class _SetOptions:
     def __init__(self, argv: list[bytes], first: int, allowed: frozenset[bytes]) -> None:
         """Parse the words from ``argv[first]`` on. Raises CommandError (syntax).
 
-        Redis 8.8 takes a comparison twice, and NX or XX behind it. Valkey takes neither.
+        Redis 8.8 accepts a comparison twice, and NX or XX after it. Valkey accepts neither.
         """
         self.condition = b""
         """NX or XX."""

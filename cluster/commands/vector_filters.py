@@ -87,7 +87,7 @@ _JSON: Final = json.JSONDecoder(parse_int=float, strict=False, object_pairs_hook
 
 
 class _Scanner:
-    """A reader of tokens. Operators and parentheses are bytes, which no value is."""
+    """A tokenizer. Operators and parentheses are returned as bytes, which distinguishes them from values."""
 
     def __init__(self, source: bytes) -> None:
         self._source = source

@@ -32,7 +32,7 @@ ENTRIES_READ_UNKNOWN: Final = -1
 NEVER_ACTIVE: Final = -1
 RELEASED: Final = b"hashslot:released"
 _RANKS_END: Final = 500_000_000_000
-"""The border between ranks and delivery times. As a time, it lies in 1985."""
+"""Values below this are ranks of released entries, and others are delivery times. As a time, it lies in 1985."""
 
 _entry_id: Final = attrgetter("entry_id")
 _GAPS_ALWAYS_ALLOWED: Final = 64
@@ -40,7 +40,7 @@ _GROUP_BYTES: Final = 450
 _CONSUMER_BYTES: Final = 350
 _AGE_BYTES: Final = 64
 _PENDING_BYTES: Final = 165
-"""The memory of each, with its places in dicts and lists, on average."""
+"""The average memory of each object, including its entries in dicts and lists."""
 
 
 class Pending:
@@ -78,7 +78,7 @@ class PendingList:
         self._entries: list[Pending | None] = []
         self._count = 0
         self._first = 0
-        """The place of the first entry. The ids ascend from there on."""
+        """The position of the first entry. The ids ascend from there on."""
 
     @classmethod
     def of(cls, entries: list[Pending]) -> PendingList:
@@ -97,7 +97,7 @@ class PendingList:
         return self._count
 
     def _place(self, entry_id: StreamId) -> int:
-        """Return the place of an id, or -1. New entries and the first one need no search."""
+        """Return the position of an id, or -1. New entries and the first one need no search."""
         ids = self._ids
         if not ids or entry_id > ids[-1]:
             return -1
@@ -182,7 +182,7 @@ class Consumer:
         """The time at which the consumer last got a pending entry."""
 
     def is_hidden(self) -> bool:
-        """Return whether the consumer stands for released entries. Its first entry decides."""
+        """Return whether this is the internal consumer that owns released entries, judging by its first entry."""
         if self.name != RELEASED:
             return False
         for pending in self.pending.ascending():
@@ -251,7 +251,7 @@ class Group:
                 self._by_age = None
 
     def count_delivery(self, pending: Pending) -> None:
-        """Count a further delivery. The greatest count stays in a group that uses XNACK, which marks entries so."""
+        """Increment the delivery count. In a group that uses XNACK, the maximum count is a marker and is preserved."""
         if RELEASED not in self.consumers or pending.delivery_count != INT64_MAX:
             pending.delivery_count += 1
 

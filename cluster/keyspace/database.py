@@ -42,7 +42,7 @@ ENTRY_BYTES: Final = 48
 """The memory of a key's entry in the table, without the key and the value."""
 EXPIRY_BYTES: Final = 16
 _FEW_KEYS: Final = 4
-"""With fewer keys, looking ahead takes longer than it saves."""
+"""With fewer keys, prefetching costs more time than it saves."""
 _PACKED: Final = PackedValue  # Compiled code reads a constant faster than an imported name.
 _EXPIRED: Final = EXPIRED
 _DELETE: Final = ExpiryPolicy.DELETE
@@ -90,7 +90,7 @@ class Database:
         return table
 
     def memory_bytes(self) -> int:
-        """Return the memory of the keys and values. A value that fails to tell its size keeps the last one."""
+        """Return the memory of the keys and values. If measuring a value fails, its last known size is used."""
         try:
             self._memory_bytes = self.table.memory_bytes
         except Exception:
@@ -98,7 +98,7 @@ class Database:
         return self._memory_bytes
 
     def announce_new(self, announces_new: bool) -> None:
-        """Notify about new keys from now on, or no longer."""
+        """Turn the keyspace event ``new`` on or off."""
         self.announces_new = announces_new
         self.has_write_hooks = announces_new or self.index not in self.keyspace.used
 
@@ -179,7 +179,7 @@ class Database:
             self.notify("g", b"expire", key)
 
     def buffer(self, key: bytes, value: StringValue | None, size: int = 0) -> bytearray:
-        """Return the key's present string as a buffer to change in place, filled up with zeros to ``size`` bytes.
+        """Return the key's current string as a buffer to change in place, filled up with zeros to ``size`` bytes.
 
         This creates a missing key, and signals no change.
         """
@@ -207,7 +207,7 @@ class Database:
         return self.table.look_ahead_in(request, first, step)
 
     def read(self, key: bytes) -> Value | None:
-        """Return the value, which may be packed, or None. Counts a hit or a miss, and a use of the key."""
+        """Return the value, which may be packed, or None. Counts a hit or a miss, and an access to the key."""
         value = self.table.read(key)
         if value is _EXPIRED:
             value = self._expired_value(key)
@@ -218,12 +218,12 @@ class Database:
         return value
 
     def lookup_for_read(self, key: bytes) -> Value | None:
-        """Do the same as :meth:`read`, but unpack the value. A change of the value may be lost."""
+        """Like :meth:`read`, but unpack the value. A change of the value may be lost."""
         value = self.read(key)
         return unpack(value) if type(value) is _PACKED else value
 
     def inspect(self, key: bytes) -> Value | None:
-        """Do the same as :meth:`lookup_without_touch` without the keymiss event, for OBJECT."""
+        """Like :meth:`lookup_without_touch` without the keymiss event, for OBJECT."""
         if self.exists(key):
             return self.lookup_without_touch(key)
         self.keyspace.misses += 1
@@ -234,7 +234,7 @@ class Database:
         return self.table.peek(key)
 
     def lookup_without_touch(self, key: bytes) -> Value | None:
-        """Return the value without counting a use of the key: for TTL and TYPE, which do not change its idle time.
+        """Return the value without counting an access to the key: for TTL and TYPE, which do not change its idle time.
 
         Counts a hit or a miss. The value may be packed.
         """
@@ -253,12 +253,12 @@ class Database:
             self.notify("m", b"keymiss", key)
 
     def lookup_for_write(self, key: bytes) -> Value | None:
-        """Return the value for a command that changes it, or None. Counts a use of the key, but no hit or miss."""
+        """Return the value for a command that changes it, or None. Counts an access to the key, but no hit or miss."""
         value = self.claim(key)
         return self._unpacked(key, value) if type(value) is _PACKED else value
 
     def claim(self, key: bytes) -> Value | None:
-        """Do the same as :meth:`lookup_for_write` for a command that leaves the value as it is, which may be packed."""
+        """Like :meth:`lookup_for_write` for a command that leaves the value as it is, which may be packed."""
         value = self.table.read(key)
         return self._expired_value(key, for_write=True) if value is _EXPIRED else value
 
@@ -274,7 +274,7 @@ class Database:
         return value
 
     def exists(self, key: bytes) -> bool:
-        """Return True if the key exists and is not expired, for any command. Does not count as a use of the key."""
+        """Return True if the key exists and is not expired, for any command. Does not count as an access to the key."""
         value = self.table.look(key)
         return value is not None and not (value is _EXPIRED and self._hide_expired(key, for_write=True))
 
@@ -295,7 +295,7 @@ class Database:
         return self.table.frequency(key) or 0
 
     def _expired_value(self, key: bytes, *, for_write: bool = False) -> Value | None:
-        """Return the value of an expired key if the present command sees it, otherwise None."""
+        """Return the value of an expired key if the current command sees it, otherwise None."""
         return None if self._hide_expired(key, for_write=for_write) else self.table.peek(key)
 
     def _hide_expired(self, key: bytes, *, for_write: bool = False) -> bool:
@@ -337,7 +337,7 @@ class Database:
         self.changed(key)
 
     def store(self, key: bytes, value: Value, keep_ttl: bool = False) -> None:
-        """Do the same as :meth:`put` without signalling the change."""
+        """Like :meth:`put` without signalling the change."""
         if self.has_write_hooks:
             self._before_put(key)
         keyspace = self.keyspace
@@ -371,7 +371,7 @@ class Database:
             self.set_expiry(key, at_ms)
 
     def load_all(self, keys: list[tuple[bytes, Value, int | None]], replaces: bool) -> bytes | None:
-        """Do the same for several keys. Unless ``replaces``, stop at a key that exists, and return that key."""
+        """Load several keys. Unless ``replaces``, stop at a key that exists, and return that key."""
         names, seen = [entry[0] for entry in keys], 0
         for index, (key, value, at_ms) in enumerate(keys):
             if index == seen:
@@ -432,13 +432,13 @@ class Database:
             heapq.heappush(keyspace.own_expiries, (at_ms, self.index, key))
 
     def change_expiry(self, key: bytes, at_ms: int) -> None:
-        """Do the same as :meth:`set_expiry`, and signal the change with its keyspace event."""
+        """Like :meth:`set_expiry`, and signal the change with its keyspace event."""
         self.set_expiry(key, at_ms)
         self.expiry_changed(key)
         self.notify("g", b"expire", key)
 
     def expiry_changed(self, key: bytes) -> None:
-        """Do the same as :meth:`changed`, and let the observers know that the value is the same."""
+        """Like :meth:`changed`, and let the observers know that the value is the same."""
         keyspace = self.keyspace
         keyspace.dirty += 1
         if keyspace.observed:
@@ -449,7 +449,7 @@ class Database:
                 keyspace.keeps_value = False
 
     def schedule_fields(self, key: bytes, value: ExpiringHash) -> None:
-        """Let the sweep delete the expired fields of the hash at ``key``."""
+        """Register the hash at ``key`` for active expiry of its fields."""
         if self.field_schedule is None:
             self.field_schedule = ranked(())
         value.enter(self.field_schedule, key)
@@ -482,11 +482,11 @@ class Database:
                 database.table.count_by_slot(database.keyspace.hides_slots)
 
     def set_use(self, key: bytes, idle_s: int | None, frequency: int | None) -> None:
-        """Set the last use of a key as RESTORE or a file gives it."""
+        """Set the idle time or LFU counter of a key, as given by RESTORE or an RDB file."""
         self.table.set_use(key, None if idle_s is None else min(idle_s, 1 << 32) * 1000, frequency)
 
     def set_uses(self, uses: list[tuple[bytes, int | None, int | None]]) -> None:
-        """Do the same for several keys."""
+        """Call :meth:`set_use` for several keys."""
         for key, idle_s, frequency in uses:
             self.set_use(key, idle_s, frequency)
 
@@ -535,13 +535,13 @@ class Database:
     def parts(self) -> Iterator[tuple[dict[bytes, Value], dict[bytes, int]]]:
         """Yield the values and the expiry times of all keys, some keys at a time, expired ones included.
 
-        No key may come or go meanwhile.
+        No key may be added or removed meanwhile.
         """
         for first in range(0, len(self.table), _KEYS_AT_ONCE):
             yield self.table.part(first, _KEYS_AT_ONCE)
 
     def items(self) -> Iterator[tuple[bytes, Value]]:
-        """Yield every key and value, expired ones included. No key may come or go meanwhile."""
+        """Yield every key and value, expired ones included. No key may be added or removed meanwhile."""
         for values, _expiries in self.parts():
             yield from values.items()
 

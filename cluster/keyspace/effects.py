@@ -16,4 +16,4 @@ class FileOnly(list[bytes]):
 
 
 class Housekeeping(list[bytes]):
-    """A deletion of expired, evicted or migrated data. It is no lost write if a failover loses it."""
+    """A deletion of expired, evicted or migrated data. It is not reported as a lost write after a failover."""

@@ -31,7 +31,7 @@ BATCH = 64
 
 
 class Left(enum.Enum):
-    """The work that remains after a sweep."""
+    """The work that remains after an active expiry cycle."""
 
     NOTHING = enum.auto()
     KEYS = enum.auto()
@@ -78,7 +78,10 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
 
 
 def unpark_some(keyspace: Keyspace) -> None:
-    """Return some parked keys or hashes to the sweep. Reset ``must_unpark`` if none is left."""
+    """Return some parked keys or hashes to active expiry, and reset ``must_unpark`` if none is left.
+
+    An expired key is parked, that is, skipped by active expiry, while a migration hides its slot.
+    """
     keyspace.hidden.must_unpark = any(
         database.table.unpark(BATCH) or unpark_hashes(database, BATCH) for database in keyspace.used.values()
     )

@@ -23,19 +23,19 @@ if TYPE_CHECKING:
     from cluster.keyspace.keyspace import Keyspace
 
 FIELDS_AT_ONCE: Final = 256
-"""The most fields that the sweep deletes between two checks of the time."""
+"""The maximum number of fields that active expiry deletes between two checks of the time."""
 _PARKED: Final = float(2 * LATEST_MS)
 """The time in the schedule for a hash in a hidden slot whose fields are due."""
 
 
 def is_expired(keyspace: Keyspace, value: ExpiringHash, field: bytes) -> bool:
-    """Return True if the present command must not see a field, although it is stored."""
+    """Return True if the current command must not see a field, although it is stored."""
     at_ms = value.expire_at(field)
     return at_ms is not None and at_ms < keyspace.now_ms and keyspace.expiry_policy is not ExpiryPolicy.SHOW
 
 
 def live_fields(keyspace: Keyspace, value: ExpiringHash) -> dict[bytes, bytes]:
-    """Return the fields that the present command sees, with their values."""
+    """Return the fields that the current command sees, with their values."""
     fields = dict(value.in_order())
     if keyspace.expiry_policy is not ExpiryPolicy.SHOW:
         for field in value.due(keyspace.now_ms, len(fields)):
@@ -131,7 +131,7 @@ def unpark_hashes(db: Database, count: int) -> bool:
 
 
 def has_field_due_before(db: Database, unix_ms: int) -> bool:
-    """Return whether the sweep will have work in this database before this time."""
+    """Return whether active expiry will have work in this database before this time."""
     return db.field_schedule is not None and db.field_schedule.below_score(float(unix_ms), False) > 0
 
 

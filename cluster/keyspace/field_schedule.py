@@ -21,7 +21,7 @@ _SERIAL_BYTES: Final = 8
 
 
 class ScheduleEntry:
-    """The place of a hash in a schedule. Its name differs from that of an earlier hash with the same key."""
+    """The entry of a hash in a schedule. Its name differs from that of an earlier hash with the same key."""
 
     __slots__ = ("name", "schedule")
 

@@ -39,7 +39,7 @@ Bounds = tuple[float, float, float, float]
 
 
 class Shape:
-    """The area of a search: a circle, a box or a polygon around a place. Lengths are multiples of ``unit_m``."""
+    """The area of a search: a circle, a box or a polygon around a point. Lengths are multiples of ``unit_m``."""
 
     def __init__(
         self,
@@ -60,12 +60,12 @@ class Shape:
         self.vertices: list[tuple[float, float]] = []
         """Longitude and latitude of a polygon's corners."""
         self._reach_degrees = math.inf if radius is None else (radius * unit_m + 1) / _EARTH_RADIUS_M / _RADIANS
-        """No place of a circle is farther north or south. The additional metre covers rounding."""
+        """No point of a circle is farther north or south. The additional metre covers rounding."""
 
     def distance_m(self, longitude: float, latitude: float) -> float | None:
-        """Return the distance of a place from the centre, or None if the place is outside of the area."""
+        """Return the distance of a point from the centre, or None if the point is outside of the area."""
         if self._reach_degrees < abs(latitude - self.latitude) and abs(longitude - self.longitude) < 90:
-            return None  # This needs no trigonometry. Opposite places need it: their distance may be NaN.
+            return None  # This needs no trigonometry. Opposite points need it: their distance may be NaN.
         radius = self.radius
         if radius is not None:
             distance = distance_m(self.longitude, self.latitude, longitude, latitude)
@@ -95,7 +95,7 @@ def polygon(vertices: list[tuple[float, float]]) -> Shape:
 
 
 def _encloses(vertices: list[tuple[float, float]], longitude: float, latitude: float) -> bool:
-    """Return whether an odd number of the polygon's edges lies east of a place."""
+    """Return whether an odd number of the polygon's edges lies east of a point."""
     is_inside = False
     end_x, end_y = vertices[-1]
     for x, y in vertices:
@@ -151,7 +151,7 @@ def _middle(index: int, limit: float) -> float:
 
 
 def score_of(longitude: float, latitude: float, latitude_max: float = LATITUDE_MAX) -> int:
-    """Return the score of a place in a sorted set, on a map that reaches ``latitude_max`` degrees north and south."""
+    """Return the score of a point in a sorted set, on a map that reaches ``latitude_max`` degrees north and south."""
     return _interleave(_index(longitude, LONGITUDE_MAX, STEP_MAX), _index(latitude, latitude_max, STEP_MAX))
 
 
@@ -265,7 +265,7 @@ def _estimate_step(reach_m: float, latitude: float) -> int:
     while reach_m < _MERCATOR_MAX_M:
         reach_m *= 2
         step += 1
-    step -= 2  # With smaller squares some places in the corners would be missed.
+    step -= 2  # With smaller squares some points in the corners would be missed.
     if latitude > 66 or latitude < -66:  # Squares become narrow towards the poles.
         step -= 1
         if latitude > 80 or latitude < -80:

@@ -125,7 +125,7 @@ def _translate(pattern: bytes, ignore_case: bool) -> bytes:
 
 
 def _translate_class(pattern: bytes, index: int, ignore_case: bool) -> tuple[bytes, int]:
-    """Translate the class whose content begins at ``index``; return it and the index behind the class."""
+    """Translate the class whose content begins at ``index``; return it and the index after the class."""
     members, negated, index = _read_class(pattern, index, ignore_case)
     body = _escaped(members)
     if not body:
@@ -134,7 +134,7 @@ def _translate_class(pattern: bytes, index: int, ignore_case: bool) -> tuple[byt
 
 
 def _read_class(pattern: bytes, index: int, ignore_case: bool) -> tuple[set[int], bool, int]:
-    """Return the bytes in the class whose content begins at ``index``, if it is negated, and the index behind it."""
+    """Return the bytes in the class whose content begins at ``index``, if it is negated, and the index after it."""
     end = len(pattern)
     negated = index < end and pattern[index] == 0x5E
     index += negated
@@ -217,7 +217,7 @@ def match_step_by_step(pattern: bytes, name: bytes, *, ignore_case: bool = False
     text = name.lower() if ignore_case else name
     size, end = len(pattern), len(text)
     place = position = 0  # In the pattern and in the text.
-    star = retry = -1  # The place behind the last star, and the position where the pattern behind it was tried last.
+    star = retry = -1  # The position after the last star, and the position where the pattern after it was tried last.
     while True:
         if place < size and pattern[place] == _STAR:
             star, retry = place + 1, position
@@ -247,7 +247,7 @@ def _literal_at(pattern: bytes, place: int, ignore_case: bool) -> bytes:
 
 
 def _step(pattern: bytes, place: int, name: bytes, position: int, ignore_case: bool) -> tuple[int, int] | None:
-    """Match one class, one character or the text before the next special character; return the positions behind it."""
+    """Match one class, one character or the text before the next special character; return the positions after it."""
     byte = pattern[place]
     if byte == 0x3F:
         return place + 1, position + 1

@@ -24,7 +24,10 @@ _ALL_SLOTS: Final = int.from_bytes(b"\xff" * BITMAP_BYTES)
 _ATTEMPTS: Final = 32
 _SPARE_KEYS: Final = 1024
 KEYS_TO_COUNT: Final = 10_000
-"""The most keys that one request examines to count the hidden ones that expire. It estimates the others."""
+"""The maximum number of keys that one request examines to count the hidden ones that expire.
+
+It estimates the others.
+"""
 
 
 class HiddenSlots:
@@ -33,7 +36,7 @@ class HiddenSlots:
     def __init__(self, rng: random.Random) -> None:
         self.bits = 0
         self.must_unpark = False
-        """True while keys of visible slots may be parked."""
+        """True while visible slots may still have parked keys, which active expiry skips."""
         self._bitmap = bytes(BITMAP_BYTES)
         self._slots: list[int] = []
         self._rng = rng

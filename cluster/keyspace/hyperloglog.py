@@ -217,7 +217,7 @@ def store(content: bytearray, values: bytes, most_sparse_bytes: int) -> None:
 
 
 def _differences(first: bytes, second: bytes) -> Iterator[int]:
-    """Yield the places at which two strings of registers differ."""
+    """Yield the positions at which two strings of registers differ."""
     if first == second:
         return
     both = int.from_bytes(first, "little") ^ int.from_bytes(second, "little")

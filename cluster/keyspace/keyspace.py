@@ -55,11 +55,11 @@ class Keyspace:
         self.clock = clock or KEY_CLOCK(rng.getrandbits(63))
         """Another keyspace can swap contents with this one if they share the clock."""
         self.counts_uses = False
-        """The same as in the clock. Each command reads it, which is faster here."""
+        """A copy of the clock's flag, because every command reads it and this access is faster."""
         self.notes_uses = True
         """False while a child process shares the memory; see :meth:`share_with_child`."""
         self.has_slots = has_slots
-        """True in cluster mode: database 0 can tell the keys of a slot."""
+        """True in cluster mode: database 0 indexes its keys by slot."""
         self.hidden = HiddenSlots(rng)
         self.hides_slots = False
         """True while a slot is hidden; see :meth:`hide`."""
@@ -118,7 +118,7 @@ class Keyspace:
         self.hits = self.misses = self.expired_keys = self.expired_fields = self.evicted_keys = 0
 
     def share_with_child(self, is_shared: bool) -> None:
-        """Record no uses of keys while a child saves, because each would copy a page (lookupKey in db.c)."""
+        """Stop updating LRU and LFU data while a child saves, to avoid copy-on-write (lookupKey in db.c)."""
         self.notes_uses = self.clock.notes_uses = not is_shared
 
     def observe(self, observer: Observer) -> None:

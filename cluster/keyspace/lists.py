@@ -40,7 +40,7 @@ NODE_BYTES: Final = 8192
 _MOST_AT_END: Final = 2 * NODE_ELEMENTS
 _MARSHAL_VERSION: Final = 2  # The last version without references between equal objects.
 _HEADER_BYTES: Final = 5
-"""What a packed node needs for itself and for each element."""
+"""The overhead of a packed node, and of each element in it."""
 _EMPTY_BYTES: Final = 250
 _DEQUES_BYTES: Final = 1500
 _OBJECT_BYTES: Final = 48
@@ -57,7 +57,7 @@ Node = bytes | list[bytes]
 
 
 def listpack_limits(setting: int) -> tuple[int, int]:
-    """Return the most elements and the most bytes of a listpack for a value of list-max-listpack-size."""
+    """Return the element limit and the byte limit of a listpack for a value of list-max-listpack-size."""
     if setting >= 0:
         return setting or 1, NODE_BYTES
     return _LARGEST_LISTPACK_BYTES, 2048 << -setting if setting > -5 else _LARGEST_LISTPACK_BYTES
@@ -110,7 +110,7 @@ class ListValue:
         self._nodes: deque[Node] | None = None
         self._sizes: deque[int] | None = None
         self._ends_at: list[int] | None = None
-        """The position behind each node, counted from the start of the first node. None: not computed yet."""
+        """The position after each node, counted from the start of the first node. None: not computed yet."""
         self._open = 0
         """The node that :meth:`set` left unpacked. It may have moved or been packed since."""
         self.is_listpack = True
@@ -361,7 +361,7 @@ class ListValue:
         return self._ends_at
 
     def _locate(self, index: int) -> tuple[Node, int, int | None] | None:
-        """Find an element; return its node, its place there and the node's number (None for one of the two ends)."""
+        """Find an element; return its node, its position there and the node's number (None for one of the two ends)."""
         size = len(self)
         if index < 0:
             index += size

@@ -62,7 +62,7 @@ def add(left: bytes, right: bytes) -> bytes | None:
 
 
 def add_in_python(left: bytes, right: bytes) -> bytes | None:
-    """Do the same as :func:`add` without C's ``long double``."""
+    """Like :func:`add` without C's ``long double``."""
     first, second = _parse(left), _parse(right)
     if first is None or second is None:
         return None

@@ -53,7 +53,7 @@ def scan(members: AnyMembers[V], cursor: int, count: int) -> tuple[int, list[tup
 def draw_places(size: int, count: int, rng: random.Random) -> list[int]:
     """Return ``count`` different random numbers below ``size``, or all in order if there are no more.
 
-    A negative count lets them repeat. Otherwise they are the beginning of a shuffle, which stores its swaps.
+    A negative count lets them repeat. Otherwise they come from a partial Fisher-Yates shuffle.
     """
     if count >= size:
         return list(range(size))

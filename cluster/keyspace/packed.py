@@ -105,7 +105,7 @@ def unpack(packed: PackedValue) -> Any:
     if code == SORTED_SET:
         return SortedSetValue(ranked(zip(entries[::2], entries[1::2], strict=True)))
     if code == INTSET:
-        width = packed[2 if packed[1] < 0x40 else 3]  # It stands behind the length, which has one or two bytes.
+        width = packed[2 if packed[1] < 0x40 else 3]  # It stands after the length, which has one or two bytes.
         return SetValue.of_integers(array({2: "h", 4: "i", 8: "q"}[width], map(int, entries)), len(entries))
     if code == SET:
         members = SetValue.of(entries, 0)
@@ -117,8 +117,8 @@ def unpack(packed: PackedValue) -> Any:
 def packing_limits(settings: Settings) -> tuple[tuple[int, int, int], ...]:
     """Return when lists, hashes, sorted sets, intsets and other sets in a file are packed without unpacking them first.
 
-    The numbers are the first byte of the packed value, the most elements, and the greatest length of one; for
-    lists, the size of all. The last row says which of the other sets get a flag.
+    The numbers are the first byte of the packed value, the maximum number of elements, and the greatest length of one;
+    for lists, the size of all. The last row says which of the other sets get a flag.
     """
     hash_entries, zset_entries = settings.hash_max_listpack_entries, settings.zset_max_listpack_entries
     list_entries, list_bytes = listpack_limits(settings.list_max_listpack_size)

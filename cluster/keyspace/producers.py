@@ -23,7 +23,7 @@ from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 PRODUCERS_GROUP: Final = b"hashslot:producers"
 
 Limits = tuple[int, int]
-"""For how many seconds a record counts, and how many records a producer may have."""
+"""How many seconds a record stays valid, and how many records a producer may have."""
 DEFAULT_LIMITS: Final[Limits] = (100, 100)
 MOST_SECONDS: Final = 86_400
 MOST_RECORDS: Final = 10_000
@@ -48,7 +48,7 @@ def holds_records(name: bytes, group: Group) -> bool:
 
 
 def short_producer(producer: bytes) -> bytes:
-    """Return the name of a producer in its records. The result is its own short name."""
+    """Return the shortened producer name that records use. Shortening is idempotent."""
     return producer if len(producer) <= _LONGEST_PRODUCER else hashlib.blake2b(producer, digest_size=32).digest()
 
 
@@ -63,7 +63,7 @@ def limits_name(limits: Limits) -> bytes:
 
 
 class Record:
-    """The entry that a message of a producer became."""
+    """The stream entry that was added for a producer's message."""
 
     __slots__ = ("entry_id", "message", "name", "producer")
 
@@ -93,7 +93,7 @@ class Producers:
         self._group = group
         self._seen_changes = group.consumer_changes
         self.limits: Limits | None = None
-        """The stream's own limits. None: the settings count."""
+        """The stream's own limits. None: the settings apply."""
         self._records: OrderedDict[bytes, Record] = OrderedDict()
         """All records by name, the oldest first."""
         self._by_producer: dict[bytes, OrderedDict[bytes, Record]] = {}

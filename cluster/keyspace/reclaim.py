@@ -38,7 +38,7 @@ LAZY_EFFORT: Final = 64
 """UNLINK counts a value of more elements as lazily freed (LAZYFREE_THRESHOLD)."""
 _PIECE: Final = 256
 _SPARE_BYTES: Final = 4 << 20
-"""The growth of the data for which no command has to free anything."""
+"""How much the data set may grow before commands have to help with lazy freeing."""
 _NO_LIMIT_US: Final = 1 << 60
 
 
@@ -63,7 +63,7 @@ class Reclaimer:
         self._written_off_bytes = 0
         """The part of the waiting memory that does not count as used."""
         self._ceiling_bytes: int | None = None
-        """The most that data and waiting containers may take together. None until ``keep_pace`` finds containers."""
+        """The maximum that data and waiting containers may take together. None until ``keep_pace`` finds containers."""
         self.pending_objects = 0
         """Number of keys whose values are not freed yet (INFO lazyfree_pending_objects)."""
         self.freed_objects = 0
@@ -97,7 +97,7 @@ class Reclaimer:
         self._written_off_bytes = self.pending_bytes()
 
     def keep_pace(self, data_bytes: int) -> None:
-        """Free as much as the data has grown since containers began to wait. ``data_bytes`` is its present size."""
+        """Free as much as the data has grown since containers began to wait. ``data_bytes`` is its current size."""
         if self._ceiling_bytes is not None:
             self.shrink_to(self._ceiling_bytes - data_bytes, _NO_LIMIT_US)
         elif self:

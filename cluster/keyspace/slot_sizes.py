@@ -34,7 +34,7 @@ def measure(table: Table, slots: list[int]) -> tuple[int, int]:
 def _sample(table: Table, slots: list[int], count: int) -> list[bytes]:
     """Return a sample of the ``count`` keys of the slots.
 
-    The order of a scan is as good as random. A slot lists its newest keys first, so that is the second choice.
+    Scan order is effectively random. Listing a slot returns its newest keys first, so that is only the fallback.
     """
     wanted = set(slots)
     keys = [key for key in table.scan(0, SAMPLES)[1] if key_slot(key) in wanted]

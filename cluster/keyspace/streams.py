@@ -150,7 +150,7 @@ class StreamValue:
     # Finding --------------------------------------------------------------------------------------------------
 
     def spans(self, start: StreamId = 0, end: StreamId = MAX_ID, most: int = 0, backwards: bool = False) -> list[Span]:
-        """Return the places of the live entries from ``start`` to ``end``, at most ``most`` of them (0: all)."""
+        """Return the positions of the live entries from ``start`` to ``end``, at most ``most`` of them (0: all)."""
         found: list[Span] = []
         if start > MAX_ID:
             return found
@@ -170,7 +170,7 @@ class StreamValue:
         return found
 
     def _place_of(self, entry_id: StreamId) -> int:
-        """Return the place of the last node that begins at or before an id, or -1. Most readers ask for the end."""
+        """Return the position of the last node that begins at or before an id, or -1. Most readers ask for the end."""
         nodes = self.nodes
         if not nodes or nodes[-1].master_id <= entry_id:
             return len(nodes) - 1
@@ -349,7 +349,7 @@ class StreamValue:
         return digest
 
     def memory_bytes(self, samples: int) -> int:
-        """Return the memory of the stream. Many groups are added up seldom: ``samples`` (0: all) for each use."""
+        """Return the memory of the stream. Recounting groups is amortized to ``samples`` per call (0: all)."""
         groups = self.groups
         if not groups:
             return self._nodes_bytes()

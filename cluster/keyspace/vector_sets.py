@@ -44,7 +44,7 @@ class Element(NamedTuple):
     """A stored vector with its attributes."""
 
     length: float
-    peak: float  # With INT8: the value for which 127 stands.
+    peak: float  # With INT8: the value that 127 represents.
     direction: bytes
     attributes: bytes = b""
 

@@ -1,7 +1,7 @@
 /* The commands that create keys with their values, as an AOF base without RDB preamble has them. aof_base_writer.py is
  * the reference.
  *
- * As in writing.c, objects are only read. Large values and rare types are left to Python.
+ * As in rdb_writing.c, objects are only read. Large values and rare types are left to Python.
  */
 
 #include "snapshots.h"
@@ -15,7 +15,7 @@ typedef struct {
     Output *out;
     PyObject *key;
     const char *name;
-    size_t per_command; /* the most words that a command may add */
+    size_t per_command; /* the maximum number of words that a command may add */
     size_t words;       /* the words that are still to come */
     size_t room;        /* those that belong to the command that was begun last */
     size_t limit;       /* Output of this size is too large. */
@@ -171,7 +171,7 @@ static int add_packed(Commands *commands, PyObject *value)
     return add_integers(commands, in.at + 8, width, commands->words);
 }
 
-/* What is the same for all keys. */
+/* Parameters shared by all keys. */
 typedef struct {
     PyObject *expires;
     size_t enough; /* Longer keys and values are left to the caller. */

@@ -24,7 +24,7 @@ static inline uint64_t word_at(const char *at)
 }
 
 #if defined __x86_64__ && defined __GLIBC__
-__attribute__((target_clones("popcnt", "default"))) /* The first CPUs of this kind lack the instruction. */
+__attribute__((target_clones("popcnt", "default"))) /* Early CPUs of this architecture lack the instruction. */
 #endif
 static size_t ones_in(const char *at, size_t left)
 {

@@ -24,7 +24,7 @@ def count_bits(content: bytes | bytearray, start: int, stop: int) -> int:
 
 
 def count_fillers(content: bytes | bytearray, start: int, stop: int, of_ones: bool) -> int:
-    """Return how many of these bytes in a row, from the first on, have only ones or only zeros."""
+    """Return the length of the leading run of bytes that are all ones, or all zeros."""
     filler, place = _FILLERS[of_ones], start
     while place + _PIECE_BYTES <= stop and content.startswith(filler, place):
         place += _PIECE_BYTES
@@ -43,4 +43,4 @@ def combine_bits(operator: bytes, contents: list[bytes | bytearray]) -> bytearra
 COUNT_BITS: Final = chosen("count_bits", count_bits)
 COUNT_FILLERS: Final = chosen("count_fillers", count_fillers)
 COMBINE_BITS: Final = chosen("combine_bits", combine_bits)
-"""The functions of this build."""
+"""The functions in use: C in the compiled build, otherwise Python."""

@@ -14,5 +14,5 @@ kernel.use_classes(RdbError, DeepDamage, PackedValue)
 
 
 def chosen(name: str, reference: F) -> F:
-    """Return the kernel's function of this name if this build has it, else the reference."""
+    """Return the C implementation of this name if the build has it, else the Python reference implementation."""
     return getattr(kernel, name, reference)

@@ -129,7 +129,7 @@ static inline void add_to_index(Index *index, Item *entry)
         add_bucket(index);
 }
 
-/* Return where an entry is referred to. */
+/* Return the address of the pointer to an entry. */
 static inline Item **reference_to(const Index *index, const Item *entry)
 {
     Item **at = bucket_of(index, entry->hash);
@@ -239,7 +239,7 @@ static inline void load(const Index *index, PyObject *const *keys, int count)
             __builtin_prefetch(*buckets[number]);
 }
 
-/* Do this for the arguments at a place of several requests, from the request `first` on. Return the index behind them. */
+/* Prefetch for one argument of several requests, starting at request `first`. Return the index after the last. */
 static inline Py_ssize_t load_for_requests(const Index *index, PyObject *requests, Py_ssize_t first, Py_ssize_t place)
 {
     PyObject *keys[AT_ONCE];

@@ -50,7 +50,7 @@ void prepare_requests(void);
 
 /* table.c: add the types Table and KeyClock, and EXPIRED. Return 0 with an exception set if that fails. */
 int add_table_types(PyObject *module);
-/* members.c: do the same with MemberTable, RankedTable and ABANDONED. */
+/* members.c: likewise add MemberTable, RankedTable and ABANDONED. */
 int add_member_types(PyObject *module);
 /* members.c: a list of containers that reclaim.py frees in steps, with their method drain(). */
 extern PyObject *abandoned;

@@ -49,9 +49,9 @@ crc64: Final[Callable[[bytes | bytearray | memoryview, int], int]] = crcmod.mkCr
 
 
 def scan(data: bytes, requests: list[list[bytes]], ends: list[int] | None = None) -> int:
-    """Append the requests at the start of ``data`` to ``requests``; return the position behind them.
+    """Append the requests at the start of ``data`` to ``requests``; return the position after them.
 
-    If ``ends`` is a list, it gets the position behind each request.
+    If ``ends`` is a list, it gets the position after each request.
     """
     lines = data.split(b"\r\n")
     last = len(lines) - 1  # No line end follows this piece.
@@ -91,20 +91,20 @@ def scan(data: bytes, requests: list[list[bytes]], ends: list[int] | None = None
 
 
 def _size_of(header: bytes) -> int:
-    """Return the size in a header such as ``$5``; -1 if the header is not usual."""
+    """Return the size in a header such as ``$5``; -1 if the header is not canonical."""
     size = int(header[1:]) if len(header) < 8 and header[1:].isdigit() else -1
     return size if size <= _LENGTH_MAX and header == b"$%d" % size else -1
 
 
 def share_names(names: list[bytes]) -> None:
-    """Let requests have these objects as the names of their commands, so that Python has computed their hashes already.
+    """Intern these command names, so that parsed requests reuse objects whose hashes are already computed.
 
-    Only the compiled build does it, and not for all names.
+    Only the compiled build does this, and not for all names.
     """
 
 
 def use_classes(*classes: type) -> None:
-    """Give the C the classes that it creates. The references import them."""
+    """Register the classes that the C code instantiates. The Python implementations import them instead."""
 
 
 def bulk(value: bytes | bytearray) -> bytes:

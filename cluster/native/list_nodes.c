@@ -84,7 +84,7 @@ static inline int cut(void *state, const uint8_t *text, size_t size)
     return 1;
 }
 
-/* list_bounds(pieces, node_bytes, node_entries): return the end of each node. 0 entries are no limit. */
+/* list_bounds(pieces, node_bytes, node_entries): return the end of each node. An entry limit of 0 means none. */
 PyObject *list_bounds(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     if (nargs != 3)

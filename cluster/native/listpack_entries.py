@@ -23,7 +23,7 @@ _TEXTS_13: Final[dict[int, bytes]] = {}
 
 
 def read_entries_in_python(data: bytes, position: int, most: int) -> tuple[list[bytes], int]:
-    """Do the work of :data:`read_entries` in Python."""
+    """Implement :data:`read_entries` in Python."""
     last = len(data) - 1
     entries: list[bytes] = []
     try:
@@ -68,7 +68,7 @@ def read_entries_in_python(data: bytes, position: int, most: int) -> tuple[list[
 
 
 def encode_in_python(entries: Iterable[bytes | float]) -> bytes:
-    """Do the work of :data:`encode_listpack` in Python."""
+    """Implement :data:`encode_listpack` in Python."""
     parts: list[bytes] = []
     for entry in entries:
         encoded = encode_entry(compact_score_text(entry) if isinstance(entry, float) else entry)
@@ -129,4 +129,4 @@ encode_listpack: Final[Callable[[Iterable[bytes | float]], bytes]] = chosen("enc
 read_entries: Final[Callable[[bytes, int, int], tuple[list[bytes], int]]] = chosen(
     "read_entries", read_entries_in_python
 )
-"""``read_entries(data, position, most)`` returns up to ``most`` entries and the position behind them."""
+"""``read_entries(data, position, most)`` returns up to ``most`` entries and the position after them."""

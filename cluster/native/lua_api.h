@@ -1,4 +1,4 @@
-/* The declarations of lua.h that the C needs. lupa contains Lua 5.1 and exports its C API, but has no headers. */
+/* The declarations of lua.h that the C code needs. lupa contains Lua 5.1 and exports its C API, but has no headers. */
 
 #include "kernel.h"
 

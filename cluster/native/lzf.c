@@ -22,7 +22,7 @@ static inline unsigned place_of(const uint8_t *bytes)
     return (uint32_t)((uint64_t)trigram * 40543 >> 9) % PLACES;
 }
 
-/* Write literal bytes with their control bytes. Return the position behind them, or NULL if they do not fit. */
+/* Write literal bytes with their control bytes. Return the position after them, or NULL if they do not fit. */
 static uint8_t *put_literals(uint8_t *to, const uint8_t *limit, const uint8_t *from, size_t count)
 {
     while (count) {
@@ -199,7 +199,7 @@ PyObject *decompress(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py
     }
     int beyond;
     long long length = PyLong_AsLongLongAndOverflow(arguments[1], &beyond);
-    /* Numbers that are too great or negative are out of reach as well. */
+    /* Numbers that are too great or negative are rejected as well. */
     uint64_t stated = beyond || length < 0 ? UINT64_MAX : (uint64_t)length;
     return decompressed((uint8_t *)PyBytes_AS_STRING(arguments[0]), (size_t)PyBytes_GET_SIZE(arguments[0]), stated);
 }

@@ -34,7 +34,7 @@ _QUICK_LOOK_MAX_BYTES: Final = 512
 
 
 def decompress_in_python(data: bytes, length: int) -> bytes:
-    """Do the work of :data:`decompress` in Python."""
+    """Implement :data:`decompress` in Python."""
     size = len(data)
     if length > size * MAX_EXPANSION:
         raise RdbError("stated length is out of reach")
@@ -78,7 +78,7 @@ def decompress_in_python(data: bytes, length: int) -> bytes:
 
 
 def compress_in_python(data: bytes, max_size: int) -> bytes | None:
-    """Do the work of :data:`compress` in Python."""
+    """Implement :data:`compress` in Python."""
     length = len(data)
     if length <= _QUICK_LOOK_MAX_BYTES and not _repeats_itself(data):
         return None

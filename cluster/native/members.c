@@ -128,7 +128,7 @@ static int change_text(Members *table, Item **at, PyObject *text)
         if (!entry)
             return 0;
         *at = ENTRIES(&table->index)[entry->place] = entry;
-        table->index.bytes += size - before; /* It can be less: unsigned numbers wrap. */
+        table->index.bytes += size - before; /* The difference may be negative: unsigned arithmetic wraps. */
     }
     write_text((char *)entry + start, text);
     return 1;
@@ -210,7 +210,7 @@ static PyObject *discard(Members *table, PyObject *member)
     return PyBool_FromLong(at != NULL);
 }
 
-/* Return the entry at a place, or NULL with an exception set. */
+/* Return the entry at a position, or NULL with an exception set. */
 static Item *entry_at(const Members *table, PyObject *number)
 {
     Py_ssize_t place = PyLong_AsSsize_t(number);

@@ -15,7 +15,7 @@ typedef struct Item {
 
 enum { ALONE, TEXTS, SCORES };
 
-/* A place in the order of a sorted set. */
+/* An element of a sorted set's ordered index. */
 typedef struct {
     double score;
     Item *entry;
@@ -75,7 +75,7 @@ static inline PyObject *new_object(Text text)
     return PyBytes_FromStringAndSize(text.bytes, (Py_ssize_t)text.size);
 }
 
-/* members.c: return where the entry of a member is referred to, or NULL if there is none. */
+/* members.c: return the address of the pointer to a member's entry, or NULL if there is none. */
 Item **find_entry(const Members *table, PyObject *member);
 /* Remove an entry, but not from the order. `at` refers to it. */
 void free_entry(Members *table, Item **at);

@@ -29,11 +29,11 @@ LARGE: Final = 8192
 ABANDONED: Final[list[Any]] = getattr(kernel, "ABANDONED", [])
 """Large containers that have no other user. Their method ``drain`` frees them in steps."""
 _PLACE_BYTES: Final = 50 if sys.maxsize > 1 << 32 else 25
-"""The approximate memory of a place in a dict that grows."""
+"""The approximate memory of an entry in a growing dict."""
 _ORDERED_FROM: Final = 1024
-"""A table of this size starts its scan order, which would later delay the first step of a scan."""
+"""At this size a table builds its scan index. Building it later would delay the first step of a scan."""
 _FEW: Final = 32
-"""A ranked table of up to this size starts no lasting order, which would double its memory."""
+"""A ranked table of up to this size keeps no sorted index, which would double its memory."""
 _RANKED_BYTES: Final = 6 * _PLACE_BYTES
 """The approximate memory of an empty ranked table."""
 _WINDOW: Final = 256
@@ -47,7 +47,7 @@ class MemberTable(Generic[V]):
         self._has_texts = has_texts
         self._values: dict[bytes, V] = {}
         self._members: list[bytes] | None = None
-        """The members by their places. None until a method needs them."""
+        """The members by their positions. None until a method needs them."""
         self._places: dict[bytes, int] = {}
         self._scan_order: ScanOrder | None = None
         """None while the table is small and was not scanned."""
@@ -111,11 +111,11 @@ class MemberTable(Generic[V]):
         return self._members
 
     def member_at(self, place: int) -> bytes:
-        """Return the member at a place from 0 on, which random numbers choose."""
+        """Return the member at a zero-based position, for random sampling."""
         return self._all_members()[place]
 
     def pop_at(self, place: int) -> bytes:
-        """Remove and return the member at a place."""
+        """Remove and return the member at a position."""
         member = self._all_members()[place]
         self.discard(member)
         return member
@@ -253,7 +253,7 @@ class _Rest:
 
 MEMBER_TABLE: Final[type[MemberTable[Any]]] = getattr(kernel, "MemberTable", MemberTable)
 RANKED_TABLE: Final[type[RankedTable]] = getattr(kernel, "RankedTable", RankedTable)
-"""The classes of this build."""
+"""The classes in use: C in the compiled build, otherwise Python."""
 
 
 def ranked(scores: Iterable[tuple[bytes, float]]) -> RankedTable:

@@ -1,4 +1,4 @@
-/* A small set of texts, to find a name that comes twice. */
+/* A small set of strings, for detecting duplicates. */
 
 #include "snapshots.h"
 

@@ -4,7 +4,7 @@
  * offsets here. A hash has two entries for each field, a sorted set two for each member, in ascending order.
  *
  * `begin_change` copies the entries and leaves room before them. Each change replaces the bytes between two offsets.
- * `end_change` writes what stands around the entries.
+ * `end_change` writes the header and the trailer.
  */
 
 #include "snapshots.h"
@@ -130,7 +130,7 @@ static int next_string(const Pack *pack, size_t *position, Entry *entry)
     return 1;
 }
 
-/* Read the entry at `*position` and move behind it. Return 0 at the end. */
+/* Read the entry at `*position` and move past it. Return 0 at the end. */
 static int next(const Pack *pack, size_t *position, Entry *entry)
 {
     if (*position >= pack->last)
@@ -159,7 +159,7 @@ static PyObject *object_of(const Entry *entry)
                        : integer_text(entry->number);
 }
 
-/* Return the score in an entry. With an exception set, there is no memory. */
+/* Return the score in an entry. Sets an exception if memory runs out. */
 static double score_of(const Entry *entry)
 {
     char text[40] = "";
@@ -238,7 +238,7 @@ static size_t skip(const Pack *pack, size_t position, size_t count)
     return position;
 }
 
-/* Return where a field or member begins. A listpack is walked from its nearer end, by the sizes behind its entries. */
+/* Return where a field or member begins. A listpack is walked from its nearer end, by the sizes after its entries. */
 static size_t place_of(const Pack *pack, size_t index)
 {
     size_t behind = pack->count - index * entries_each(pack), position = pack->last;
@@ -366,7 +366,7 @@ int begin_change(Output *out, Pack *pack)
     return 1;
 }
 
-/* Put other bytes in the place of those between `start` and `end`. Like the next functions, return 0 with an exception set
+/* Replace the bytes between `start` and `end`. Like the next functions, return 0 with an exception set
  * if there is no memory. */
 static int splice(Output *out, Pack *pack, size_t start, size_t end, const uint8_t *bytes, size_t size)
 {
@@ -609,7 +609,7 @@ size_t end_change(Output *out, const Pack *pack)
 PyObject *packed_value(const uint8_t *bytes, size_t size)
 {
     PyTypeObject *type = (PyTypeObject *)PackedValue;
-    PyObject *value = type->tp_alloc(type, (Py_ssize_t)size); /* All zeros, with one behind the bytes. */
+    PyObject *value = type->tp_alloc(type, (Py_ssize_t)size); /* All zeros, with one after the bytes. */
     if (value) {
         /* The hash, which stands before the bytes, is not known yet: -1. */
         memset(PyBytes_AS_STRING(value) - sizeof(Py_hash_t), 0xFF, sizeof(Py_hash_t));

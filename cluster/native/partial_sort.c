@@ -36,7 +36,7 @@ static Pair *pivot_of(Pair *start, Py_ssize_t count)
                   median(right - 2 * step, right - step, right));
 }
 
-/* Move the pairs before `wanted` to their final places. Only the smaller part recurses, so the stack stays small.
+/* Move the pairs before `wanted` to their final positions. Only the smaller part recurses, so the stack stays small.
  * NaN equals every key, so the scans cannot cross. */
 static void sort(Pair *start, Pair *stop, const Pair *wanted)
 {

@@ -41,7 +41,7 @@ def first_of(keys: list[float], wanted: int) -> list[int]:
 
 
 def _sort(pairs: _Pairs, wanted: int) -> None:
-    """Move the first ``wanted`` pairs to their final places."""
+    """Move the first ``wanted`` pairs to their final positions."""
     parts = [(0, len(pairs))]
     while parts:
         start, stop = parts.pop()
@@ -65,7 +65,7 @@ def _partition(pairs: _Pairs, start: int, stop: int) -> tuple[int, int]:
     equal_end = low = start + 1
     equal_begin = high = stop - 1
     while True:
-        while low <= high and not pairs[low].key > pivot:  # NaN equals every key, as in the C.
+        while low <= high and not pairs[low].key > pivot:  # NaN equals every key, as in the C code.
             if not pairs[low].key < pivot:
                 pairs[equal_end], pairs[low] = pairs[low], pairs[equal_end]
                 equal_end += 1
@@ -116,4 +116,4 @@ def _median(pairs: _Pairs, a: int, b: int, c: int) -> int:
 
 
 FIRST_OF: Final = chosen("first_of", first_of)
-"""The function of this build."""
+"""The function in use: C in the compiled build, otherwise Python."""

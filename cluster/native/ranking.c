@@ -1,8 +1,8 @@
 /* The order of a sorted set: by score, and by member where scores are equal. members.py describes the methods.
  *
- * Chunks of up to MOST_PLACES places take the part of Redis's skip list. A place has a copy of the score, because a search
- * reads that faster than the entry. `sizes` has the number of places in each chunk. It is an array of its own, because
- * computing a rank adds many of them up.
+ * Chunks of up to MOST_PLACES places replace Redis's skip list. Each `Place` points to an entry and has a copy of the
+ * score, because a search reads that faster than the entry. `sizes` has the number of places in each chunk. It is an
+ * array of its own, because computing a rank adds many of them up.
  */
 
 #include "members.h"
@@ -41,7 +41,7 @@ static int is_below(const Members *table, const Place *place, const Bound *bound
     return order < 0 || (!order && bound->or_equal);
 }
 
-/* Return the first position that is not below the bound. It can be behind the last chunk. */
+/* Return the first position that is not below the bound. It can be after the last chunk. */
 static Position position_of(const Members *table, const Bound *bound)
 {
     const Order *order = &table->order;
@@ -125,7 +125,7 @@ static int move_places(Order *order, size_t from, uint32_t first, size_t to)
     return 1;
 }
 
-/* Make room in a full chunk, or before the first or behind the last one if the position is there: members often come in
+/* Make room in a full chunk, or before the first or after the last one if the position is there: members often come in
  * their order. Return 0 if there is no memory. */
 static int split(Order *order, Position *at)
 {

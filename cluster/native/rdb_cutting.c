@@ -1,4 +1,4 @@
-/* Keys of RDB files whose values stay as they are, for a program that passes them on. See rdb_entries.py. */
+/* Splits an RDB file into keys without decoding their values, for programs that forward them. See rdb_entries.py. */
 
 #include "snapshots.h"
 
@@ -7,7 +7,7 @@
 
 typedef struct {
     Input in;
-    uint64_t missing;       /* the bytes that a key lacks at least, if the input ends inside it */
+    uint64_t missing;       /* the minimum number of missing bytes, if the input ends inside a key */
     uint64_t size, members; /* as in the key's Entry */
 } Cut;
 
@@ -67,7 +67,7 @@ static int takes_opcode(Input *in, int opcode)
     return in->at < in->end && *in->at == opcode && in->at++;
 }
 
-/* Return the fields of the next key's Entry. Return NULL if the key is incomplete, damaged or rare. */
+/* Return the fields of the next key's Entry. Return NULL if the key is incomplete, corrupt or of a rare type. */
 static PyObject *cut_entry(Cut *cut, PyObject *database, PyObject *version)
 {
     Input *in = &cut->in;
@@ -111,6 +111,6 @@ PyObject *cut_entries(PyObject *Py_UNUSED(module), PyObject *arguments)
         Py_DECREF(entries);
         return NULL;
     }
-    PyErr_Clear(); /* The caller reads a damaged key again, and names the place. */
+    PyErr_Clear(); /* The caller parses a corrupt key again, and reports the offset. */
     return Py_BuildValue("(NnK)", entries, position, (unsigned long long)cut.missing);
 }

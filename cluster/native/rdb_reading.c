@@ -1,4 +1,4 @@
-/* Keys as they stand in RDB files, with strings and small collections as values. See rdb_reader.py. */
+/* Reads keys with strings and small collections as values from RDB files. See rdb_reader.py. */
 
 #include "snapshots.h"
 
@@ -11,9 +11,9 @@ PyObject *integer_text(int64_t number)
 }
 
 #define LANES 4
-static uint64_t steps[8 * LANES][256]; /* `steps[n][byte]` is the checksum of a byte with n zeros behind it. */
+static uint64_t steps[8 * LANES][256]; /* `steps[n][byte]` is the checksum of a byte with n zeros after it. */
 
-/* Return the checksum of eight bytes with some zeros behind them. */
+/* Return the checksum of eight bytes with some zeros after them. */
 static inline uint64_t crc_step(uint64_t crc, const uint8_t *at, int zeros)
 {
     uint64_t next = 0;
@@ -225,7 +225,7 @@ static PyObject *read_packed(Input *in, int content, const Limits *limits)
     return result;
 }
 
-/* Do the same for a set in a listpack, which Redis 7.2 and later write. It is packed in the layout of Redis 7.0. */
+/* Read a set in a listpack, which Redis 7.2 and later write. It is packed in the layout of Redis 7.0. */
 static PyObject *read_set_listpack(Input *in, const Limits *limits)
 {
     PyObject *blob = read_string(in), *result = NULL;
@@ -249,7 +249,7 @@ static PyObject *read_set_listpack(Input *in, const Limits *limits)
     return result;
 }
 
-/* Do the same for a hash with few fields that is too large for the compact encoding. */
+/* Read a hash with few fields that is too large for the compact encoding. */
 static PyObject *read_hash(Input *in, const Limits *compact)
 {
     uint64_t count;
@@ -342,6 +342,6 @@ PyObject *read_keys(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_
         Py_DECREF(entries);
         return NULL;
     }
-    PyErr_Clear(); /* The caller reads a damaged entry again, and names the place. */
+    PyErr_Clear(); /* The caller parses a corrupt entry again, and reports the offset. */
     return Py_BuildValue("(Nn)", entries, (Py_ssize_t)(behind - data));
 }

@@ -1,4 +1,4 @@
-/* Strings as they stand in RDB files. See rdb_strings.py. */
+/* The RDB encoding of strings. See rdb_strings.py. */
 
 #include "snapshots.h"
 
@@ -47,7 +47,7 @@ int append_string(Output *out, const uint8_t *text, size_t size, int compresses)
         }
     } else if (compresses && size >= COMPRESS_MIN_BYTES) {
         /* The header of a compressed string has two lengths. It must therefore save at least four bytes. The result is
-         * written behind the longest possible header, and then moved. */
+         * written after the longest possible header, and then moved. */
         if (!reserve(out, size + 1 + 2 * LENGTH_MAX_BYTES))
             return 0;
         to = out->bytes + out->size;

@@ -90,7 +90,7 @@ def _encode_one(text: bytes, compress: bool) -> bytes:
 
 
 def encode_strings_in_python(texts: Sequence[bytes], compress: bool) -> bytes:
-    """Encode several strings, one behind the other."""
+    """Encode several strings, one after the other."""
     heads = SMALL_LENGTHS
     # A text that is too short to compress and no integer only needs its length before it.
     if len(texts) > _FEW and max(map(len, texts)) < COMPRESS_MIN_BYTES and min(texts) >= b":":

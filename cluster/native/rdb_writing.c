@@ -1,4 +1,4 @@
-/* Keys with their values as they stand in RDB files. See RdbWriter.table in rdb_writer.py.
+/* Writes keys and values in RDB format. See RdbWriter.table in rdb_writer.py.
  *
  * Keys, strings and the elements of small collections are only read. Their reference counts stay unchanged, so that a
  * child process copies no page because of them. Large collections are left to the encoders in Python.
@@ -6,14 +6,14 @@
 
 #include "snapshots.h"
 
-/* What is the same for all keys. */
+/* Parameters shared by all keys. */
 typedef struct {
     PyObject *expires, *encoders, *settings, *compress_up_to;
     Py_ssize_t enough; /* Longer keys and values are left to the caller, who does not copy them. */
     int compresses;
 } Context;
 
-/* Write what stands before a value: the expiry, the type and the key. */
+/* Write what precedes a value: the expiry, the type and the key. */
 static int append_head(Output *out, int code, PyObject *key, const Context *context)
 {
     PyObject *expire_ms = PyDict_GET_SIZE(context->expires) ? PyDict_GetItemWithError(context->expires, key) : NULL;

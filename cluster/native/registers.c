@@ -27,7 +27,7 @@ PyObject *register_of(PyObject *module, PyObject *element)
     return PyLong_FromLong((hash & (REGISTERS - 1)) << 6 | (__builtin_ctzll(hash >> 14 | 1ULL << 50) + 1));
 }
 
-/* Return the length of the run at `*place`, and move behind its opcode. The zero byte behind the string may be read. */
+/* Return the length of the run at `*place`, and move past its opcode. The zero byte after the string may be read. */
 static inline long next_run(const char *content, size_t *place)
 {
     uint8_t code = content[(*place)++];
@@ -103,7 +103,7 @@ PyObject *count_ranks(PyObject *module, PyObject *registers)
 {
     if (!ARE_REGISTERS(registers))
         return PyErr_Format(PyExc_TypeError, "count_ranks() takes registers");
-    uint16_t counts[64] = {REGISTERS}, lanes[8][64] = {{0}}; /* Neighbours count apart, so that none waits for another. */
+    uint16_t counts[64] = {REGISTERS}, lanes[8][64] = {{0}}; /* Separate lanes avoid data dependencies. */
     for (const char *at = PyBytes_AS_STRING(registers), *end = at + REGISTERS; at < end; at += 8)
         if (memcmp(at, "\0\0\0\0\0\0\0", 8))
 #pragma GCC unroll 8

@@ -56,8 +56,8 @@ def register_of(element: bytes) -> int:
 def find_run(content: bytearray, index: int) -> tuple[int, int, int, int] | None:
     """Find the opcode that covers a register.
 
-    Returns its place, its first register, the length of its run and the place of the opcode before it (or -1). Returns
-    None if there is none.
+    Returns its position, its first register, the length of its run and the position of the opcode before it (or -1).
+    Returns None if there is none.
     """
     spans = content.translate(_SPANS)
     end = len(content)
@@ -149,4 +149,4 @@ FIND_RUN: Final[Callable[[bytearray, int], tuple[int, int, int, int] | None]] = 
 MERGE_REGISTERS: Final[Callable[[bytes, bytes | bytearray], bytes | None]] = chosen("merge_registers", merge_registers)
 PACK_REGISTERS: Final = chosen("pack_registers", pack_registers)
 COUNT_RANKS: Final[Callable[[bytes], list[int]]] = chosen("count_ranks", count_ranks)
-"""The functions of this build."""
+"""The functions in use: C in the compiled build, otherwise Python."""

@@ -14,7 +14,8 @@
 #define NAMES 4096
 #define NAME_LENGTH_MAX 24
 
-/* Return the number in a header such as "$5\r\n" and move *position behind it; return -1 if the header is not usual. */
+/* Return the number in a header such as "$5\r\n" and move *position past it; return -1 if the header is not canonical.
+ */
 static inline long read_header(const char **position, char kind, long most)
 {
     const char *at = *position;
@@ -88,8 +89,9 @@ PyObject *share_names(PyObject *module, PyObject *shared)
     Py_RETURN_NONE;
 }
 
-/* Return a new reference to an argument: to the one at the same place in the request before, if they are equal. The name
- * of a command is a shared one if possible. */
+/* Return a new reference to an argument: to the one at the same position in the request before, if they are equal. The
+ * name of a command is a shared one if possible.
+ */
 static inline PyObject *make_argument(const char *text, long length, PyObject *previous, long place)
 {
     if (previous != NULL && place < PyList_GET_SIZE(previous)) {
@@ -107,7 +109,7 @@ static inline PyObject *make_argument(const char *text, long length, PyObject *p
     return new_text(text, length);
 }
 
-/* Read one request and move *position behind it. Return a new list, or NULL: with an exception if memory is short,
+/* Read one request and move *position past it. Return a new list, or NULL: with an exception if memory is short,
  * without one if the request is not complete and usual. */
 static PyObject *read_request(const char **position, const char *end, PyObject *previous)
 {
@@ -179,7 +181,7 @@ static inline size_t bulk_size(size_t length)
     return 1 + digits_of(length) + 2 + length + 2;
 }
 
-/* Write a header such as "$5\r\n" and return the position behind it. */
+/* Write a header such as "$5\r\n" and return the position after it. */
 static inline char *write_header(char *to, char kind, uint64_t number)
 {
     *to++ = kind;
@@ -338,7 +340,7 @@ PyObject *format_double(PyObject *module, PyObject *number)
     return double_text(value);
 }
 
-/* crc_table[n][b] is the CRC of the byte b and n zero bytes. With it, four bytes need no wait for one another. */
+/* crc_table[n][b] is the CRC of the byte b and n zero bytes. With it, four bytes are processed in parallel. */
 static uint16_t crc_table[4][256];
 
 void prepare_requests(void)

@@ -34,7 +34,7 @@ struct context {
 #define TEXT_MAX 64
 #define TEXTS 64
 
-/* The outcome of the last call: a reply and two NULLs, or an exception as its type, value and traceback. The next call
+/* The result of the last call: a reply and two NULLs, or an exception as its type, value and traceback. The next call
  * frees it, so that a call takes the GIL only once. */
 static PyObject *left[3];
 
@@ -94,7 +94,7 @@ static PyObject *command_of(lua_State *L, int count, int has_short_doubles)
     return argv;
 }
 
-/* Run a command, whose outcome comes to `left`. Return False if the arguments are unusual. */
+/* Run a command and store its result in `left`. Return False if the arguments need the slow path. */
 static int run(lua_State *L, const struct context *context, int count)
 {
     PyGILState_STATE gil = PyGILState_Ensure();
@@ -112,7 +112,7 @@ static int run(lua_State *L, const struct context *context, int count)
     return has_run;
 }
 
-/* Return the number in a line such as ":-5\r\n" and move *position behind the line. */
+/* Return the number in a line such as ":-5\r\n" and move *position past the line. */
 static long long read_number(const char **position)
 {
     const char *at = *position + 1;
@@ -124,7 +124,7 @@ static long long read_number(const char **position)
     return is_negative ? 0 - number : number;
 }
 
-/* Push the value of the reply at this position. Return the position behind it, or NULL for types of RESP3, errors and
+/* Push the value of the reply at this position. Return the position after it, or NULL for types of RESP3, errors and
  * deep arrays. */
 static const char *push_value(lua_State *L, const char *at, int depth)
 {

@@ -13,7 +13,7 @@ from cluster.native import kernel
 
 @functools.cache
 def _connect(connect_lua: Callable[..., None], lua_library: str) -> bool:
-    """Give the C the addresses of Lua's functions; return whether they exist. ctypes leaves cycles, so do it once."""
+    """Pass the addresses of Lua's functions to C; return whether they exist. ctypes leaves cycles, so do it once."""
     try:
         lua = ctypes.CDLL(lua_library)
         connect_lua(lambda name: ctypes.cast(getattr(lua, name), ctypes.c_void_p).value)
@@ -23,7 +23,7 @@ def _connect(connect_lua: Callable[..., None], lua_library: str) -> bool:
 
 
 def load_functions(lua_library: str, loadlib: Callable[[bytes, bytes], Any]) -> dict[bytes, Any]:
-    """Load the C into an interpreter with Lua's ``package.loadlib``. Return its functions by name.
+    """Load the C code into an interpreter with Lua's ``package.loadlib``. Return its functions by name.
 
     Return none if this build has no C, or if this lupa does not export Lua's functions.
     """

@@ -1,9 +1,10 @@
 /* cjson.encode and cjson.decode in C, for usual documents and the default options.
  *
- * The reference is scripting/libraries/cjson.lua. It also does what these functions refuse by returning nothing: errors,
- * deep nesting, sparse arrays, and keys of other types. Their arguments are the value or the text, and cjson.null.
+ * The reference is scripting/libraries/cjson.lua. It also does what these functions refuse by returning nothing:
+ * errors, deep nesting, sparse arrays, and keys of other types. Their arguments are the value or the text, and
+ * cjson.null.
  *
- * They run without the GIL. Lua owns all their memory, so its errors may jump over them.
+ * They run without the GIL. Lua owns all their memory, so its errors may longjmp past them.
  */
 
 #include "lua_api.h"
@@ -11,8 +12,8 @@
 #define DEPTH_MAX 32 /* as in cjson.lua */
 #define SLOTS_MAX (3 * DEPTH_MAX + 8)
 #define SMALL_BYTES 8192
-#define OUTPUT_MAX (16 << 20) /* Tables that share parts can have an endless text. The hook can interrupt the reference. */
-#define JSON_NULL 2 /* its place on the stack */
+#define OUTPUT_MAX (16 << 20) /* Shared subtables can make the output huge, and only Lua code is interruptible. */
+#define JSON_NULL 2 /* its position on the stack */
 
 static const char ESCAPED[] = "\"\\/\b\t\n\f\r", LETTERS[] = "\"\\/btnfr";
 
@@ -88,7 +89,7 @@ FOR_LUA int to_json(lua_State *L)
     return 0;
 }
 
-/* The readers return the position behind what they have read, or NULL. They stop at the zero that ends a Lua string. */
+/* The readers return the position after what they have read, or NULL. They stop at the zero that ends a Lua string. */
 
 static inline const char *skip_blanks(const char *at)
 {

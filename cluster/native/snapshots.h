@@ -1,6 +1,6 @@
-/* What the files for snapshots share: classes, a buffer for output, and integers as texts.
+/* Shared by the C files for snapshots: classes, a buffer for output, and integers as texts.
  *
- * Input may be damaged on purpose. Every read is checked against the end of its buffer, and no stated length leads to
+ * Input may be malicious. Every read is checked against the end of its buffer, and no stated length leads to
  * an allocation that the input does not justify.
  *
  * Functions that write do not change the reference counts of keys, elements and texts, so that the child process of a
@@ -52,7 +52,7 @@ int measure_listpack(const uint8_t *data, size_t size, int content, size_t *coun
 /* listpack.c: the part of next_entry() for all but small integers and short texts. */
 int next_wide_entry(const uint8_t *data, size_t last, size_t *position, Entry *entry);
 
-/* Read the entry at `*position` and move behind it. Return 0 if it is damaged. `last` is the place of the end mark. */
+/* Read the entry at `*position` and move past it. Return 0 if it is corrupt. `last` is the position of the end mark. */
 static inline int next_entry(const uint8_t *data, size_t last, size_t *position, Entry *entry)
 {
     const uint8_t *at = data + *position;
@@ -68,9 +68,9 @@ typedef struct {
     const uint8_t *at, *end;
 } Input;
 
-/* reading.c: read a length. Return 0 if the input ends before, or if it is no length. */
+/* rdb_reading.c: read a length. Return 0 if the input ends before, or if it is no length. */
 int read_length(Input *in, uint64_t *length);
-/* Read a string in any of its forms. Return NULL if it is incomplete or damaged, perhaps with an exception set. */
+/* Read a string in any of its forms. Return NULL if it is incomplete or corrupt, perhaps with an exception set. */
 PyObject *read_string(Input *in);
 
 /* packed.c: return a packed value of these bytes. */
@@ -123,8 +123,9 @@ static inline int append_bytes(Output *out, const void *bytes, size_t size)
     return 1;
 }
 
-/* writing.c: write the keys of a dict from `position` on, until there are `enough` bytes or `write` leaves a key to the
- * caller. Return (bytes, number of keys, next position or -1 at the end, key or None, value or None). */
+/* rdb_writing.c: write the keys of a dict from `position` on, until there are `enough` bytes or `write` leaves a key to
+ * the caller. Return (bytes, number of keys, next position or -1 at the end, key or None, value or None).
+ */
 typedef enum { FAILED, WRITTEN, LEFT } Outcome;
 typedef Outcome Writer(Output *out, PyObject *key, PyObject *value, const void *context);
 PyObject *encode_table(PyObject *table, Py_ssize_t position, size_t enough, Writer *write, const void *context);
@@ -196,7 +197,7 @@ static inline size_t put_signed(uint8_t *to, int64_t number)
     return number < 0 ? 1 + put_digits(to + 1, 0 - (uint64_t)number) : put_digits(to, (uint64_t)number);
 }
 
-/* Append a header such as "$5\r\n", and reserve `following` bytes behind it. */
+/* Append a header such as "$5\r\n", and reserve `following` bytes after it. */
 static inline int append_header(Output *out, char kind, size_t number, size_t following)
 {
     if (!reserve(out, 1 + INT64_TEXT_MAX_BYTES + 2 + following))
@@ -245,8 +246,9 @@ static inline int parse_integer(const uint8_t *text, size_t size, int64_t *numbe
     return 1;
 }
 
-/* strings.c: append a string in the shortest of its forms, given as bytes, as a text or as an integer. These functions
- * and the next ones return 0, with an exception set, if there is no memory. */
+/* rdb_strings.c: append a string in the shortest of its forms, given as bytes, as a text or as an integer. These
+ * functions and the next ones return 0, with an exception set, if there is no memory.
+ */
 int append_string(Output *out, const uint8_t *text, size_t size, int compresses);
 int append_text(Output *out, PyObject *text, int compresses);
 int append_number(Output *out, PyObject *value);
@@ -284,7 +286,7 @@ int kind_of(const Pack *pack);
 size_t packed_size(const Pack *pack);
 /* Return the text of a field, True for the member of a set, the score of a member, or None. */
 PyObject *packed_item(const Pack *pack, PyObject *name);
-/* Return `count` fields or members from a place on, each followed by its text or score. */
+/* Return `count` fields or members from a position on, each followed by its text or score. */
 PyObject *packed_entries(const Pack *pack, size_t first, size_t count);
 PyObject *packed_rank(const Pack *pack, PyObject *member);
 /* Return the indexes of all equal elements of a list. */
@@ -299,7 +301,7 @@ int begin_change(Output *out, Pack *pack);
 /* These return how many fields or members are new, or -1 with an exception set. */
 Py_ssize_t set_fields(Output *out, Pack *pack, PyObject *const *words, Py_ssize_t count, PyObject *settings);
 Py_ssize_t add_members(Output *out, Pack *pack, PyObject *const *members, Py_ssize_t count, PyObject *settings);
-/* Insert each element behind the first `before` ones, or at the end. */
+/* Insert each element after the first `before` ones, or at the end. */
 int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t count, size_t before);
 /* Return 1 if a list is within list-max-listpack-size, which is `setting`. */
 int is_small_list(const Pack *pack, long long setting);

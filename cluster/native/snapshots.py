@@ -27,10 +27,11 @@ _ENTRY_OVERHEAD_BYTES: Final = 8
 def read_keys_in_python(
     data: bytes, position: int, most: int, _limits: Any, _uses: Any = None
 ) -> tuple[list[Any], int]:
-    """Return up to ``most`` keys, each with its value and expiry time, and the position behind them.
+    """Return up to ``most`` keys, each with its value and expiry time, and the position after them.
 
-    Reading stops at a key that is incomplete, damaged or rare. The C packs the collections within the limits.
-    If ``uses`` is a list, the C also reads keys with an idle time or a frequency, and adds both with the key to it.
+    Reading stops at a key that is incomplete, corrupt or of a rare type. The C code packs the collections within the
+    limits. If ``uses`` is a list, the C code also reads keys with an idle time or a frequency, and adds both with the
+    key to it.
     """
     keys: list[Any] = []
     size = len(data)
@@ -76,7 +77,7 @@ def _elements(pieces: list[Piece]) -> Iterator[bytes]:
 
 
 def list_bounds_in_python(pieces: list[Piece], node_bytes: int, node_entries: int) -> list[int]:
-    """Return the end of each node that a list has in a file. 0 entries are no limit."""
+    """Return the end of each node that a list has in a file. An entry limit of 0 means none."""
     bounds: list[int] = []
     position = size = count = 0
     for element in _elements(pieces):
@@ -108,7 +109,7 @@ def _unpack_nothing(_packed: PackedValue) -> list[Any]:
 read_keys: Final = chosen("read_keys", read_keys_in_python)
 cut_entries: Final = chosen("cut_entries", _cut_nothing)
 """``cut_entries(data, position, most, database, version)`` returns the fields of the next usual keys as in
-rdb_entries.py, the position behind them, and the bytes that the following key is known to lack."""
+rdb_entries.py, the position after them, and the bytes that the following key is known to lack."""
 rdb_runs: Final = runs_of(chosen("encode_entries", None))
 """``rdb_runs(values, expires, chunk_bytes, compress_up_to, encoders, settings)`` encodes keys for an RDB file."""
 command_runs: Final = runs_of(chosen("encode_commands", None))
@@ -117,7 +118,7 @@ list_bounds: Final = chosen("list_bounds", list_bounds_in_python)
 list_node: Final = chosen("list_node", list_node_in_python)
 packed_nodes: Final = chosen("packed_nodes", _no_nodes)
 """``packed_nodes(listpack)`` returns the elements as packed nodes of a list, each with its size. It returns None if the
-listpack is damaged, or if its elements are few or long."""
+listpack is corrupt, or if its elements are few or long."""
 pack_entries: Final = chosen("pack_entries", _pack_nothing)
 """``pack_entries(code, entries)`` returns a collection as keyspace/packed.py lays it out; None if it stays unpacked."""
 unpack_entries: Final = chosen("unpack_entries", _unpack_nothing)

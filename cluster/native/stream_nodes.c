@@ -1,10 +1,11 @@
-/* The type StreamNode: consecutive entries of a stream, stored as in a file. cluster/keyspace/stream_nodes.py is the
- * reference and describes the methods.
+/* The type StreamNode: consecutive entries of a stream, stored as in a file. stream_nodes.py is the reference and
+ * describes the methods.
  *
- * `bytes` is the node's listpack without its frame and its first two items, which are the numbers of live and of deleted
- * entries. It begins with the number of the master's fields, their names and a zero. Each entry then has its flags, its id
- * as two differences to the master's, its values, and the number of these items. An entry with other fields than the
- * master's has their number and names, too. A position is the place of an entry in `bytes`. See t_stream.c.
+ * `bytes` is the node's listpack without its frame and its first two items, which are the numbers of live and of
+ * deleted entries. It begins with the number of the master entry's fields, their names and a zero. Each entry then has
+ * its flags, its id as two differences to the master's, its values, and the number of these items. An entry with other
+ * fields than the master's has their number and names, too. A position is the place of an entry in `bytes`. See
+ * t_stream.c.
  */
 
 #include "snapshots.h"
@@ -25,7 +26,7 @@ typedef struct {
     Id master, last;
     uint8_t *bytes;
     size_t size, room;
-    size_t head;  /* the size of what stands before the first entry */
+    size_t head;  /* the size of the header before the first entry */
     size_t items; /* of the listpack, without the two numbers */
     size_t field_count;
     Py_ssize_t count, dead_count;
@@ -36,7 +37,7 @@ typedef struct {
 typedef struct {
     unsigned flags;
     Id id;
-    size_t field_count, texts, next; /* the places of the first text and of the next entry */
+    size_t field_count, texts, next; /* the positions of the first text and of the next entry */
 } Row;
 
 static PyTypeObject NodeType;
@@ -340,7 +341,7 @@ static int append_word(Output *out, PyObject *word)
     return append_entry(out, (uint8_t *)PyBytes_AS_STRING(word), (size_t)PyBytes_GET_SIZE(word));
 }
 
-/* Return whether an entry has the same fields as the master. */
+/* Return whether an entry has the same fields as the node's master entry. */
 static int shares_fields(const Node *node, PyObject *pairs)
 {
     size_t place = 0, count = (size_t)PyList_GET_SIZE(pairs) / 2;

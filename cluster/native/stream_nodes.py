@@ -56,7 +56,7 @@ class StreamNode:
     def __init__(self, master_id: int, fields: list[bytes]) -> None:
         self.master_id = master_id
         self.fields = fields
-        """The names of the master's fields."""
+        """The field names of the node's master entry."""
         self.entries: list[tuple[int, list[bytes]]] = []
         """The id of each entry, and its fields and values, alternating."""
         self.dead: set[int] = set()
@@ -111,7 +111,7 @@ class StreamNode:
         return True
 
     def shares_fields(self, pairs: list[bytes]) -> bool:
-        """Return whether an entry has the same fields as the master."""
+        """Return whether an entry has the same fields as the node's master entry."""
         return pairs[::2] == self.fields
 
     def span(self, start: int, end: int, most: int, backwards: bool) -> list[int]:
@@ -154,17 +154,18 @@ class StreamNode:
         return self._memory_bytes
 
     def pack(self) -> bytes:
-        """Return the node's listpack. Only the C can do it: see stream_layout.node_listpack."""
+        """Return the node's listpack. Only the C code can do it: see stream_layout.node_listpack."""
         raise NotImplementedError
 
     @staticmethod
     def unpack(master_id: int, listpack: bytes, least_id: int) -> StreamNode | None:
         """Return the node that a file contains, or None if it has to be read entry by entry.
 
-        The C returns a node if the listpack is exactly as Redis writes it and no live id is less than ``least_id``.
+        The C code returns a node if the listpack is exactly as Redis writes it and no live id is less than
+        ``least_id``.
         """
         return None
 
 
 STREAM_NODE: Final[type[StreamNode]] = getattr(kernel, "StreamNode", StreamNode)
-"""The class of this build."""
+"""The class in use: C in the compiled build, otherwise Python."""

@@ -11,9 +11,9 @@
  *
  * In cluster mode, a `Link` before each entry connects the keys of a slot.
  *
- * An entry with an object has that object's size behind it. `lent` has the keys whose objects may have changed.
+ * An entry with an object has that object's size after it. `lent` has the keys whose objects may have changed.
  *
- * An entry knows its place in the index and in `expiries`. Values are released when the table is consistent again,
+ * An entry knows its position in the index and in `expiries`. Values are released when the table is consistent again,
  * because that can run Python code.
  */
 
@@ -40,7 +40,7 @@ typedef struct Item {
     struct Item *next; /* in the same bucket */
     uint32_t hash, place;
     uint32_t use;    /* when the key was last used, in ticks; with IS_COUNTER, a minute << 8 | counter */
-    uint32_t expiry; /* the place in `expiries` + 1, or 0 */
+    uint32_t expiry; /* the position in `expiries` + 1, or 0 */
     uint32_t key_size;
     uint16_t value_size;
     uint8_t flags;
@@ -194,7 +194,7 @@ static inline void note_use(Clock *clock, Item *entry)
     set_counter(clock, entry, counter);
 }
 
-/* Return how good a victim the entry is. */
+/* Return the eviction score of an entry. Higher scores are evicted first. */
 static uint32_t score_of(const Clock *clock, const Item *entry)
 {
     return clock->counts_uses ? (uint32_t)(MOST_COUNT - counter_of(clock, entry)) : idle_ticks(clock, entry);
@@ -237,7 +237,7 @@ static inline void put_expiry(Expiry *expiries, size_t place, Expiry expiry)
     expiry.entry->expiry = (uint32_t)place + 1;
 }
 
-/* Put an expiry time where it belongs. The place is free. */
+/* Sift an expiry time to its position in the heap, starting from a vacant one. */
 static void settle_expiry(const Table *table, size_t place, Expiry expiry)
 {
     Expiry *expiries = EXPIRIES(table);
@@ -270,7 +270,7 @@ static inline void count_expiry(Table *table, const Item *entry, int change)
         *count += (uint32_t)change;
 }
 
-/* Take a place out of the heap. Return the place that becomes free, which is the first behind the heap. */
+/* Remove an element from the heap. Return the index that becomes free, which is the first after the heap. */
 static inline size_t leave_heap(Table *table, size_t place)
 {
     if (place < --table->in_heap)
@@ -297,7 +297,7 @@ static inline int is_due(const Table *table, const Item *entry)
 
 /* Entries ------------------------------------------------------------------------------------------------------------ */
 
-/* Return where the entry of a key is referred to, or NULL if there is none. */
+/* Return the address of the pointer to a key's entry, or NULL if there is none. */
 static Item **find(const Table *table, PyObject *key)
 {
     uint32_t hash = (uint32_t)PyObject_Hash(key);
@@ -356,7 +356,7 @@ static Held held_by(const Item *entry)
     return held;
 }
 
-/* Note that others have the object of a key, which may be NULL, and may change it. Return 0 if there is no memory. */
+/* Mark a key for remeasuring: callers may modify its object, which may be NULL. Return 0 if there is no memory. */
 static inline int lend(Table *table, PyObject *key, PyObject *object)
 {
     return !object || PyBytes_Check(object) || !PySet_Add(table->lent, key);
@@ -367,13 +367,13 @@ static inline PyObject *lent_value(Table *table, PyObject *key, const Item *entr
     return lend(table, key, held_by(entry).object) ? value_of(entry) : NULL;
 }
 
-/* Note a key if its value is large. Return 0 if there is no memory. */
+/* Record a key if its value is large. Return 0 if there is no memory. */
 static inline int note_size(Table *table, PyObject *key, const Held *held)
 {
     return !held->object || held->bytes < LARGE_BYTES || !PySet_Add(table->large, key);
 }
 
-/* Count the present size of a key's object. Return 0 with an exception set if that fails. */
+/* Count the current size of a key's object. Return 0 with an exception set if that fails. */
 static int count_again(Table *table, PyObject *key)
 {
     Item **at = find(table, key);
@@ -386,7 +386,8 @@ static int count_again(Table *table, PyObject *key)
                          : PyObject_CallMethodOneArg(held.object, memory_name, size_samples);
     held.bytes = size ? PyLong_AsSize_t(size) : (size_t)-1;
     Py_XDECREF(size);
-    if (held.bytes != (size_t)-1 && (at = find(table, key)) && held_by(*at).object == held.object) { /* Python has run. */
+    /* Look the key up again, because Python code may have changed the table. */
+    if (held.bytes != (size_t)-1 && (at = find(table, key)) && held_by(*at).object == held.object) {
         table->index.bytes += held.bytes - held_by(*at).bytes;
         memcpy((*at)->bytes + (*at)->key_size, &held, sizeof held);
         note_size(table, key, &held);
@@ -452,7 +453,7 @@ static int change_value(Table *table, Item **at, const Value *value)
             if (link_of(entry)->next)
                 link_of(link_of(entry)->next)->previous = entry;
         }
-        table->index.bytes += rounded(size) - size_before; /* It can be less: unsigned numbers wrap. */
+        table->index.bytes += rounded(size) - size_before; /* May be negative: unsigned arithmetic wraps. */
     }
     write_value(table, entry, value);
     table->index.bytes -= before.bytes;
@@ -648,8 +649,9 @@ static PyObject *drain(Table *table, PyObject *limit)
 
 /* Methods: small collections ----------------------------------------------------------------------------------------- */
 
-/* Open the packed value of an entry for a method on collections of one kind. Otherwise return 0, and set what the method
- * returns: the value if it is another collection, else NotImplemented. Note a use of the key. */
+/* Open the packed value of an entry for a method on collections of one kind. Otherwise return 0, and set what the
+ * method returns: the value if it is another collection, else NotImplemented. Record an access to the key.
+ */
 static int open_value(Table *table, PyObject *key, Item *entry, int kind, Pack *pack, PyObject **other)
 {
     int is_packed = entry && (entry->flags & KIND) == PACKED;
@@ -717,7 +719,7 @@ static PyObject *below(Table *table, PyObject *const *args, Py_ssize_t nargs)
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(count);
 }
 
-/* Convert two indexes to a place and a number of fields or members. Negative ones count from the end. */
+/* Convert two indexes to a position and a number of fields or members. Negative ones count from the end. */
 static int read_span(const Pack *pack, PyObject *const *indexes, size_t *first, size_t *count)
 {
     long long start = PyLong_AsLongLong(indexes[0]), end = PyLong_AsLongLong(indexes[1]);

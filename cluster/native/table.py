@@ -40,7 +40,7 @@ SORTED_SET: Final = 5
 FIRST_COUNT: Final = 5  # LFU_INIT_VAL
 MOST_COUNT: Final = 255
 LARGE_BYTES: Final = 1 << 18
-"""A table knows the keys whose values take this much memory."""
+"""A table tracks the keys whose values take at least this much memory."""
 _ENTRY_BYTES: Final = 240 + NAME_BYTES
 _EXPIRY_BYTES: Final = 170
 """The memory of a key and of an expiry time in the dicts of this table, on average."""
@@ -67,7 +67,7 @@ class PlainText(bytes):
 
 
 class KeyClock:
-    """The present time, and the settings for LFU, for all tables of a keyspace."""
+    """The current time, and the settings for LFU, for all tables of a keyspace."""
 
     def __init__(self, seed: int) -> None:
         self.now_ms = 0
@@ -75,14 +75,14 @@ class KeyClock:
         self.counts_uses = False
         """True under an LFU policy: keys then have counters, and otherwise the times of their last use."""
         self.notes_uses = True
-        """False while commands run whose uses of keys leave no trace (CLIENT NO-TOUCH)."""
+        """False while key accesses must not update LRU or LFU data (CLIENT NO-TOUCH)."""
         self.log_factor = 10
         self.decay_minutes = 1
         self.rng = random.Random(seed)
         self._recent: list[bytes] = []
 
     def begin_command(self) -> None:
-        """Count the next uses as new ones. A command may look a key up several times, and its counter grows once."""
+        """Start a new command. A key's LFU counter grows once per command, however often the key is looked up."""
         self._recent.clear()
 
     def _is_first_use(self, key: bytes) -> bool:
@@ -98,12 +98,12 @@ class Table:
     """The keys of one database."""
 
     def __init__(self, clock: KeyClock, has_slots: bool) -> None:
-        """``has_slots``: keep the keys of each hash slot findable."""
+        """``has_slots``: index the keys by hash slot."""
         self._clock = clock
         self._values: dict[bytes, Any] = {}
         self._keys: list[bytes] = []
         self._places: dict[bytes, int] = {}
-        """The place of each key in ``_keys``. Both are empty until a method needs them, to save memory."""
+        """The position of each key in ``_keys``. Both are empty until a method needs them, to save memory."""
         self._long_keys: dict[bytes, bytes] = {}
         """The shared copy of each long key."""
         self._removed_bytes = 0
@@ -112,18 +112,21 @@ class Table:
         self._uses: dict[bytes, tuple[int, int | None]] = {}
         """The time of each key's last use, and the counter that it had then, if it has one."""
         self._first_use = (clock.now_ms, None)
-        """The use of the keys that are not in ``_uses``."""
+        """The default access record, for keys that are not in ``_uses``."""
         self._expiries: dict[bytes, int] = {}
         self._heap: list[tuple[int, bytes]] = []
         """The expiry times in the order of a heap, with some that are no longer valid."""
         self._slots: dict[int, dict[bytes, None]] | None = {} if has_slots else None
         self._parked: dict[bytes, None] = {}
         self._slot_expiring: dict[int, int] | None = None
-        """The number of expiring keys in each slot, while they are counted. It is void for those in ``_uncounted``."""
+        """The number of expiring keys in each slot, while they are counted.
+
+        It is invalid for those in ``_uncounted``.
+        """
         self._uncounted: dict[int, None] = {}
         self._large: dict[bytes, None] = {}  # An empty dict is smaller than an empty set.
         self._most_keys = 0
-        """The most keys that a removal has left since the dicts were made."""
+        """The maximum number of keys that a removal has left since the dicts were made."""
         self._bytes = 0
         self._sizes: dict[bytes, int] = {}
         """The memory that ``_bytes`` has for each value that can change."""
@@ -176,18 +179,21 @@ class Table:
         return EXPIRED if at_ms is not None and at_ms < self._clock.now_ms else self.peek(key)
 
     def read(self, key: bytes) -> Any:
-        """Do the same as :meth:`look`, and note a use of the key."""
+        """Like :meth:`look`, and record an access to the key."""
         value = self.look(key)
         if value is not None and value is not EXPIRED:
             self._note_use(key)
         return value
 
     def open(self, key: bytes, kind: int) -> Any:
-        """Do the same as :meth:`read`, but return True for a packed collection of this kind."""
+        """Like :meth:`read`, but return True for a packed collection of this kind."""
         return self.read(key)
 
     def put(self, key: bytes, value: Any, keeps_expiry: bool = False) -> bool:
-        """Store a value, and note a use of the key. Return True if this removed an expiry time that has passed."""
+        """Store a value, and record an access to the key.
+
+        Return True if this removed an expiry time that has passed.
+        """
         at_ms = None if keeps_expiry else self._expiries.pop(key, None)
         if at_ms is not None and (self._parked or self._slot_expiring is not None):
             self._expiry_removed(key)
@@ -294,9 +300,9 @@ class Table:
 
     # Small collections --------------------------------------------------------------------------------------
     #
-    # The table in C reads and changes them in their packed form, and notes a use of the key. If the key has another
-    # collection, these methods return that. For a string and, except where new keys are created, for a missing or
-    # expired key, they return NotImplemented. So they do if the changed collection would be too large to be packed.
+    # The table in C reads and changes them in their packed form, and records an access to the key. If the key has
+    # another collection, these methods return that. For a string and, except where new keys are created, for a missing
+    # or expired key, they return NotImplemented. So they do if the changed collection would be too large to be packed.
     # This table packs none.
 
     def size(self, key: bytes, kind: int) -> Any:
@@ -424,7 +430,7 @@ class Table:
         return count
 
     def park(self, key: bytes) -> None:
-        """Park a key until :meth:`unpark` or the removal of its expiry time. Ignore a key that has no such time."""
+        """Exclude a key from active expiry until :meth:`unpark` or the removal of its TTL. Ignore a key without TTL."""
         if key in self._expiries:
             self._parked[self._long_keys.get(key, key)] = None
 
@@ -485,8 +491,8 @@ class Table:
     def victim(self, expiring: bool, samples: int) -> tuple[int, bytes] | None:
         """Return the best victim among random keys, with its score, or None if there is no key.
 
-        The score is higher the longer the key was not used, or the less often. The C also remembers the best keys of
-        earlier calls, as Redis does.
+        The score is higher the longer the key was not used, or the less often. The C code also remembers the best keys
+        of earlier calls, as Redis does.
         """
         found = [key for _ in range(max(samples, 1)) if (key := self.random_key(expiring)) is not None]
         return max((self._score(key), key) for key in found) if found else None
@@ -515,7 +521,7 @@ class Table:
         return max(counter - (minutes // decay if decay else 0), 0)
 
     def set_use(self, key: bytes, idle_ms: int | None, frequency: int | None) -> None:
-        """Set what the present policy needs of a key's last use, if it is given."""
+        """Set a key's idle time or LFU counter, whichever the current policy uses, if it is given."""
         if key in self._values and self._clock.counts_uses and frequency is not None:
             self._set_use(key, self._clock.now_ms, frequency)
         elif key in self._values and not self._clock.counts_uses and idle_ms is not None:
@@ -546,11 +552,11 @@ class Table:
         return self._scan_order.scan(cursor, count)
 
     def part(self, first: int, count: int) -> tuple[dict[bytes, Any], dict[bytes, int]]:
-        """Return the values and the expiry times of ``count`` keys from a place on; fewer at the end."""
+        """Return the values and the expiry times of ``count`` keys from a position on; fewer at the end."""
         return self._part_of(self._all_keys()[first : first + count])
 
     def keys_with(self, text: bytes, first: int, count: int) -> list[bytes]:
-        """Return those of ``count`` keys from a place on that contain ``text``."""
+        """Return those of ``count`` keys from a position on that contain ``text``."""
         return [key for key in self._all_keys()[first : first + count] if text in key]
 
     def slots_part(self, slots: list[int]) -> tuple[dict[bytes, Any], dict[bytes, int]]:
@@ -597,10 +603,10 @@ class Table:
         return len(requests)
 
     def look_ahead_in(self, request: list[bytes], first: int, step: int) -> int:
-        """Do the same for one request with many keys: the arguments ``first``, ``first + step`` and so on."""
+        """Prefetch for one request with many keys: the arguments ``first``, ``first + step`` and so on."""
         return len(request)
 
 
 TABLE: Final[type[Table]] = getattr(kernel, "Table", Table)
 KEY_CLOCK: Final[type[KeyClock]] = getattr(kernel, "KeyClock", KeyClock)
-"""The classes of this build."""
+"""The classes in use: C in the compiled build, otherwise Python."""

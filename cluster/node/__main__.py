@@ -13,7 +13,7 @@ _ON_WINDOWS: Final = (
     "Hashslot does not run on Windows, because its servers need fork and Unix sockets. "
     "Run the tests or the command in WSL 2, or in a Linux container."
 )
-"""The message of hashslot/programs.py. The server does not import the kit."""
+"""A copy of the message in hashslot/programs.py, because the server does not import that package."""
 
 
 def main() -> None:

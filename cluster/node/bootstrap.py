@@ -43,7 +43,7 @@ class BootstrapAdapter:
         self.zones = EvenZones(self._ctx, lambda: server.search is not None and server.search.progress.lacks_keys)
         self._asked: set[str] = set()
         self._logged, self._calm_ms = "", self._ctx.now_ms
-        """The last trouble in the log, and the last time at which there was none, or the log got one."""
+        """The last logged problem, and the time at which the node was last healthy or last logged a problem."""
         self._threads = trio.Semaphore(LOOKUPS_MAX)
         self._on_other_module = self._ctx.handlers[MessageType.MODULE]
         self._ctx.handlers[MessageType.MODULE] = self._on_module

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 KEEP_ALIVE_MS: Final = 10
-"""The least time between two calls of ``ClusterBus.keep_alive``, by which the cluster engine detects stalls of half a
+"""The minimum time between two calls of ``ClusterBus.keep_alive``, by which the cluster engine detects stalls of half a
 second and more."""
 
 
@@ -33,7 +33,7 @@ class EventLoop:
         self.has_migrations = False
         """True while the engine for atomic slot migrations must see the end of each event-loop iteration."""
         self.export_writes: Callable[[list[tuple[int, list[bytes]]]], None] | None = None
-        """The function that takes all effects while slots move to another node."""
+        """The function that receives all propagated commands while slots are migrating to another node."""
         self.rests = False
         """True while the server is idle and its cron runs once a second. The next request calls ``Cron.end_rest``."""
         self._kept_alive_ms = 0

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 CONNECTIONS_MAX: Final = 8
-"""The most connections to one node. Further requests wait."""
+"""The maximum number of connections to one node. Further requests wait."""
 IDLE_MS: Final = 30_000
 """The time between two closings of all idle connections."""
 

@@ -157,9 +157,9 @@ class Server:
         self.bus: ClusterBus | None = None
         """The cluster bus: performs the effects of ``engine`` and saves nodes.conf."""
         self.durable: DurableMode | None = None
-        """The adapter for durable writes; None while they are off. Only the way of a request tests it."""
+        """The adapter for durable writes; None while they are off. Only the request path checks it."""
         self.mode_changes: DurableMode | None = None
-        """The same adapter at all times in cluster mode, for the orders that turn durable writes on."""
+        """The same adapter, always set in cluster mode, for the commands that turn durable writes on."""
         self.shard: ShardHooks = ShardHooks()
         self.migrations: MigrationAdapter | None = None
         """The adapter for atomic slot migrations; None when cluster mode is off."""
@@ -171,7 +171,7 @@ class Server:
         """Returns ``sharing``, which shares indexes from then on. Only for cluster mode."""
         self.peer_requests = PeerRequests(self)
         self.events: EventLog | None = None
-        """The last failovers, moves and changes of nodes; None when cluster mode is off."""
+        """The recent failovers, slot migrations and membership changes; None when cluster mode is off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)
         self.faults = Faults(self)
         self.sentinel: Any = None
@@ -201,7 +201,7 @@ class Server:
         self.memory_overview = partial(overview, self)
         """Returns the memory usage by purpose, as MEMORY STATS and INFO show it."""
         self.topologies: dict[object, tuple[object, bytes]] = {}
-        """The last replies of CLUSTER SLOTS and SHARDS for each kind of client, with the facts that they show."""
+        """The cached replies of CLUSTER SLOTS and SHARDS for each kind of client, with the state that they reflect."""
         self.debug = DebugSettings()
         self.metrics: MetricsPort | None = None
         """The HTTP port for metrics and probes; None while it is off."""
@@ -218,7 +218,7 @@ class Server:
         self.aof: AppendOnlyFile = AppendOnlyFile(self.keyspace, self.settings, self.saving.saver, self.aof_adapter)
         self.aof_waits: AofWaits = AofWaits(self)
         self.erase_guard: EraseGuard = EraseGuard(self)
-        """The door through which this node erases keys on its own, and the files in which it has kept some."""
+        """Writes and manages safety snapshots of the keys that this node discards on its own."""
 
         # It counts the buffers of all parts above.
         self.memory_limit = MemoryLimit(self)

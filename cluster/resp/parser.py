@@ -37,7 +37,7 @@ MAX_ARGUMENTS: Final = 2**31 - 1
 UNAUTHENTICATED_MAX_ARGUMENTS: Final = 10
 UNAUTHENTICATED_MAX_BULK_BYTES: Final = 16 * 1024
 
-# The usual spellings of headers, which are looked up and not parsed.
+# The canonical forms of headers, which are looked up and not parsed.
 BULK_SIZES: Final = {b"$%d" % size: size for size in range(2048)}
 ARGUMENT_COUNTS: Final = {b"*%d" % count: count for count in range(1, 1025)}
 
@@ -71,7 +71,7 @@ class RequestParser:
     """The parser of a connection.
 
     ``feed`` returns all complete requests. ``next`` returns one at a time. Use ``next`` while a request may change the
-    meaning of the bytes behind it (AUTH), or may prevent later requests from running (the client is blocked, paused or
+    meaning of the bytes after it (AUTH), or may prevent later requests from running (the client is blocked, paused or
     being closed). Do not mix the two: after ``next``, call ``next()`` until it returns None, or ``feed(b"")``.
 
     ``error`` is set after the requests before the invalid bytes have been returned. The caller then sends ``-ERR
@@ -104,7 +104,7 @@ class RequestParser:
         self.pending = False
         """True while there is input that belongs to no returned request."""
         self.is_exact = False
-        """True if the last ``feed`` took a chunk of whole requests in their usual spelling and nothing else. The chunk
+        """True if the last ``feed`` took a chunk of whole requests in their canonical form and nothing else. The chunk
         is then the same as the encoding of its requests, so it can be passed on instead."""
         self._buffer = b""
         self._position = 0
@@ -150,7 +150,7 @@ class RequestParser:
     def receive(self, data: bytes) -> None:
         """Store ``data`` for later, while the client may not run commands."""
         if self.error is not None or not data:
-            return  # Input behind an error is never read.
+            return  # Input after an error is never read.
         if self._position == len(self._buffer) and not self._backlog:
             self._buffer = data
             self._position = 0

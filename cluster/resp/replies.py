@@ -15,10 +15,10 @@ from typing import Any, Final
 from cluster.errors import HashslotError
 
 REPLY_BYTES_MAX: Final = 1 << 30
-"""The default for the most bytes of one reply."""
+"""The default for the maximum number of bytes of one reply."""
 LINE_BYTES_MAX: Final = 64 * 1024
 ELEMENTS_MAX: Final = 10_000_000
-"""The most elements of all arrays of one reply together."""
+"""The maximum number of elements of all arrays of one reply together."""
 NESTING_MAX: Final = 100
 
 
@@ -33,7 +33,7 @@ class InvalidReply(HashslotError):
 
 
 class _Mark:
-    """The type of the values that stand for no reply."""
+    """The type of the sentinel values that are not replies."""
 
 
 INCOMPLETE: Final = _Mark()

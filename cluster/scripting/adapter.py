@@ -34,7 +34,7 @@ class ScriptAdapter(Protocol):
         """Count an error that the script returns."""
 
     def note_error(self) -> None:
-        """Note an error that the script returns but that was counted before."""
+        """Record an error that the script returns but that was counted before."""
 
     def interrupt(self) -> int | None:
         """Decide whether the running script must end. Lua calls this periodically.

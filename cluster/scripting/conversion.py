@@ -91,7 +91,7 @@ def _argument_of(value: Any, has_short_doubles: bool) -> bytes | None:
 
 
 def _nan(value: float) -> bytes:
-    """Format NaN as C does: the result of 0/0 has its sign bit set on most processors."""
+    """Format NaN as C does: the result of 0/0 has its sign bit set on most CPUs."""
     return b"-nan" if math.copysign(1.0, value) < 0 else b"nan"
 
 

@@ -101,7 +101,7 @@ class Console(Protocol):
         """Return how long the script has run since it began or last continued."""
 
     def resumed(self) -> None:
-        """Note that the script continues after a stop."""
+        """Record that the script continues after a stop."""
 
 
 class _Broken(Exception):

@@ -100,7 +100,7 @@ class FailedOddly:
 
 
 Outcome = bytes | int | float | None | Reply | Failed | FailedOddly
-"""The result of a script. A simple value stands for itself."""
+"""The result of a script. A simple value is returned unwrapped."""
 
 
 class LuaMissing(Exception):

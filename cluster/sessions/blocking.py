@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 _BAD_TIMEOUT: Final = b"ERR timeout is not a float or out of range"
 _LONGEST_SLEEP_MS: Final = 1000
-"""A client that waits for a time looks at least so often, because commands and the clock can change that time."""
+"""The longest sleep of a client that waits for a point in time, which commands and clock changes can move."""
 _RETRY_MS: Final = 100
 
 
@@ -72,7 +72,7 @@ class KeyWaiter:
         self.serve = serve
         self.is_write = is_write
         self.if_gone = if_gone
-        """Returns the error when a key no longer has ``value_type``, given whether it exists. None: wait on."""
+        """Returns the error when a key no longer has ``value_type``, given whether it exists. None: stay blocked."""
         self.destination = destination
         """A further key to which ``serve`` writes."""
         self.timer: Timer | None = None
@@ -136,7 +136,7 @@ class BlockingTable:
         )
 
     def wake_in_time(self, waiter: KeyWaiter, time_left_ms: Callable[[bytes], int]) -> None:
-        """Serve a blocked client also without a change, as soon as one of its keys has no time left."""
+        """Set a timer that retries a blocked client when one of its keys becomes due, even if no key changes."""
         sleep_ms: int = _LONGEST_SLEEP_MS
         for key in waiter.keys:
             left_ms = time_left_ms(key)
@@ -195,7 +195,7 @@ class BlockingTable:
     # Serving --------------------------------------------------------------------------------------------------
 
     def key_changed(self, database: Database, key: bytes) -> None:
-        """Note that a key changed. This is the observer of the keyspace."""
+        """Record that a key changed. This is the observer of the keyspace."""
         place = (database.index, key)
         if place in self.waiters and not database.keyspace.hidden.has_key(key):
             self.ready[place] = None
@@ -268,7 +268,7 @@ class BlockingTable:
         if denial is not None:
             server.access.note_denial(client, denial.reason, denial.subject(argv))
             if client.blocked is not None:
-                client.blocked.uncounted = None  # A rejected command is no call.
+                client.blocked.uncounted = None  # A rejected command does not count as a call.
             raise CommandError(denial.reply_text())
 
     def _source(self, waiter: KeyWaiter, key: bytes) -> bytes:
@@ -318,7 +318,7 @@ class BlockingTable:
             self._send_away(waiter, outcome)
 
     def _redirect_readers(self, cluster: ClusterState, index: int, key: bytes, slot: int) -> None:
-        """Route the readers of a stream again that is gone, because the stream may be on another node now.
+        """Reroute the clients blocked on a deleted stream, because it may have migrated to another node.
 
         XREAD of several streams waits until the slot has moved, because it would get TRYAGAIN until then. Clients that
         wait for a list or a sorted set do so too: their keys do not exist, so none of them moves.
@@ -361,7 +361,7 @@ def pop_first(client: Session, pop: Pop) -> bytes | None:
 
 
 def pop_or_block(client: Session, pop: Pop, timeout_ms: int) -> bytes | None:
-    """Do the same as :func:`pop_first`, but block the client if there are no elements. A timeout of 0 is none."""
+    """Like :func:`pop_first`, but block the client if there are no elements. A timeout of 0 is none."""
     reply = pop_first(client, pop)
     if reply is not None:
         return reply

@@ -48,7 +48,7 @@ class Subscriptions:
         self.text_bytes = 0
         """The memory of the texts of all names."""
         self.is_of_guest = False
-        """True if the client has subscribed without a login, to hear a Sentinel. The table omits such a client."""
+        """True if the client subscribed to Sentinel events without authenticating. The channel table omits it."""
 
     def count(self, kind: Kind) -> int:
         """Return the number of subscriptions of a kind."""
@@ -106,7 +106,7 @@ class ChannelTable:
     # Subscribing ----------------------------------------------------------------------------------------------
 
     def add(self, client: Session, kind: Kind, name: bytes, *, is_guest: bool = False) -> None:
-        """Subscribe a client; does nothing if it is already subscribed. A guest gets no published message."""
+        """Subscribe a client, unless it is subscribed already. An unauthenticated one gets no published messages."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
             client.subscriptions.is_of_guest = is_guest

@@ -38,10 +38,9 @@ BACKPORTED_FROM_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember"), ("zrange",)),
     **dict.fromkeys(("vlinks", "vrandmember", "vsim"), ("zrange",)),
 }
-"""The commands of Redis 8.0 that a compatibility mode has besides its own, each with the commands whose permissions it
-needs.
+"""The backported commands of Redis 8.0, each with the commands whose permissions it needs.
 
-ACL rules cannot name them: Redis 7.0 could not read such rules.
+ACL rules cannot name them, because Redis 7.0 could not load such rules.
 """
 BACKPORTED_FROM_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
     "delex": ("get", "del"),
@@ -68,7 +67,7 @@ STAND_INS_OF_MODULES: Final[dict[str, tuple[str, ...]]] = {
 RESTORE-ASKING and SORT_RO stand for @dangerous: they are in that category, and rules seldom name them.
 """
 ONLY_REPLICATED: Final = ("trimslots",)
-"""The commands of Redis 8.8 that only a master or a file may use."""
+"""The commands of Redis 8.8 that only a master or an AOF may use."""
 BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 """Commands that take more arguments than their record says, because they have an option of Redis 8.0."""
 

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 
 def loopback_stand_in(settings: Settings, local_address: str) -> str:
-    """Return the address that a client is told in place of a loopback address; empty if it is told that one.
+    """Return the address to show a client instead of a loopback address; empty if no substitution applies.
 
-    With ``cluster-members``, that is the address at which the client has reached this machine. A loopback address that
-    the operator has written stays, because published ports of a container can make it right.
+    With ``cluster-members``, this is the address at which the client reached this machine. A loopback address that the
+    operator configured is kept, because it can be correct with a container's published ports.
     """
     if not names_a_machine(settings.cluster_members) or is_loopback(settings.cluster_announce_ip):
         return ""

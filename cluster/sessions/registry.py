@@ -280,7 +280,7 @@ class Command:
         return argument_count == self.arity if self.arity > 0 else argument_count >= -self.arity
 
     def note_durations(self, total_ns: int, calls: int, in_histogram: bool) -> None:
-        """Add the time of ``calls`` runs; equal commands of a pipeline are booked with their average."""
+        """Add the time of ``calls`` runs; equal commands of a pipeline are recorded with their average."""
         self.nanoseconds += total_ns
         if in_histogram and calls:
             each_ns = total_ns if calls == 1 else total_ns // calls
@@ -363,7 +363,7 @@ class CommandTable:
         self.by_spelling: dict[bytes, Command] = dict(self.by_name)
         self.by_spelling.update((name.upper(), row) for name, row in self.by_name.items())
         self.of_other_compat_modes: dict[bytes, Command] = {}
-        """Commands that clients cannot use, by their full name. A master or a file may still have them."""
+        """Commands that clients cannot use, by their full name. A master or an AOF may still have them."""
 
     def find(self, name: bytes) -> Command | None:
         """Return the row of a top-level command, in any case, or None."""
@@ -489,7 +489,7 @@ def _records_of_redis_8_8(names: Iterable[str]) -> list[list[Any]]:
 
 
 def load_command_table(compat_mode: str, *, is_strict: bool = False) -> CommandTable:
-    """Import every command module and join its handlers to the metadata. A strict table borrows no commands."""
+    """Import every command module and join its handlers to the metadata. A strict table has no backported commands."""
     for module in _HANDLER_MODULES:
         importlib.import_module(module)
     declared = dict(_declarations)

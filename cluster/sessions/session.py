@@ -116,11 +116,11 @@ class BlockedState:
         """The reason for the wait, one of these.
 
         ``wait``, ``list``, ``zset``, ``stream`` (CLIENT_UNBLOCK_KINDS); ``shutdown``; ``migrate`` (until the target has
-        loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked or put
-        off: its queued requests run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
-        connection is the link of an atomic slot migration); ``backup`` (until a child has written more of its
-        snapshot); ``sharing`` (until other nodes have a change of users, functions or indexes); ``shards`` (until the
-        other masters have answered a query); ``query`` (until the last piece of a long query).
+        loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked or deferred:
+        its queued requests run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the connection is the
+        link of an atomic slot migration); ``backup`` (until a child has written more of its snapshot); ``sharing``
+        (until other nodes have a change of users, functions or indexes); ``shards`` (until the other masters have
+        answered a query); ``query`` (until the last time slice of a long query).
         """
         self.deadline_ms = deadline_ms
         self.on_timeout = on_timeout
@@ -256,7 +256,7 @@ class Session:
         self.is_master_link = False
         self.is_monitor = False
         self.is_plain = False
-        """True for a client of the simple port, which sees a server without cluster mode. RESET keeps it."""
+        """True for a client of the plain port, which sees a server without cluster mode. RESET keeps it."""
         self.is_script = False
         """True for the session that runs the commands of scripts."""
         self.subscriptions: Subscriptions | None = None
@@ -343,7 +343,7 @@ class Session:
         return Trigger(cause, command, self.user.name.decode("utf-8", "surrogateescape"), self.address)
 
     def set_durable(self, is_durable: bool) -> None:
-        """Apply CLIENT DURABLE. Replies to earlier requests keep their promise."""
+        """Apply CLIENT DURABLE. Replies to earlier requests keep their durability guarantee."""
         self.is_durable_once = self.is_durable_once or self.is_durable
         self.is_durable = is_durable
 
@@ -363,11 +363,11 @@ class Session:
         return False
 
     def is_shown_replica(self) -> bool:
-        """Return whether a replica proxies this client, and cluster-simple-replica-role lets the client know that."""
+        """Return whether a replica proxies this client, and cluster-plain-replica-role lets the client know that."""
         return False
 
     def sees_cluster(self) -> bool:
-        """Return whether the node is in cluster mode, and this client is not one of the simple port."""
+        """Return whether the node is in cluster mode, and this client did not connect to the plain port."""
         return self.server.cluster is not None and not self.is_plain
 
     def uses_second_port(self) -> bool:
@@ -375,7 +375,7 @@ class Session:
         return self.server.settings.tls_cluster != self.uses_tls
 
     def may_use_redis_8_8(self) -> bool:
-        """Return whether this client has the options of Redis 8.8. A master and a file always have them."""
+        """Return whether this client has the options of Redis 8.8. A master and an AOF always have them."""
         settings = self.server.settings
         return self.is_master_link or (
             settings.compat_mode.borrows_from_redis_8_8 and not settings.strict_compatibility
@@ -424,4 +424,4 @@ class ExchangeListener(Protocol):
         """Take the next answers."""
 
     def failed(self, failure: bytes) -> None:
-        """Take note that the exchange has ended early. ``failure`` is the error for the client."""
+        """Handle an exchange that has ended early. ``failure`` is the error for the client."""

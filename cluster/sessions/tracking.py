@@ -167,7 +167,7 @@ class TrackingTable:
     # The client whose command runs ----------------------------------------------------------------------------
 
     def begin_command(self, client: Session) -> None:
-        """Note that the following changes are made by this client."""
+        """Record that the following changes are made by this client."""
         self._current = client
 
     def send_pending(self) -> None:

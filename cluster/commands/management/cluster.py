@@ -281,7 +281,7 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
 
 @command("trimslots", metadata=Metadata(-5, "write", "keyspace dangerous"))
 def trimslots(client: Session, argv: list[bytes]) -> bytes:
-    """Handle TRIMSLOTS RANGES <count> <first> <last> …, which a master of Redis 8.8 sends after a slot migration."""
+    """Handle TRIMSLOTS RANGES <count> <first> <last> …, which a Redis 8.8 master sends after a slot migration."""
     cluster_state(client)
     if argv[1].upper() != b"RANGES" or 2 * parse_integer(argv[2]) != len(argv) - 3:
         raise CommandError(errors.SYNTAX)
@@ -345,7 +345,7 @@ def cluster_replicate(client: Session, argv: list[bytes]) -> bytes:
 def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER FAILOVER [FORCE|TAKEOVER]."""
     operations = cluster_operations(client)
-    # A master of Valkey shuts down, and names its successor.
+    # A Valkey master is shutting down, and names the replica that should take over.
     if client.is_master_link and argv[-2].lower() == b"replicaid":
         if _node_id(argv[-1]) != cluster_state(client).myself.node_id:
             return OK

@@ -29,7 +29,7 @@ _EVENTS: Final = Metadata(
 def cluster_events(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER EVENTS [version]: reply with the Unix time in ms, the version of the events, and their lines.
 
-    If the client names the present version, the reply has no lines.
+    If the client names the current version, the reply has no lines.
     """
     server = client.server
     if server.events is None:

@@ -83,7 +83,7 @@ def _encode(engine: MigrationEngine, entry: Entry, my_id: str) -> tuple[int, byt
 
 
 _encode_final: Final = lru_cache(maxsize=ENDED_MAX)(_encode)
-"""Tools ask many times a second, and the reports of ended moves do not change."""
+"""The encoder for finished migrations. It caches, because CLIs poll many times a second."""
 
 
 def _report(engine: MigrationEngine, entry: Entry, my_id: str) -> dict[str, str | int]:
@@ -114,7 +114,7 @@ def _unix_s(monotonic_ms: int) -> int:
 
 
 def _progress(entry: Entry, job: Job | None) -> dict[str, int]:
-    """Return the progress of the present copy. Bytes are memory, at the average size of a key."""
+    """Return the progress of the current transfer. Bytes are estimated from the average memory of a key."""
     is_copying = entry.phase in (Phase.EXPORTING, Phase.IMPORTING)
     is_copied = entry.phase in (Phase.GRANTED, Phase.RELEASED, Phase.COMPLETE, Phase.SUCCESS)
     link = None if job is None else job.link
@@ -127,7 +127,7 @@ def _progress(entry: Entry, job: Job | None) -> dict[str, int]:
         bytes_done = bytes_total * keys_done // max(keys_total, 1)
         if is_copying and keys_done:
             remaining_ms = (clock.monotonic_ms() - job.began_ms) * (keys_total - keys_done) // keys_done
-    elif link is not None and not entry.is_export:  # A source of Valkey names no size.
+    elif link is not None and not entry.is_export:  # A Valkey source does not announce the size.
         keys_done, bytes_done = link.keys, link.data_bytes
     return {
         "keys_total": keys_total,

@@ -173,7 +173,7 @@ class Reporter:
 def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
     """Return the reply of CLUSTER SLOTS or SHARDS. It is cached until the state that it shows changes.
 
-    ``routing_version`` stands for the slots and the replicas of all nodes.
+    ``routing_version`` changes with the slots and the replicas of all nodes.
     """
     server = client.server
     settings, replication = server.settings, server.replication.state

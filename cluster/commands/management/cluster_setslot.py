@@ -135,7 +135,7 @@ def _timeout_ms(options: list[bytes]) -> int:
 
 
 def _replicas_that_follow(client: Session) -> list[Replica]:
-    """Return the replicas that run CLUSTER SETSLOT; none if a replica of Redis would get it too."""
+    """Return the replicas that run CLUSTER SETSLOT; none if a Redis replica would get it too."""
     replicas = client.server.replication.feed.replicas
     if any(replica.announced.family is Family.REDIS for replica in replicas):
         return []
@@ -143,7 +143,7 @@ def _replicas_that_follow(client: Session) -> list[Replica]:
 
 
 def _try_out(client: Session, order: Callable[[], object], scope: Scope | None) -> None:
-    """Raise CommandError if the order would be refused. Change nothing."""
+    """Validate an operation without applying it. Raises CommandError if it would be refused."""
     assert client.server.engine is not None
     checkpoint = client.server.engine.checkpoint(scope)
     try:

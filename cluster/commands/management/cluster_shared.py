@@ -63,7 +63,7 @@ def refuse_during_move(client: Session, ranges: Iterable[tuple[int, int]] = ((0,
     if not cluster_state(client).myself.is_master:
         return
     slots = ranges_to_bits(ranges)
-    if migrations.engine.unfilled & slots:  # The source would find the slots at a third node, and delete the only copy.
+    if migrations.engine.unfilled & slots:  # The source would see a third owner, and delete the only copy.
         raise CommandError(b"ERR Slot import in progress.")
     for entry in migrations.engine.ledger.open.values():
         if entry.slots & slots:

@@ -46,7 +46,7 @@ def cluster_syncslots(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _follow(client: Session, word: bytes, words: list[bytes]) -> None:
-    """Take a command of Valkey's stream or append-only file. Both also have the messages of the link."""
+    """Apply a command from Valkey's replication stream or AOF. Both also contain the migration link's messages."""
     records = client.server.ledger_records
     if word == wire.ESTABLISH:
         has_source = b"source" in map(bytes.lower, words)  # The base of an append-only file has none.

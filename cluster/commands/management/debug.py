@@ -304,7 +304,7 @@ def _object(client: Session, arguments: list[bytes]) -> bytes:
         raise CommandError(errors.NO_SUCH_KEY)
     serialized = len(dump(value, client.server.settings)) - 11
     idle_ms = client.db.idle_ms(arguments[0])
-    # A string is a new object at each look. The database keeps its address, as Redis's object does.
+    # Each lookup creates a new string object. Use the database's address, which is stable like that of a Redis object.
     return simple(
         b"Value at:%#x refcount:%d encoding:%b serializedlength:%d lru:%d lru_seconds_idle:%d"
         % (

@@ -21,7 +21,7 @@ from cluster.sessions.registry import Command, command
 from cluster.sessions.session import Session
 
 _KEPT_REPLIES: Final = 2048
-"""Room for the replies about all commands in both protocols. The metadata of a row never changes."""
+"""The cache size, enough for all commands in both protocols. The metadata of a command never changes."""
 
 
 def _statuses(proto: Encoder, words: list[str]) -> bytes:

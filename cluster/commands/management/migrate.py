@@ -36,7 +36,7 @@ DEFAULT_TIMEOUT_MS: Final = 1000
 TIMEOUT_MS_MAX: Final = 2**31 - 1
 NO_KEY: Final = simple(b"NOKEY")
 SLICE_KEYS: Final = 64
-"""The most keys in one slice."""
+"""The maximum number of keys in a slice, which is a batch of keys that are sent and deleted together."""
 SLICE_BYTES: Final = 64 * 1024
 """A slice gets no further key after so many bytes."""
 SLICE_MS: Final = 2
@@ -69,11 +69,14 @@ class Migration:
         self.credentials = credentials
         """The arguments of AUTH or AUTH2: a password, or a user and a password."""
         self.refusals: dict[bytes, int] = {}
-        """How often the target has refused each hash with expiring fields. Its family is unknown, so it gets the
-        format of our own first, and then the other one."""
+        """How often the target has refused each hash with expiring fields.
+
+        Redis and Valkey serialize these differently, and the target may be either. MIGRATE therefore tries the format
+        of this node's compatibility mode first, and then the other one.
+        """
 
     def tries_again(self, key: bytes) -> bool:
-        """Note that the target has refused a key; return whether to send it in the other format."""
+        """Record that the target has refused a key; return whether to send it in the other format."""
         if key in self.refusals:
             self.refusals[key] += 1
         return self.refusals.get(key) == 1
@@ -173,10 +176,10 @@ class _Slice:
         self.steps: Steps | None = None
         """For a large value, which is moved in pieces: the steps that are left."""
         self.missing = len(keys)
-        """The number of answers that are still to come, for a large value those of the present step."""
+        """The number of answers that are still to come, for a large value those of the current step."""
         self.step_answers: list[bytes] = []
         self.hold: set[int] = set()
-        """The slots to which writes wait."""
+        """The slots whose writes are paused."""
 
 
 def _next_slice(
@@ -387,7 +390,7 @@ class _SlicedMigration:
         self._send_more()
 
     def _send_more(self) -> None:
-        """Send slices until enough are under way. End the command if none is."""
+        """Send slices until enough are in flight. Finish the command if none is."""
         while self._left and len(self._under_way) < SLICES_UNDER_WAY:
             if self._under_way and self._under_way[-1].steps is not None:
                 break  # Its further pieces are to be sent first.
@@ -439,7 +442,7 @@ class _SlicedMigration:
             requests = steps.send(answers)
         except StopIteration as end:
             outcome: bytes | None = end.value
-        except RuntimeError:  # The iteration over a collection that has changed.
+        except RuntimeError:  # The collection changed during the iteration.
             outcome = b"ERR the value has changed"
         else:
             current.missing = len(requests)

@@ -53,7 +53,7 @@ def replicaof(client: Session, argv: list[bytes]) -> bytes:
     is_no_one = argv[1].lower() == b"no" and argv[2].lower() == b"one"
     if server.settings.cluster_enabled:
         if is_no_one and client.is_plain:
-            return OK  # The plain port shows a master, and a master has nothing to do.
+            return OK  # To clients of the plain port this node is a master already.
         raise CommandError(b"ERR REPLICAOF not allowed in cluster mode.")
     if replication.state.failover is not FailoverState.NONE:
         raise CommandError(b"ERR REPLICAOF not allowed while failing over.")

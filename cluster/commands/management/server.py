@@ -54,7 +54,7 @@ def config_set(client: Session, argv: list[bytes]) -> bytes | None:
         pairs.append((argv[index], argv[index + 1]))
         if server.config.is_sensitive(argv[index]):
             client.redact(argv, index + 1)
-    client.redact_after(argv, b"cluster-token")  # Without quotes, further tokens stand in the place of names.
+    client.redact_after(argv, b"cluster-token")  # Further unquoted tokens are parsed as directive names.
     loading = server.loader.progress is not None  # True also while the old data set is served.
     old_password = server.settings.requirepass
     if server.config.set(pairs, is_local_client=client.is_local(), loading=loading):

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from cluster.keyspace.database import Database
 
 _FEW_PLACES: Final = 8
-"""For more places, one reading of a whole packed collection is faster than a search for each."""
+"""For more positions than this, decoding a whole packed collection once is faster than seeking to each."""
 
 
 class Collection:
@@ -38,7 +38,7 @@ class Collection:
         return self.db.unpacked_value(self.key) if self._may_change else unpack(self.db.table.peek(self.key))
 
     def _packed_at(self, kind: int, width: int, places: list[int]) -> list[Any]:
-        """Return the entries of the packed collection at some places. Each place has ``width`` entries."""
+        """Return the entries of the packed collection at some positions. Each position has ``width`` entries."""
         table = self.db.table
         if len(places) <= _FEW_PLACES:
             parts: list[list[Any]] = [table.entries(self.key, kind, place, place) for place in places]
@@ -58,5 +58,5 @@ class Collection:
             db.notify(self._event_class, event, self.key)
 
     def _shrunk(self, event: bytes, count: int) -> None:
-        """Do the same after a removal. The key of an empty collection must be gone already."""
+        """Signal a removal, like :meth:`changed`. If the collection is now empty, its key must already be deleted."""
         self.db.members_removed(self.key, count, self._event_class, event)

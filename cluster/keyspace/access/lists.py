@@ -122,7 +122,7 @@ class List(Collection):
         return element
 
     def pop_many(self, left: bool, count: int) -> list[bytes]:
-        """Do the same for up to ``count`` elements, the outermost one first. ``count`` is positive."""
+        """Pop up to ``count`` elements, the outermost one first. ``count`` is positive."""
         value = self._value
         if value is not None:
             taken = value.pop_many_left(count) if left else value.pop_many_right(count)

@@ -62,7 +62,7 @@ class Set(Collection):
         return self.members() if self._value is None else self._value
 
     def slice(self, start: int, stop: int) -> list[bytes]:
-        """Return a part of :meth:`members`, without listing the members behind it."""
+        """Return a part of :meth:`members`, without listing the members after it."""
         return self.members()[start:stop] if self._value is None else list(islice(self._value, start, stop))
 
     def searchable(self) -> Distinct:

@@ -96,7 +96,7 @@ class SortedSet(Collection):
         return cursor, [entry for item in found for entry in item]
 
     def at_places(self, places: list[int]) -> Window:
-        """Return the members that random numbers choose. Each member has one place below :meth:`size`."""
+        """Return the members at these positions, for random sampling. Positions are below :meth:`size`."""
         if self._value is not None:
             table = self._value.scores
             members = [table.member_at(place) for place in places]

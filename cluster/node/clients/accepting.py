@@ -39,10 +39,7 @@ _PROTECTED_MODE: Final = (
 _LOCALHOST: Final = "127.0.0.1"
 _RETRY_MS: Final = 100
 ACCEPTS_MAX: Final = 128
-"""The most connections that one event-loop iteration accepts.
-
-Redis's 1,000 would keep the heartbeats of the node waiting.
-"""
+"""The maximum number of accepts per event-loop iteration. Redis's 1,000 would delay the node's heartbeats."""
 MAX_CLIENTS: Final = b"ERR max number of clients reached"
 _MAX_CLIENTS_IN_CLUSTER: Final = b"ERR max number of clients + cluster connections reached"
 

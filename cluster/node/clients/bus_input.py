@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from cluster.node.clients.reactor import Reactor
 
 GAP_NS: Final = 1_000_000
-"""After a longer pause between two batches of publications, a wait of LINGER_S would probably be in vain."""
+"""After a longer pause between two batches of Pub/Sub messages, a wait of LINGER_S would probably be in vain."""
 BURST_NS: Final = 5_000_000
 """The time after which the task begins no further wait."""
 
@@ -33,7 +33,7 @@ class BusInput:
         self._share = TimeShare(client_ns, 0)
         self._reactor = reactor
         self._published_ns = -GAP_NS
-        """The end of the last batch with publications."""
+        """The end of the last batch with Pub/Sub messages."""
         self._both: Poller | None = None
         """The poller that watches the pollers of the bus and of the reactor. The first wait creates it."""
 

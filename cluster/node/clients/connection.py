@@ -67,7 +67,7 @@ class Client(Session):
         self.held_bytes = 0
         """The size of the replies that wait for a majority of a durable shard."""
         self.is_proxied = False
-        """True if another node passes the connection on. The addresses are then those of that node's client."""
+        """True if another node proxies the connection. The addresses are then those of that node's client."""
         self.proxy_node_id = ""
         """The id of that node, if it has named itself."""
         self.is_set_aside = False

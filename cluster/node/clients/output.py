@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from cluster.replication.replica import Replica
 
 SEND_BYTES_MAX: Final = 1024 * 1024
-"""The most that is sent to one client before other clients are served."""
+"""The maximum that is sent to one client before other clients are served."""
 LARGE_BYTES: Final = 64 * 1024
-"""Sending more than this to one client is a piece of work of its own."""
+"""Sending more than this to one client counts as a separate unit of work in the time slice."""
 
 
 class Output:

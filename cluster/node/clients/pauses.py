@@ -33,7 +33,7 @@ class ClientPauses:
         self._held_slots: list[set[int]] = []
         """The slots from which a MIGRATE is moving keys. Writes to them wait."""
         self.paused_slots = 0
-        """A bit for each slot whose writes wait for the switch of an atomic slot migration."""
+        """A bit for each slot whose writes wait for the ownership transfer of an atomic slot migration."""
         self.closed_slots = 0
         """A bit for each slot whose requests wait until the target of an atomic slot migration has claimed it."""
 

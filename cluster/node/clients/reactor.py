@@ -58,15 +58,14 @@ AFTER_SHORT_READ: Final = READ_BYTES - 1
 """The read size after one short read. It may have been the rest of a pipeline that the first, small read cut off. Only
 after another one are small requests expected again, so that the next pipeline is read at once."""
 ITERATION_NS: Final = 2_000_000
-"""The time after which an event-loop iteration serves no further client.
-
-The remaining ones come first in the next event-loop iteration.
-"""
+"""The time budget of an event-loop iteration. Clients that were not served go first in the next one."""
 TIME_SLICE_NS: Final = 5_000_000
-"""The time for which passes may follow one another before the other trio tasks run. Each such turn takes as long as
-several requests."""
+"""How long event-loop iterations may run back to back before the reactor yields to other trio tasks.
+
+Each yield costs as much as several requests.
+"""
 SHORT_TIME_SLICE_NS: Final = 2_000_000
-"""The same while another trio task is known to have something to do."""
+"""The time slice while another trio task is known to have work."""
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 
@@ -89,7 +88,7 @@ class Reactor:
         self._watched: dict[int, Callable[[], None]] = {}
         """The functions that read the sockets of other servers, by fd: the master's stream, and answers to MIGRATE."""
         self._diverted: dict[int, tuple[Client, Callable[[bytes], None]]] = {}
-        """The clients whose input is no requests, each with the function that takes it, by fd."""
+        """The clients whose input bypasses the request parser, each with the function that consumes it, by fd."""
         self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
         """The functions that serve and that close the plain port's relays and the metrics port's sockets, by fd."""
         self._resting_fd = -1
@@ -102,7 +101,7 @@ class Reactor:
         self._serving = trio.CancelScope()
         """The scope that :meth:`wake` cancels. A scope for each sleep would slow down single requests."""
         self._slice_ns = TIME_SLICE_NS
-        """The time after which the current sequence of passes ends."""
+        """The length of the current time slice."""
         self.tasks_at_work = 0
         """The number of other trio tasks that work in many short steps, such as the transfer of a snapshot."""
 

@@ -32,7 +32,7 @@ _URGENT_COMMANDS: Final = frozenset(
 )
 _URGENT_REQUESTS_MAX: Final = 16
 _URGENT_UNPARSED_BYTES_MAX: Final = 16 * 1024
-"""A client's turn also runs the input behind its queue, which can hold any number of requests."""
+"""Resuming a client also runs its unparsed input, which can hold any number of requests."""
 
 
 def _is_urgent(client: Client) -> bool:

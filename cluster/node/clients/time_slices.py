@@ -22,9 +22,12 @@ import trio
 from cluster import clock
 
 WORK_NS: Final = 50_000_000
-"""Half a tick of the bus. Ordinary passes are much shorter, so their writes still share one fsync and one mark."""
+"""Half a tick of the cluster bus.
+
+Ordinary event-loop iterations are much shorter, so their writes still share one fsync and one log marker.
+"""
 BREAK_ROUNDS: Final = 16
-"""The rounds of trio's scheduler in a break. A PING on an open link needs one, and a new link needs several."""
+"""Rounds of trio's scheduler between time slices. A PING on an open link needs one, and a new link several."""
 NEVER_NS: Final = 1 << 61
 
 
@@ -33,12 +36,12 @@ class TimeSlices:
 
     def __init__(self) -> None:
         self.ends_ns: int = NEVER_NS
-        """The time at which the open turn is used up; NEVER_NS between turns."""
+        """The end of the current time slice; NEVER_NS between slices."""
         self.is_over = False
-        """True if no further piece of work may begin. Code that reads the clock anyway sets it."""
+        """True once the time slice is used up. It is set by code that has to read the clock anyway."""
         self.owes_break = False
         self.query_slice_ms = 5
-        """The time after which a search query lets other clients in (search/long_queries.py)."""
+        """The time after which a search query yields to other clients (search/long_queries.py)."""
         self._order = trio.StrictFIFOLock()
 
     def begin(self, now_ns: int) -> None:

@@ -57,7 +57,10 @@ _CLUSTER_DIRECTIVES = (
     "cluster-preferred-endpoint-type",
 )
 _PERSISTENCE_LEVEL_DIRECTIVES = ("appendonly", "appendfsync", "save", "shutdown-on-sigterm")
-"""The persistence of a node. Its replicas must know it, because only one that saves as well may replace it early."""
+"""The directives that determine the persistence level.
+
+Replicas must know it, because only one that is at least as safe may take over in a fast failover.
+"""
 _EVICTION_DIRECTIVES = ("maxmemory-policy", "lfu-log-factor", "lfu-decay-time")
 _TITLE_DIRECTIVES = ("proc-title-template", "port", "tls-port", "bind")
 

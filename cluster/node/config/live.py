@@ -47,8 +47,10 @@ from cluster.settings import SavePoint, Settings, decode_text, encode_text
 SENTINEL_PORT: Final = 26379
 INCLUDE_DEPTH_MAX: Final = 32
 INCLUDES_MAX: Final = 1000
-"""The most ``include`` lines that are followed. Files that include one another twice would double the work each
-time."""
+"""The maximum number of ``include`` lines that are followed.
+
+Files that include one another twice would double the work each time.
+"""
 BAD_DIRECTIVE: Final = "Bad directive or wrong number of arguments"
 
 Listener = Callable[[], None]

@@ -17,7 +17,7 @@ from cluster.resp.quoting import quote
 from cluster.settings import NO_TOKEN, TOKENS_MAX, Settings, TokenFile, decode_text, encode_text
 
 TOKEN_BYTES_MIN: Final = 16
-"""A recorded proof lets a stranger try tokens on its own machines, so a short token protects nothing."""
+"""An attacker who records a handshake can guess tokens offline, so a short token gives no protection."""
 TOKEN_FILE_BYTES_MAX: Final = 4096
 _CHARACTERS: Final = re.compile(rb"[\s!#-&(-~]*")
 

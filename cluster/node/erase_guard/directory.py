@@ -27,9 +27,9 @@ FILES_MAX: Final = 10
 QUIET_FILES_MAX: Final = 2
 AGE_S_MAX: Final = 30 * 86_400
 QUIET_AGE_S_MAX: Final = 7 * 86_400
-"""A quiet file can still have newer values than the cluster."""
+"""The age limit for safety snapshots that raised no alarm. They can still have newer values than the cluster."""
 MARGIN_BYTES: Final = 4 << 20
-"""The room that stays free beyond that for a snapshot: for the log, nodes.conf and the next writes."""
+"""The disk space that stays free after a snapshot: for the log, nodes.conf and the next writes."""
 NOTE: Final = ".note"
 PART: Final = ".part"
 _TIME: Final = "%Y%m%d-%H%M%S"

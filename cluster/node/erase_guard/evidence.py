@@ -9,11 +9,11 @@ class Weight(enum.Enum):
     """What the erase guard does for a given kind of evidence."""
 
     PROOF = enum.auto()
-    """The node keeps nothing."""
+    """No safety snapshot is written."""
     LIKELY = enum.auto()
-    """The node keeps the keys, but raises no alarm: a key that the cluster lacks was probably deleted by a client."""
+    """A safety snapshot is written without an alarm: a key that the cluster lacks was probably deleted by a client."""
     NONE = enum.auto()
-    """The node keeps the keys, compares them with the cluster, and raises an alarm if some are missing there."""
+    """A safety snapshot is written and compared with the cluster. Keys that are missing there raise an alarm."""
 
 
 class Evidence(enum.Enum):

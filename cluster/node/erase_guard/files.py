@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 LOOK_S: Final = 0.1
-"""The time between two looks at whether a comparison can begin."""
+"""The interval for checking whether a comparison can begin."""
 RETRY_S: Final = 2
-"""The time between two looks at the missing keys, and between two attempts to reach a master."""
+"""The interval for rechecking the missing keys, and for retrying an unreachable master."""
 PATIENCE_MS: Final = 10_000
-"""The time after which a file that cannot be compared is an alarm."""
+"""The time after which a file that cannot be compared raises an alarm."""
 
 
 @attrs.define

@@ -11,9 +11,9 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 VALID_MS: Final = 600_000
-"""The time for which the evidence counts. The former master may fail while the new one does not answer."""
+"""The time for which the evidence is valid. The former master may fail while the new one does not answer."""
 HELLO_MS: Final = 2500
-"""The longest silence of a working master that Sentinels monitor. Each of them publishes there every two seconds."""
+"""The longest gap in the stream of a healthy master under Sentinel. Each Sentinel publishes every two seconds."""
 
 
 class FormerMaster:

@@ -32,7 +32,7 @@ HEAD_BYTES: Final = 64 << 10
 ENQUIRY_S: Final = 0.9
 """The longest wait for the INFO of a master whose snapshots have no replication history."""
 IDLE_BYTES_MAX: Final = 1 << 20
-"""The longest end of a stream that is searched for writes."""
+"""The maximum length of the replication stream's tail that is searched for writes."""
 
 
 class OldData:

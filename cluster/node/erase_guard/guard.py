@@ -56,7 +56,7 @@ class EraseGuard:
         self.disk_reserve = DiskReserve(server)
         self._writings: dict[Writing, SafetySnapshot] = {}
         self._last: tuple[object, str] = (None, "")
-        """The version of the last whole data set that was kept, and the path of its file."""
+        """The data set version and the path of the last safety snapshot of the whole data set."""
         self._saved: tuple[object, str] = (None, "")
         """The same for the last snapshot of replication/replaced_data.py."""
 

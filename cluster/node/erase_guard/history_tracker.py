@@ -50,7 +50,7 @@ class HistoryTracker:
         self._lacks_record = False
         self._recorded: tuple[object, ...] = ()
         self._base: tuple[str, str] = ("", "")
-        """The name of the base of the append-only file, and its mark."""
+        """The name of the base of the append-only file, and its marker."""
 
     @property
     def version(self) -> tuple[int, int]:

@@ -92,9 +92,9 @@ class FileInfo:
     begun_s: int | None = None
     """The beginning of the save of the snapshot, or of the AOF's base."""
     written_s: float = 0
-    """The last write. A copy may keep this time."""
+    """The modification time, which copying a file may preserve."""
     placed_s: float = 0
-    """The last change of any kind. No copy keeps this time."""
+    """The time of the last change of any kind, which copying a file never preserves."""
     is_copy: bool = False
     """True if the snapshot, or the AOF's base, came here later than its save would have ended."""
 

@@ -34,11 +34,13 @@ if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 _BEHIND_LOGIN_BYTES_MAX: Final = 1 << 20
-"""The input that a stranger can pile up while its login waits."""
+"""The input that an unauthenticated client may buffer while its AUTH is deferred."""
 _ALL: Final = 1 << 60
 TOGETHER_MAX: Final = 1024
-"""The most queued requests that run as one pipeline. A blocked client can pile up millions of requests. To copy them
-all would use up every turn."""
+"""The maximum number of queued requests that run as one pipeline.
+
+A blocked client can pile up millions of requests. Copying them all would use up every time slice.
+"""
 PIECE_BYTES: Final = 64 * 1024
 """The input that a blocked client has piled up is parsed in pieces of this size. That input can reach a gigabyte."""
 

@@ -39,7 +39,7 @@ _ABANDONED: Final = ABANDONED
 _SERIES_WORDS_MAX: Final = 16
 """A request with more words is timed by itself, because it may be slow."""
 CLOCK_AGE_NS: Final = 1_000_000
-"""The time that commands may take before the next request gets a new time for expiry."""
+"""How long commands may run before the cached time for expiry checks is refreshed."""
 
 
 class Handlers:

@@ -15,7 +15,7 @@ from cluster.native.members import MEMBER_TABLE
 from cluster.native.table import Table
 
 FEW: Final = 4
-"""With fewer requests at a time, looking ahead takes longer than it saves."""
+"""With fewer requests at a time, prefetching costs more time than it saves."""
 
 
 def look_ahead(requests: list[list[bytes]], first: int, table: Table) -> int:

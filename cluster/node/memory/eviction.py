@@ -41,9 +41,9 @@ _MEASURE_SHARE: Final = 50
 _CURRENT_MS_MAX: Final = 100
 _NEAR_BYTES: Final = 16 << 20
 _NEAR_SHARE: Final = 8
-"""Writes get credit while more than this is free: 16 MB, and an eighth of the limit."""
+"""Writes may skip the maxmemory check (see ``credit_bytes``) while 16 MB and an eighth of the limit are free."""
 _GROWTH_MAX: Final = 1024
-"""The memory that one byte of input may add on credit. A short SADD can turn a compact set into a table."""
+"""The memory that one byte of unchecked input may add. A short SADD can turn a compact set into a table."""
 _SLACK_SHARE: Final = 4096
 """Evictions free one part in 4096 of the limit more than they must, so that not every request causes them."""
 _OVERSHOOT_BYTES: Final = 8 << 20
@@ -66,7 +66,7 @@ class MemoryLimit:
         self.is_out_of_memory = False
         """The limit was exceeded with nothing left to evict when the running command began."""
         self.is_near = False
-        """The limit was near at the last tick, so writes get no credit."""
+        """The limit was near at the last tick, so every write is checked."""
         self.credit_bytes = -1
         """The input that may still run without a check. Negative: each write needs a check."""
         self.exceeded_since_us = 0

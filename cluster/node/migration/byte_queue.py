@@ -9,7 +9,7 @@ from typing import Final
 PIECE_BYTES: Final = 64 * 1024
 """Shorter pieces are joined, so that a long queue needs few objects and few system calls."""
 SEND_BYTES_MAX: Final = 1024 * 1024
-"""The most that is sent before clients are served again."""
+"""The maximum that is sent before clients are served again."""
 
 
 class ByteQueue:

@@ -134,19 +134,19 @@ class _Connection:
         self.link = link
         self.wants_snapshot = False
         self.snapshot: SlotSnapshot | None = None
-        """The snapshot, while it flows."""
+        """The snapshot, while it is being sent."""
         self.is_closing = False
         self._socket: socket.socket | None = None
         self._address = ("", 0)
         self._libraries: dict[bytes, bytes] | None = None
-        """The target's libraries, if it has told them."""
+        """The target's libraries, if it has reported them."""
         self._lacked_types: frozenset[AddedType] = frozenset()
         self._reader = ReplyReader(reply_bytes_max=LINE_BYTES_MAX)
         self._queued = ByteQueue()
-        """The output of the present pass."""
+        """The output of the current event-loop iteration."""
         self._behind_snapshot = ByteQueue()
         self._overtaking = b""
-        """A message that leaves as soon as a command of the snapshot has ended."""
+        """A priority message, which is sent at the next command boundary in the snapshot."""
         self._ready = ByteQueue()
         """The output that waits only for the socket."""
         self._over_soft_limit_ms: int | None = None

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 RESERVE_BYTES: Final = 512 * 1024
-"""The room that an import leaves below maxmemory, for its own stream and for new clients."""
+"""The memory headroom that an import leaves below maxmemory, for its own stream and for new clients."""
 _ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 
 

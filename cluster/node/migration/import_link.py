@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 LOST: Final = "Connection lost to source"
 WAIT_MS: Final = 5
-"""The time after which a waiting link looks again."""
+"""The time after which a waiting link retries."""
 LINGER_MS: Final = 1000
 """The time for which input is dropped after ABORT. Closing with unread input could reset the connection before the
 source has read the cause."""
@@ -82,7 +82,7 @@ class _Connection:
         self.messages: list[tuple[bytes, ...]] = []
         self.is_closed = False
         self._has_begun = False
-        """False until the end of the greeting's pass, at which the slots are hidden."""
+        """False until the end of the event-loop iteration that handled the handshake, when the slots become hidden."""
         self._is_behind = False
         """True if the last read may have left data in the socket."""
         self._share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)

@@ -37,14 +37,17 @@ OUT_OF_MEMORY: Final = "Ran out of memory (OOM) during slot import"
 SLICE_NS: Final = 1_500_000
 """The time for which commands may run before other clients are served."""
 _BATCH_MAX: Final = 128
-"""The most commands that run between two looks at the clock."""
+"""The maximum number of commands that run between two clock checks."""
 _BATCH_WORDS_MAX: Final = 1024
 _WORD_BYTES: Final = 48
 """The memory that a word of a command is expected to need, besides its bytes."""
 _IGNORED: Final = (b"ping", b"spublish")
 """The commands that change no data. The subscribers of a moving slot are at its source."""
 UNLISTED_WRITES: Final = (b"pfcount", b"vadd", b"vrem", b"vsetattr", b"hgetdel", b"hgetex", b"delex")
-"""The commands that change a value and are not always in the category ``@write``. The right for SET allows them."""
+"""The commands that change a value and are not always in the category ``@write``.
+
+The permission for SET allows them.
+"""
 _STEPS: Final = (SNAPSHOT_EOF, PAUSED, FAILOVER_GRANTED)
 """The messages of a source, in their order."""
 _SHOWN_BYTES: Final = 64

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 
 SLICE_US: Final = 1000
 KEYS_AT_ONCE: Final = 64
-"""The most keys in one UNLINK, and between two checks of the time."""
+"""The maximum number of keys in one UNLINK, and between two checks of the time."""
 _REST_MS: Final = 10
 _AGAIN_MS: Final = 1000
-"""The time after which the work begins again if the slots stay doomed, because a load may have replaced the data."""
+"""The delay before deleting again if the request still stands, because a load may have replaced the data."""
 
 
 class Trimming:
@@ -37,7 +37,7 @@ class Trimming:
         self._server = server
         self._doomed = 0
         self._left: list[int] = []
-        """The slots that the present round has not finished."""
+        """The slots that the current round has not finished."""
         self._timer: Timer | None = None
 
     def doom(self, slots: int, unconfirmed: int = 0) -> None:

@@ -18,7 +18,7 @@ from cluster.machine import MACHINE
 
 SUFFIX: Final = ".events"
 BYTES_MAX: Final = 4 << 20
-"""The most bytes that are read. A full journal has far fewer."""
+"""The maximum number of bytes that are read. A full journal has far fewer."""
 
 
 def read_events(path: str) -> list[Event]:

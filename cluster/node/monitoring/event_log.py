@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _escape: Final = codecs.getencoder("unicode_escape")
 """Loaded at the start: at a failover, the node may have no free descriptor for the file of this codec."""
 LOOK_PAUSE_S: Final = 0.1
-"""The least time between two looks, because a resharding saves nodes.conf for every slot."""
+"""The minimum interval between checks for events, because resharding saves nodes.conf for every slot."""
 WRITE_PAUSE_S: Final = 0.2
 RETRY_S: Final = 5.0
 

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 RESTART_ATTEMPTS = 10
 RESTART_PAUSE_S = 1
 POSITION_LOOK_S = 0.02
-"""A member of a durable shard looks this often whether its new data has a position."""
+"""How often a member of a durable shard checks whether its new data has a log position."""
 
 
 class ServerAofAdapter:

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 SLICE_S = 0.004
 COMMANDS_AT_ONCE = 64
-"""The number of commands after which the loader looks at the clock."""
+"""The number of commands after which the loader checks the clock."""
 
 
 class LoadResult(enum.Enum):

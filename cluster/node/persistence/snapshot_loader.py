@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _SILENT_CPU_S = 0.1
-"""The CPU time after which a load serves clients in any case, because other nodes miss an unresponsive node."""
+"""The CPU time after which a load serves clients in any case, so that other nodes do not suspect a failure."""
 _CREDIT_S = 0.01
 """The most time by which later sleeps of key-load-delay are shortened after a long one."""
 _DAMAGE = "Internal error in RDB reading offset "

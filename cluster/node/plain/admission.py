@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 RETRY_MS: Final = 20
 """The pause after a failed attempt to reach the master."""
 REVIEW_MS: Final = 100
-"""The time between two looks at all waiting connections."""
+"""The interval for checking all waiting connections."""
 SHORT_WAIT_MS: Final = 300
 """The wait of a connection in a long outage."""
 OPENINGS_MAX: Final = 128
@@ -78,7 +78,7 @@ class Admission:
         self._port = port
         self._roles = port.roles
         self._queue: OrderedDict[_Waiting, None] = OrderedDict()
-        """The connections without an opening, oldest first."""
+        """The clients for which no connection to the master is being opened yet, oldest first."""
         self._openings: dict[_Waiting, Opening] = {}
         self._listeners: list[PausedListener] = []
         """The listeners of the port during a shutdown."""

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 DRAIN_MS: Final = 2000
 REVIEW_MS: Final = 100
-"""The time between two looks at the connections."""
+"""The interval for checking the connections."""
 
 
 class Closing:

@@ -13,7 +13,7 @@ from typing import Final
 ELECTION_MS: Final = 3000
 """The wait for a master takes cluster-node-timeout plus this time."""
 _STALL_MS: Final = 2000
-"""The cron looks once a second at least. After a longer pause, this process has not run."""
+"""The cron runs at least once a second, so a longer gap means that this process was stalled."""
 
 
 class Outage:

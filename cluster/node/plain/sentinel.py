@@ -32,7 +32,7 @@ _OF_GUESTS: Final = frozenset(
     {b"acl|whoami", b"info", b"ping", b"punsubscribe", b"role", b"unsubscribe"}
     | {b"client|" + name for name in (b"getname", b"id", b"info", b"setinfo", b"setname")}
 )
-"""Libraries send these commands on their connections to a Sentinel. HELLO has its own check."""
+"""The commands that client libraries send to a Sentinel without authenticating. HELLO has its own check."""
 
 
 class SentinelEmulation:

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 FAILED = b"ERR Errors trying to SHUTDOWN. Check logs."
 STEP_MS: Final = 10
-"""The time between two looks at what the shutdown waits for."""
+"""The interval for checking the conditions that the shutdown waits for."""
 
 
 @attrs.frozen

@@ -54,13 +54,13 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 DELAY_MS: Final = 2000
-"""The longest delay of a synchronisation by an account that is not written yet."""
+"""The longest time for which a sync waits for the report of lost writes to be written."""
 ENQUIRY_MS: Final = 10_000
-"""The longest time for the questions to the new master."""
+"""The timeout for querying the new master."""
 FILES_MAX: Final = 10
 FILE_BYTES_MAX: Final = 128 << 20
 KEYS_ASKED_MAX: Final = 100_000
-"""The most keys about which the new master is asked."""
+"""The maximum number of keys about which the new master is asked."""
 _SURELY_FITS_BYTES: Final = FILE_BYTES_MAX // 4
 """A byte of the stream takes at most four in the file."""
 _BATCH: Final = 500

@@ -64,18 +64,21 @@ SNAPSHOT_BYTES = 2 << 20
 STREAM_BYTES = 64 * 1024
 """The size of a read of the stream."""
 VALUE_BYTES = 4 << 20
-"""The same inside a large value. The marks of a durable shard wait behind that value, and with them all replies."""
+"""The read size inside a large value. A durable shard's log markers, and so all replies, wait for that value."""
 SHORT_READ_BYTES = STREAM_BYTES // 2
 """A shorter read has emptied the socket. With TLS, even a full read can return one record less than was asked for."""
 UNSENT_BYTES_MAX = 1 << 20
 """The link is closed when more than this is unsent. A replica sends little; a master that does not read it is gone."""
 LAST_BYTES_MAX = 8 << 20
-"""The most that :meth:`ReplicaLink.finish_stream` reads. It is more than a socket's buffer usually holds, and keeps a
-master that is still alive from extending the stream without end."""
+"""The maximum that :meth:`ReplicaLink.finish_stream` reads.
+
+It is more than a socket's buffer usually holds, and keeps a master that is still alive from extending the stream
+without end.
+"""
 HELD_LOOK_S = 0.02
 BUSY_READS = 16
 BUSY_MS = 16
-"""The stream is busy after BUSY_READS reads within BUSY_MS. The reactor then rests after each short read."""
+"""The stream is busy after BUSY_READS reads within BUSY_MS. After a short read, the next is then delayed."""
 ASKED_MS = 1000
 """The stream is read at once for this long after a WAIT on the master."""
 _STILL_HERE = b"\n"

@@ -24,10 +24,10 @@ SLICE_NS = 2_000_000
 """The time for which commands may run before other trio tasks run."""
 _LOOK_AT_CLOCK_EVERY = 16
 _BATCH_MAX = 64
-"""The most commands that run between two looks at the clock."""
+"""The maximum number of commands that run between two clock checks."""
 _SHOWN_STREAM_BYTES = 256
 _ONLY_ABOUT_ROLES = (b"cluster setslot", b"cluster failover")
-"""Orders of a master of Valkey that change no data. A replica refuses them if it does not know a node yet."""
+"""Commands of a Valkey master that change no data. A replica refuses them if it does not know a node yet."""
 
 
 class MasterStream:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 ENQUIRY_MS: Final = 2000
-"""The longest time for the question to a replica."""
+"""The timeout for querying a replica's modules."""
 
 
 class ReplicaTypes:
@@ -36,7 +36,7 @@ class ReplicaTypes:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._examples: dict[AddedType, tuple[int, bytes]] = {}
-        """The database and the key that the last search has found. A refused replica returns every second."""
+        """The database and the key that the last search has found. A refused replica reconnects every second."""
         self._waiting: dict[Session, BlockedState] = {}
         """The clients whose request runs again after the next answer."""
 

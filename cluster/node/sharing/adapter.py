@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 SPREAD_MS: Final = 2000
 """The longest time for which the reply to a change waits for other nodes."""
 PAUSE_MS: Final = 1000
-"""A process that has stood still so long may have missed a change. Ticks come twice in this time."""
+"""A process that was stalled for this long may have missed a change. Ticks come twice in this time."""
 BUSY_TICK_MS: Final = 50
 """The time between ticks while clients wait."""
 _NEVER_HELD: Final = frozenset({b"ping", b"info"})

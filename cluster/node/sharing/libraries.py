@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _PATIENCE: Final = 10
-"""A library that one master has loaded in time may take so many times as long on another."""
+"""The factor on the load timeout for a library that another master has already loaded."""
 
 
 class SharedLibraries(SharedKind):

@@ -64,7 +64,7 @@ class SharedUsers(SharedKind):
         """For each of them: the checksum of a record, and whether the line equals it. Salts make that costly."""
         self._compared_revision = 0
         self._surveyed: object = None
-        """The revision and the reports of the last look at the lines."""
+        """The revision and the reports at the last check of the configured ``user`` lines."""
         self.unconfigured: list[bytes] = []
         """The users that stay although no node has their line."""
         records = self.engine.records

@@ -90,7 +90,7 @@ class TlsContexts:
         """For outgoing connections: to the master, to other nodes, and from a Sentinel to its instances."""
         ends = map(end_of_certificate, filter(None, (settings.tls_cert_file, settings.tls_client_cert_file)))
         self.end_unix_s: int | None = min(filter(None, ends), default=None)
-        """The time at which the first of this node's own certificates ends."""
+        """The time at which the first of this node's own certificates expires."""
         self.demand_certificates(settings)
 
     def demand_certificates(self, settings: Settings) -> None:

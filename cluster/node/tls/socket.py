@@ -26,10 +26,13 @@ if TYPE_CHECKING:
 HANDSHAKE_SECONDS: Final = 10
 """The time that another node has for its handshake. For clients ``timeout`` applies."""
 SEND_BYTES: Final = 8 * RECORD_BYTES
-"""The most data that is encrypted for one call of the kernel."""
+"""The maximum amount of data that is encrypted for one system call."""
 _HEADER_BYTES: Final = 5
 _HANDSHAKE_READS_MAX: Final = 100
-"""The most reads in one call of ``shake_hands``. A handshake needs about ten; other sockets must get their turn."""
+"""The maximum number of reads in one call of ``shake_hands``.
+
+A handshake needs about ten; other sockets must get their turn.
+"""
 _PLACE: Final = re.compile(r"^\[[^]]*\] | \(_ssl\.c:\d+\)$")
 """The parts of an error's text that Python adds to OpenSSL's."""
 

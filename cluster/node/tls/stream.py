@@ -17,11 +17,14 @@ import ssl
 from typing import Any, Final
 
 RECORD_BYTES: Final = 16 * 1024
-"""The most data in one TLS record."""
+"""The maximum amount of data in one TLS record."""
 ANSWERS_BYTES_MAX: Final = 16 * 1024
-"""The most unsent answers of OpenSSL to the peer. Only an attacker asks for so many changes without any request."""
+"""The maximum number of unsent answers of OpenSSL to the peer.
+
+Only an attacker asks for so many changes without any request.
+"""
 _INPUT_BYTES: Final = 2 * RECORD_BYTES
-"""The most input that OpenSSL gets at once."""
+"""The maximum amount of input that OpenSSL gets at once."""
 
 
 class TlsStream:
