@@ -111,7 +111,7 @@ class MigrationContext:
     now_ms: int = 0
     effects: list[Effect] = attrs.field(factory=list)
     deleted: int = 0
-    """The doomed slots whose keys are gone."""
+    """The obsolete slots whose keys are gone."""
     debug: DebugHolds = attrs.field(factory=DebugHolds)
 
     @property

@@ -119,10 +119,10 @@ class Restrict(NamedTuple):
     """Writes to them wait."""
     closed: int = 0
     """All requests for them wait, and get no redirection meanwhile."""
-    doomed: int = 0
+    obsolete: int = 0
     """Their keys are deleted in slices, on the replicas too. Then the adapter calls ``keys_deleted``."""
     unconfirmed: int = 0
-    """The doomed slots of moves that have failed. No other shard is known to have their keys."""
+    """The obsolete slots of moves that have failed. No other shard is known to have their keys."""
     refused: int = 0
     """The closed slots whose requests get an error, and do not wait."""
 

@@ -37,7 +37,7 @@ MOVES_MAX: Final = 256
 """The number of moves that one master has open at a time."""
 NOT_MASTER: Final = b"ERR Slot migration can only be used on primary nodes."
 _HIDDEN: Final = (Phase.GRANTED, Phase.RELEASED, Phase.IMPORTING, Phase.DISCARDED)
-_DOOMED: Final = (Phase.RELEASED, Phase.DISCARDED)
+_OBSOLETE: Final = (Phase.RELEASED, Phase.DISCARDED)
 
 
 class MigrationEngine:
@@ -123,17 +123,19 @@ class MigrationEngine:
         mine = ctx.owners.mine() if ledger.open or self._old_files.claims else 0
         hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._old_files.slots
         hidden |= self._old_files.unfilled
-        paused = closed = doomed = unconfirmed = 0
+        paused = closed = obsolete = unconfirmed = 0
         if ctx.owners.is_master():
             closed = hidden & mine
             for job in self.jobs.values():
                 if isinstance(job, Export):
                     paused, closed = paused | job.paused, closed & ~job.paused | job.closed
         if leads:
-            doomed = ledger.slots_in(*_DOOMED) & ~ctx.deleted
-            unconfirmed = doomed & ledger.released_by_failures()
+            obsolete = ledger.slots_in(*_OBSOLETE) & ~ctx.deleted
+            unconfirmed = obsolete & ledger.released_by_failures()
         self._note_migrations()
-        restriction = Restrict(hidden, paused, closed, doomed, unconfirmed, closed and closed & self._old_files.overdue)
+        restriction = Restrict(
+            hidden, paused, closed, obsolete, unconfirmed, closed and closed & self._old_files.overdue
+        )
         if restriction != self.restriction:
             self.restriction = restriction
             ctx.effects.append(restriction)
@@ -335,7 +337,7 @@ class MigrationEngine:
 
     def keys_deleted(self, slots: int) -> None:
         """Note that these slots, which were scheduled for deletion, have no keys left."""
-        self._ctx.deleted |= slots & self.restriction.doomed
+        self._ctx.deleted |= slots & self.restriction.obsolete
 
     def slots_lost(self, slots: int) -> None:
         """Note that a claim on the bus has cost this master the keys of these slots. Their source needs its copy."""

@@ -155,9 +155,9 @@ class Harness:
         self.run()
 
     def delete_keys(self) -> None:
-        assert self.engine.restriction.doomed
+        assert self.engine.restriction.obsolete
         self.keys = 0
-        self.engine.keys_deleted(self.engine.restriction.doomed)
+        self.engine.keys_deleted(self.engine.restriction.obsolete)
         self.run()
 
     def lag(self) -> None:

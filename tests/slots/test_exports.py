@@ -216,7 +216,7 @@ def test_the_source_takes_no_slot_back_from_a_third_master() -> None:
     bench = granted()
     bench.owners.of_third = 0b1000
     bench.hear(wire.UNKNOWN)
-    assert (bench.owners.own, bench.engine.restriction.doomed) == (0b0100, 0b1000)
+    assert (bench.owners.own, bench.engine.restriction.obsolete) == (0b0100, 0b1000)
 
 
 @pytest.mark.parametrize(
@@ -233,7 +233,7 @@ def test_keys_of_a_third_masters_slots_are_the_last_copy_unless_the_target_has_c
     successor.run()
 
     for master in (bench, successor):
-        assert master.engine.restriction == Restrict(hidden=SLOTS, doomed=SLOTS, unconfirmed=unconfirmed)
+        assert master.engine.restriction == Restrict(hidden=SLOTS, obsolete=SLOTS, unconfirmed=unconfirmed)
         master.delete_keys()
         assert master.phase is end
 
@@ -271,14 +271,17 @@ def test_a_source_keeps_slots_that_have_returned_since_its_snapshot(phase: Phase
     bench = Harness(SLOTS, phase, is_export=True)
     bench.owners.epoch = 1
     bench.run()
-    assert (bench.owners.own, bench.phase, bench.engine.restriction.doomed) == (SLOTS, Phase.FAILED, 0)
+    assert (bench.owners.own, bench.phase, bench.engine.restriction.obsolete) == (SLOTS, Phase.FAILED, 0)
 
 
 def test_a_source_drops_the_old_keys_of_those_slots_that_have_not_returned() -> None:
     bench = Harness(0b0100, Phase.RELEASED, is_export=True)
     bench.owners.epoch = 1
     bench.run()
-    assert (bench.owners.own, bench.engine.restriction) == (0b0100, Restrict(0b1000, doomed=0b1000, unconfirmed=0b1000))
+    assert (bench.owners.own, bench.engine.restriction) == (
+        0b0100,
+        Restrict(0b1000, obsolete=0b1000, unconfirmed=0b1000),
+    )
 
 
 def test_a_successor_that_has_missed_the_grant_deletes_its_stale_keys() -> None:

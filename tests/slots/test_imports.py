@@ -171,7 +171,7 @@ def test_a_successor_with_some_keys_drops_them_and_the_slots(own: int) -> None:
     bench = Harness(own, Phase.IMPORTING)
     bench.keys = 1
     bench.greet(resumes=True)
-    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=own, doomed=SLOTS)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=own, obsolete=SLOTS)
     bench.lag()
     bench.delete_keys()
     assert not bench.sent
@@ -185,7 +185,7 @@ def test_an_old_entry_costs_no_key_of_the_slots_that_the_shard_has_since(phase: 
     bench = Harness(own, phase)
     bench.keys = 1
     bench.run()
-    assert bench.engine.restriction == Restrict(hidden=SLOTS & ~own, doomed=SLOTS & ~own)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS & ~own, obsolete=SLOTS & ~own)
 
 
 def test_a_successor_that_has_missed_the_move_drops_later_keys_with_the_slots() -> None:

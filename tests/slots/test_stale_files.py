@@ -22,7 +22,7 @@ def test_a_master_deletes_the_keys_and_keeps_the_record_for_a_second_crash() -> 
     bench = restarted()
     assert bench.engine.files_loaded()
     bench.run()
-    assert bench.engine.restriction == Restrict(hidden=SLOTS, doomed=SLOTS)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, obsolete=SLOTS)
     bench.delete_keys()
     assert [entry.phase for entry in bench.stream] == [Phase.RELEASED, Phase.SUCCESS]
     assert (bench.owners.recorded, bench.engine.is_busy) == (SLOTS, False)
@@ -35,7 +35,7 @@ def test_a_replica_hides_the_keys_and_deletes_them_when_it_is_promoted() -> None
     assert (bench.engine.restriction, bench.owners.recorded) == (Restrict(hidden=SLOTS), SLOTS)
     bench.owners.is_replica = False
     bench.run()
-    assert bench.engine.restriction.doomed == SLOTS
+    assert bench.engine.restriction.obsolete == SLOTS
 
 
 @pytest.mark.parametrize("is_full", [False, True])
@@ -90,7 +90,7 @@ def test_a_master_keeps_the_keys_of_a_grant_that_its_files_lack_until_the_answer
     assert bench.engine.files_loaded()
     bench.run()
     assert (bench.engine.ledger.open[NAME].phase, bench.engine.restriction.hidden) == (Phase.GRANTED, SLOTS)
-    assert (bench.engine.restriction.doomed, bool(bench.owners.recorded_grants)) == (0, True)
+    assert (bench.engine.restriction.obsolete, bool(bench.owners.recorded_grants)) == (0, True)
 
 
 def test_a_grant_in_nodes_conf_is_dropped_if_it_is_damaged_or_its_slots_are_back() -> None:

@@ -207,7 +207,7 @@ class MigrationAdapter:
         if newly_refused:
             server.pauses.retry_postponed()
         server.dispatcher.slots.restrict(restriction.hidden | restriction.paused | restriction.closed)
-        self.trimming.doom(restriction.doomed, restriction.unconfirmed)
+        self.trimming.schedule(restriction.obsolete, restriction.unconfirmed)
         server.blocking.redirect(at_once=True)
         former, self._unread_slots = self._unread_slots, restriction.hidden & ~restriction.paused
         invalidate_slots(server, self._unread_slots & ~former)

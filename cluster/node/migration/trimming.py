@@ -35,20 +35,20 @@ class Trimming:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._doomed = 0
+        self._obsolete = 0
         self._left: list[int] = []
         """The slots that the current round has not finished."""
         self._timer: Timer | None = None
 
-    def doom(self, slots: int, unconfirmed: int = 0) -> None:
+    def schedule(self, slots: int, unconfirmed: int = 0) -> None:
         """Delete the keys of these slots, replacing any earlier request. Then tell the engine.
 
         The keys of the ``unconfirmed`` ones among them may be the only copy, so the node first writes a safety
         snapshot.
         """
-        if slots == self._doomed:
+        if slots == self._obsolete:
             return
-        new, self._doomed, self._left = slots & ~self._doomed, slots, []
+        new, self._obsolete, self._left = slots & ~self._obsolete, slots, []
         if self._timer is not None:
             self._timer.cancel()
         for evidence, some in ((Evidence.NONE, new & unconfirmed), (Evidence.FINISHED_MOVE, new & ~unconfirmed)):
@@ -74,7 +74,7 @@ class Trimming:
             return
         wait_ms = _AGAIN_MS
         try:
-            self._left = self._left or bits_to_slots(self._doomed)
+            self._left = self._left or bits_to_slots(self._obsolete)
             self._delete_until(clock.monotonic_us() + SLICE_US)
             wait_ms = 1 if self._left else _AGAIN_MS
         except Exception:
@@ -84,7 +84,7 @@ class Trimming:
             server.dispatcher.end_unit(is_atomic=False)
         server.reactor.request_flush()
         if not self._left and server.migrations is not None:
-            server.migrations.engine.keys_deleted(self._doomed)
+            server.migrations.engine.keys_deleted(self._obsolete)
             server.migrations.wake()
 
     def _delete_until(self, deadline_us: int) -> None:

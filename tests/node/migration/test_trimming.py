@@ -1,4 +1,4 @@
-"""Tests of the deletion of doomed keys in slices."""
+"""Tests of the deletion of obsolete keys in slices."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_the_keys_go_in_slices_and_the_engine_hears_of_the_end(master: Master) -
     keyspace = master.server.keyspace
     keyspace.databases[1].load(b"{a}other", b"x", None)
     keyspace.collects_effects = True
-    master.trimming.doom(A | B)
+    master.trimming.schedule(A | B)
     master.run_slices(1)
     assert (len(master.database), master.reports) == (3 * COUNT - KEYS_AT_ONCE, [])
     master.run_slices(20)
@@ -80,7 +80,7 @@ def test_watchers_and_caches_are_told_and_subscribers_are_not(master: Master) ->
     cache.pipeline(("HELLO", 3), ("CLIENT", "TRACKING", "ON"), ("GET", "{a}2"))
     assert subscriber.ask("CONFIG", "SET", "notify-keyspace-events", "KEA") == b"+OK\r\n"
     subscriber.ask("PSUBSCRIBE", "*")
-    master.trimming.doom(A)
+    master.trimming.schedule(A)
     master.run_slices(10)
     assert watcher.pipeline(("MULTI",), ("EXEC",)) == b"+OK\r\n*-1\r\n"
     assert b"invalidate\r\n*1\r\n$4\r\n{a}2" in cache.read()
@@ -90,13 +90,13 @@ def test_watchers_and_caches_are_told_and_subscribers_are_not(master: Master) ->
 def test_a_large_value_is_freed_later(master: Master) -> None:
     master.bench.connect().ask("SADD", "{a}large", *(f"m{number}" for number in range(2 * LARGE)))
     RECLAIMER.drain(10**9)
-    master.trimming.doom(A)
+    master.trimming.schedule(A)
     master.run_slices(1)
     assert b"{a}large" not in master.database.table and RECLAIMER.pending_bytes() > 0
 
 
 def test_it_rests_during_a_pause_and_a_busy_script(master: Master) -> None:
-    master.trimming.doom(A)
+    master.trimming.schedule(A)
     master.server.pauses.pause(clock.monotonic_ms() + 10_000, writes_only=True)
     master.run_slices(5)
     master.server.pauses.end()
@@ -109,16 +109,16 @@ def test_it_rests_during_a_pause_and_a_busy_script(master: Master) -> None:
 
 
 @pytest.mark.parametrize(("then", "reports"), [(0, []), (B, [B, "wake"])], ids=["none", "another"])
-def test_it_stops_when_a_slot_is_no_longer_doomed(master: Master, then: int, reports: list[Any]) -> None:
-    master.trimming.doom(A)
+def test_it_stops_when_a_slot_is_no_longer_obsolete(master: Master, then: int, reports: list[Any]) -> None:
+    master.trimming.schedule(A)
     master.run_slices(1)
-    master.trimming.doom(then)
+    master.trimming.schedule(then)
     master.run_slices(10)
     assert (master.database.table.slot_size(key_slot(b"{a}")), master.reports) == (COUNT - KEYS_AT_ONCE, reports)
 
 
-def test_it_begins_again_if_the_slots_stay_doomed(master: Master, still_time: FakeClock) -> None:
-    master.trimming.doom(A)
+def test_it_begins_again_if_the_slots_stay_obsolete(master: Master, still_time: FakeClock) -> None:
+    master.trimming.schedule(A)
     master.run_slices(10)
     master.database.load(b"{a}loaded", b"x", None)
     still_time.pass_ms(1000)
