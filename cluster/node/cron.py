@@ -41,7 +41,7 @@ _CATCH_UP_STEP_US = 250
 _RECLAIM_US = 1000
 _TRAFFIC_BYTES = 1 << 16
 _RECLAIM_PAUSE_MS = 2
-REST_MS = 1000
+IDLE_PERIOD_MS = 1000
 """The time between two runs of the jobs while the server is idle."""
 _ORPHANS_MS = 60_000
 IDLE_COMMANDS = 2
@@ -103,23 +103,23 @@ class Cron:
     async def run(self) -> None:
         """Run the jobs until this task is cancelled."""
         while True:
-            self._server.event_loop.rests = self._may_rest()
-            period_ms = REST_MS if self._server.event_loop.rests else self._period_ms()
+            self._server.event_loop.is_idle = self._may_idle()
+            period_ms = IDLE_PERIOD_MS if self._server.event_loop.is_idle else self._period_ms()
             with trio.CancelScope(deadline=next_beat(trio.current_time(), period_ms)) as self._wait:
                 await trio.sleep_forever()
             if not self.paused:
                 self._server.time_slices.run_at_once(lambda: self.run_due(clock.monotonic_ms()))
 
-    def end_rest(self) -> None:
+    def leave_idle_mode(self) -> None:
         """Run the jobs at their usual times again, because the server has something to do."""
-        self._server.event_loop.rests = False
+        self._server.event_loop.is_idle = False
         if self._wait is not None:
             self._wait.deadline = min(self._wait.deadline, next_beat(trio.current_time(), self._period_ms()))
 
     def _period_ms(self) -> int:
         return 1000 // max(1, min(self._server.settings.hz, 500))
 
-    def _may_rest(self) -> bool:
+    def _may_idle(self) -> bool:
         """Return whether the frequent jobs have nothing to do for a second, unless a request changes that."""
         server, settings = self._server, self._server.settings
         commands = server.statistics.commands
@@ -135,7 +135,7 @@ class Cron:
             and not settings.watchdog_period
             and not RECLAIMER
             and not (server.blocking and server.cluster is not None)
-            and not is_due_before(server.keyspace, server.keyspace.now_ms + REST_MS)
+            and not is_due_before(server.keyspace, server.keyspace.now_ms + IDLE_PERIOD_MS)
         )
 
     def run_due(self, now_ms: int) -> None:

@@ -192,7 +192,7 @@ def _runs(bench: ServerHarness, seconds: float, act: Callable[[], object] = lamb
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cron.run)
             await trio.sleep(1.15)
-            assert bench.server.event_loop.rests
+            assert bench.server.event_loop.is_idle
             act()
             runs.clear()
             await trio.sleep(seconds)
@@ -219,6 +219,6 @@ def test_a_signal_ends_the_rest(bench: ServerHarness, monkeypatch: pytest.Monkey
 def test_the_cron_does_not_rest_while_keys_expire(bench: ServerHarness) -> None:
     def store() -> None:
         _store_expired(bench, 1)
-        bench.server.cron.end_rest()
+        bench.server.cron.leave_idle_mode()
 
     assert _runs(bench, 2, store) >= 19

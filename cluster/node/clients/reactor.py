@@ -91,7 +91,7 @@ class Reactor:
         """The clients whose input bypasses the request parser, each with the function that consumes it, by fd."""
         self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
         """The functions that serve and that close the plain port's relays and the metrics port's sockets, by fd."""
-        self._resting_fd = -1
+        self._delayed_fd = -1
         self._in_iteration = False
         self._served_fd = -1
         self._flush_requested = False
@@ -128,8 +128,8 @@ class Reactor:
         """Stop watching a server's socket. Does nothing if it is not watched."""
         if self._watched.pop(fd, None) is None:
             return
-        if fd == self._resting_fd:
-            self._resting_fd = -1
+        if fd == self._delayed_fd:
+            self._delayed_fd = -1
         try:
             self.poller.unregister(fd)
         except (OSError, KeyError, ValueError):
@@ -146,21 +146,21 @@ class Reactor:
         elif self._relayed.pop(fd, None) is not None:
             self.poller.unregister(fd)
 
-    def rest(self, fd: int) -> None:
+    def delay_read(self, fd: int) -> None:
         """Stop polling a watched socket for LINGER_S, so that more data accumulates for the next read.
 
         A client's request ends the delay early, and the watched socket is read before that request runs.
         """
-        if not self.tasks_at_work and self._resting_fd < 0:
+        if not self.tasks_at_work and self._delayed_fd < 0:
             self.poller.modify(fd, 0)
-            self._resting_fd = fd
+            self._delayed_fd = fd
 
-    def _end_rest(self, events: list[tuple[int, int]], *, lingered: bool) -> list[tuple[int, int]]:
+    def _end_read_delay(self, events: list[tuple[int, int]], *, lingered: bool) -> list[tuple[int, int]]:
         """Resume polling the master's socket.
 
         Return the events of the next event-loop iteration, which reads that socket first.
         """
-        fd, self._resting_fd = self._resting_fd, -1
+        fd, self._delayed_fd = self._delayed_fd, -1
         self.poller.modify(fd, READ)
         return [(fd, READ), *events] if events or lingered else events
 
@@ -197,8 +197,8 @@ class Reactor:
                 # The clients in the run queue may be ready too, and must not hide the others.
                 events = poll(LINGER_S if lingers else 0, EVENTS_MAX + len(self) if is_run_queue_next else EVENTS_MAX)
                 self._may_linger = False
-                if self._resting_fd >= 0:
-                    events = self._end_rest(events, lingered=lingers)
+                if self._delayed_fd >= 0:
+                    events = self._end_read_delay(events, lingered=lingers)
             if not events and not is_run_queue_next:
                 self._served_fd = -1  # epoll's ready list is empty, and in order of arrival from now on.
                 time_slices.end(slice_began_ns)  # A long slice has ended below.
@@ -283,8 +283,8 @@ class Reactor:
         clients = self._clients
         to_write = self.output.scheduled
         dispatcher = server.dispatcher
-        if server.event_loop.rests and not all(self._is_replica(fd) for fd, _mask in events):
-            server.cron.end_rest()
+        if server.event_loop.is_idle and not all(self._is_replica(fd) for fd, _mask in events):
+            server.cron.leave_idle_mode()
         if self._watched:
             for fd, _mask in events:
                 read_from_server = self._watched.get(fd)

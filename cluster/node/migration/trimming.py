@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 SLICE_US: Final = 1000
 KEYS_AT_ONCE: Final = 64
 """The maximum number of keys in one UNLINK, and between two checks of the time."""
-_REST_MS: Final = 10
+_RETRY_MS: Final = 10
 _AGAIN_MS: Final = 1000
 """The delay before deleting again if the request still stands, because a load may have replaced the data."""
 
@@ -60,7 +60,7 @@ class Trimming:
     def _continue_in(self, wait_ms: int) -> None:
         self._timer = self._server.timers.call_at(clock.monotonic_ms() + wait_ms, self._run_slice)
 
-    def _must_rest(self) -> bool:
+    def _must_wait(self) -> bool:
         server = self._server
         state = server.replication.state
         if state.is_replica or state.awaits_election or server.loader.is_loading:
@@ -69,8 +69,8 @@ class Trimming:
 
     def _run_slice(self) -> None:
         server = self._server
-        if self._must_rest():
-            self._continue_in(_REST_MS)
+        if self._must_wait():
+            self._continue_in(_RETRY_MS)
             return
         wait_ms = _AGAIN_MS
         try:

@@ -241,7 +241,7 @@ def _load_now(server: Server, client: Client) -> bool:
         aof.directory.load()
         aof.rewrites.remove_history()
         while True:
-            server.loader.rest_in_load(next(slices), client)
+            server.loader.yield_during_load(next(slices), client)
     except StopIteration as end:
         succeeded = end.value in (LoadResult.OK, LoadResult.TRUNCATED, LoadResult.EMPTY)
     except ConfigError as refusal:

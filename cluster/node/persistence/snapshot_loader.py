@@ -173,7 +173,7 @@ class SnapshotLoader:
                 server.saving.path(), sink, policy, clock.system_unix_ms() // 1000, self.slice_keys()
             ):
                 progress.loaded_bytes = parser.offset
-                self.rest_in_load(parser.counts.keys_loaded - loaded_keys, client)
+                self.yield_during_load(parser.counts.keys_loaded - loaded_keys, client)
                 loaded_keys = parser.counts.keys_loaded
                 self.last_load = parser.counts
             server.ledger_records.snapshot_reloaded(parser)
@@ -188,7 +188,7 @@ class SnapshotLoader:
                 server.search.rebuild()
         return True
 
-    def rest_in_load(self, count: int, client: Client) -> None:
+    def yield_during_load(self, count: int, client: Client) -> None:
         """Serve the other clients during a load within a command of ``client``, after ``count`` keys or commands.
 
         Before that, wait as long as key-load-delay demands.

@@ -19,7 +19,7 @@ from typing import Final
 from cluster import clock
 from cluster.machine import MACHINE
 
-REST_MS: Final = 100
+REUSE_DELAY_MS: Final = 100
 """The time in which the master closes its side of a connection. Until then, the kernel refuses the port."""
 
 
@@ -34,7 +34,7 @@ class LinkPorts:
 
     def take(self) -> int:
         """Return the port for a new connection; 0 lets the kernel choose."""
-        if self._closed and clock.monotonic_ms() - self._closed[0][0] >= REST_MS:
+        if self._closed and clock.monotonic_ms() - self._closed[0][0] >= REUSE_DELAY_MS:
             return self._closed.popleft()[1]
         return 0
 

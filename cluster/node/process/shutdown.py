@@ -280,7 +280,7 @@ class Stopping:
         """Obey a signal now, and not only when the cron runs next. During a load, the start looks for signals."""
         cron = self._server.cron
         if cron is not None:
-            cron.end_rest()
+            cron.leave_idle_mode()
             if not cron.paused and not self._server.loader.is_loading:
                 self.check()
 

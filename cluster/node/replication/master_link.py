@@ -441,7 +441,7 @@ class ReplicaLink:
         is_in_large_value = self._stream.missing_bytes() > STREAM_BYTES
         try:
             has_read = self._read_once()
-            may_rest = has_read and not self._is_behind and not is_in_large_value
+            may_delay = has_read and not self._is_behind and not is_in_large_value
             self._share.reset()
             has_more = has_read and (self._catch_up() if self._is_behind else self._apply_slice())
         except Exception:
@@ -452,8 +452,8 @@ class ReplicaLink:
         if has_more or self._stream.is_held or self._has_ended:
             self._is_applying = has_more
             self._wake_task()
-        elif may_rest and not self._closed and self._is_busy():
-            self._server.reactor.rest(self._socket.fileno())
+        elif may_delay and not self._closed and self._is_busy():
+            self._server.reactor.delay_read(self._socket.fileno())
 
     def _read_once(self) -> bool:
         """Pass one read to the stream's parser; return whether there was data."""

@@ -295,7 +295,7 @@ def test_the_masters_stream_is_read_before_clients_are_served(bench: ServerHarne
 
 @pytest.mark.linux
 @pytest.mark.parametrize("has_request", [False, True])
-def test_a_resting_stream_is_read_after_a_moment_or_before_a_request(
+def test_a_delayed_stream_is_read_after_a_moment_or_before_a_request(
     bench: ServerHarness, client: HarnessClient, *, has_request: bool
 ) -> None:
     ours, masters = socket.socketpair()
@@ -317,7 +317,7 @@ def test_a_resting_stream_is_read_after_a_moment_or_before_a_request(
             nursery.cancel_scope.cancel()
 
     reactor.watch(ours.fileno(), read)
-    reactor.rest(ours.fileno())
+    reactor.delay_read(ours.fileno())
     masters.send(b"new")
     assert reactor.poller.poll(0, 10) == []
     if has_request:

@@ -127,12 +127,12 @@ def test_an_acknowledgement_of_a_replica_does_not_end_the_rest_of_the_cron(
     (session,) = bench.server.reactor._tls_clients.values()
     session.replica = Replica(session, Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
     bench.server.cron = Cron(bench.server)
-    bench.server.event_loop.rests = True
+    bench.server.event_loop.is_idle = True
     client.ask("REPLCONF", "ACK", 0)
-    assert bench.server.event_loop.rests
+    assert bench.server.event_loop.is_idle
     session.replica = None
     client.ask("PING")
-    assert not bench.server.event_loop.rests
+    assert not bench.server.event_loop.is_idle
 
 
 def test_a_replica_that_is_only_sent_data_counts_as_unresponsive(bench: ServerHarness, client: TlsClient) -> None:

@@ -12,7 +12,7 @@ import pytest
 from cluster import clock, system
 from cluster.node.clients import accepting
 from cluster.node.plain import admission
-from cluster.node.plain.link_ports import REST_MS, LinkPorts
+from cluster.node.plain.link_ports import REUSE_DELAY_MS, LinkPorts
 from cluster.node.plain.opening import Opening
 from cluster.node.plain.port import PlainPort
 from cluster.node.plain.roles import Roles
@@ -187,7 +187,7 @@ def test_a_connection_to_the_master_takes_the_port_of_a_closed_one(replica: Repl
         ports.give_back(holder)
         master = Mock(ip="127.0.0.1", port=listener.getsockname()[1])
         for _ in range(3):
-            replica.now_ms += REST_MS
+            replica.now_ms += REUSE_DELAY_MS
             opening = Opening(replica.server, master, ports, Mock())
             opening.begin("192.0.2.7:5000", "192.0.2.1:6379")
             accepted, address = listener.accept()
