@@ -58,7 +58,7 @@ class Cron:
             (100, self._expire),
             (100, self._sample_rates),
             (100, server.saving.check_child),
-            (100, self._tend_aof),
+            (100, self._aof_cron),
             (100, server.scripting.debugging.reap),
             (100, server.stopping.check),
             (100, server.blocking.redirect),
@@ -172,7 +172,7 @@ class Cron:
             return
         self._expire_slice()
 
-    def _tend_aof(self) -> None:
+    def _aof_cron(self) -> None:
         if not self._server.loader.is_loading:  # A scheduled rewrite would save a part of the data.
             self._server.aof.cron()
 

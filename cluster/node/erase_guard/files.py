@@ -81,7 +81,7 @@ class SafetySnapshots:
 
     # Limits -------------------------------------------------------------------------------------------------
 
-    def tend(self, needed_bytes: int) -> None:
+    def prune(self, needed_bytes: int) -> None:
         """Forget the files that an operator has deleted, and remove those beyond a limit.
 
         See disk_reserve.py for the size.

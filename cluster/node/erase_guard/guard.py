@@ -205,7 +205,7 @@ class EraseGuard:
             self._finish(writing)
         self.disk_reserve.look()
         if self.files:
-            self.files.tend(self.disk_reserve.needed_bytes())
+            self.files.prune(self.disk_reserve.needed_bytes())
         if self._writings and not self._has_margin():
             self.make_room(errno.ENOSPC)
 

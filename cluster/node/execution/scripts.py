@@ -390,7 +390,7 @@ class Scripting:
             if server.bus is not None:
                 server.bus.pump()
             if server.plain is not None:
-                server.plain.tend_while_busy()
+                server.plain.tick_while_busy()
         finally:
             keyspace.effects = effects
             keyspace.now_ms = now_ms

@@ -59,7 +59,7 @@ class PlainPort:
         self.closing.review()
         self.admission.review()
 
-    def tend_while_busy(self) -> None:
+    def tick_while_busy(self) -> None:
         """Do the work of the cron and the timers, which do not run during a script.
 
         A script that has not written ends with its client's session, as a Sentinel would end it with SCRIPT KILL.

@@ -160,7 +160,7 @@ class Sharing:
         assert indexes is not None
         self._refuse_uncommitted(client)
         client.prevent_propagation = True
-        indexes.tend()
+        indexes.reconcile()
         before = indexes.present()
         if (reply := run(client, argv)) is None:  # The command has blocked the client, and goes on later.
             return None
@@ -180,7 +180,7 @@ class Sharing:
             self._step_soon()
             return OK
         if is_outside or state.lacks_data:
-            indexes.tend()
+            indexes.reconcile()
             return OK
         with contextlib.suppress(CommandError):  # The keys are gone in any case, and the replicas must get that.
             if names := indexes.engine.records.values():
@@ -354,7 +354,7 @@ class Sharing:
         for kind in self.kinds.values():
             if is_tick:
                 kind.engine.tick()
-            kind.tend()
+            kind.reconcile()
             kind.save(tries_again=is_tick)
             for link, note in kind.engine.take_messages(now_ms, is_tick=is_tick):
                 self._send(link, kind.number, note)

@@ -60,9 +60,9 @@ class SharedIndexes(SharedKind):
         self._apply_records()
 
     def apply(self, names: Iterable[bytes]) -> None:
-        self.tend()
+        self.reconcile()
 
-    def tend(self) -> None:
+    def reconcile(self) -> None:
         """Make the catalog equal to the records. A snapshot or a master's FLUSHALL may have changed it."""
         if not self._server.loader.is_loading and self._in_effect != self._versions():
             self.engine.propose(self.present())

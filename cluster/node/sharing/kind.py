@@ -54,7 +54,7 @@ class SharedKind(ABC):
         """Put the records with these names into effect."""
 
     @abstractmethod
-    def tend(self) -> None:
+    def reconcile(self) -> None:
         """Do the work that a change of the server's role or settings has caused. Called often."""
 
     def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:

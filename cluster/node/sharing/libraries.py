@@ -62,7 +62,7 @@ class SharedLibraries(SharedKind):
 
     def begin_change(self) -> None:
         """Bring the libraries up to date before a client's command changes them."""
-        self.tend()
+        self.reconcile()
         self._collection, self._libraries = self._store.current, dict(self._store.current.libraries)
 
     def end_change(self) -> None:
@@ -82,9 +82,9 @@ class SharedLibraries(SharedKind):
             raise
 
     def apply(self, names: Iterable[bytes]) -> None:
-        self.tend()
+        self.reconcile()
 
-    def tend(self) -> None:
+    def reconcile(self) -> None:
         """Make the libraries of a master those of the records, as soon as it may write."""
         records, present = self.engine.records, self._store.current.libraries
         if self._revision == records.revision and self._libraries == present:

@@ -143,7 +143,7 @@ class SharedUsers(SharedKind):
             user.apply(b"off")
         return user
 
-    def tend(self) -> None:
+    def reconcile(self) -> None:
         """Follow the lines of the configuration, and salt the passwords."""
         self._follow_lines()
         self._salt()
