@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster import errors
-from cluster.commands.management.cluster_setslot import NOTE, follow_note
+from cluster.commands.management.cluster_setslot import NOTE, apply_replicated_setslot
 from cluster.resp.encode import EMPTY_BULK, PONG, array, bulk
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
@@ -15,7 +15,7 @@ def ping(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 2:
         raise errors.wrong_arity(b"ping")
     if len(argv) == 2 and client.is_master_link and argv[1].startswith(NOTE):
-        follow_note(client, argv[1])
+        apply_replicated_setslot(client, argv[1])
     if client.is_subscriber():
         return array([bulk(b"pong"), EMPTY_BULK if len(argv) == 1 else bulk(argv[1])])
     if client.is_master_link and not client.is_script and argv[-1].startswith(ENTRY_PREFIX):

@@ -104,7 +104,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
     return carry_out(client, order, scope)
 
 
-def follow_note(client: Session, note: bytes) -> None:
+def apply_replicated_setslot(client: Session, note: bytes) -> None:
     """Execute the CLUSTER SETSLOT that a PING of the master carries. Raises CommandError."""
     words = note.split(b" ")[1:]
     if client.server.cluster is not None and len(words) > 1:

@@ -281,7 +281,7 @@ class Sharing:
             if kind.engine.away_ms:
                 self._hold_requests()
 
-    def on_note(self, link: Link, sender: Node, body: Module) -> None:
+    def on_message(self, link: Link, sender: Node, body: Module) -> None:
         """Take the message of a peer."""
         if not self._ctx.state.is_in_command:
             try:

@@ -30,7 +30,7 @@ def prepare_sharing(server: Server) -> None:
             if body.type == INDEXES_NUMBER:
                 share_indexes(server)
             if server.sharing is not None:
-                server.sharing.on_note(link, sender, body)
+                server.sharing.on_message(link, sender, body)
 
     handlers[MessageType.MODULE] = on_message
     if settings.shares_users or settings.shares_functions:
