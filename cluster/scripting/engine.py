@@ -93,13 +93,13 @@ class Failed:
 
 
 @attrs.frozen
-class FailedOddly:
+class FailedWithoutTable:
     """Result of a script that failed with an error that is not a table."""
 
     message: bytes
 
 
-Outcome = bytes | int | float | None | Reply | Failed | FailedOddly
+Outcome = bytes | int | float | None | Reply | Failed | FailedWithoutTable
 """The result of a script. A simple value is returned unwrapped."""
 
 
@@ -211,7 +211,7 @@ class LuaEngine:
         self._run_debugged = sandbox[b"run_debugged"]
         self._run_with = sandbox[b"run_with"]
         self._load_library = sandbox[b"load_library"]
-        self._calm_hook = sandbox[b"calm_hook"]
+        self._reset_hook = sandbox[b"reset_hook"]
         self._fail_once_more = sandbox[b"fail_once_more"]
         self._forget_arguments = sandbox[b"forget_arguments"]
         self._attach_debugger = sandbox[b"attach_debugger"]
@@ -324,7 +324,7 @@ class LuaEngine:
             return Reply(result[1])
         if kind == 2:
             return Failed(*result[1:])
-        return FailedOddly(result[1])
+        return FailedWithoutTable(result[1])
 
     def _recover(self, problem: Exception) -> Outcome:
         """Return the result of a failure after the script's end.
@@ -343,7 +343,7 @@ class LuaEngine:
         """
         self._is_restoring = True
         self._runtime.gccollect()
-        self._calm_hook()
+        self._reset_hook()
         self._is_restoring = False
 
     def load_library(self, function: Any) -> bytes | None:

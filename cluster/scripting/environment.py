@@ -13,7 +13,7 @@ def _version_constants(name: bytes, version: str) -> dict[bytes, Any]:
 
 
 def environment_of(settings: Settings) -> dict[bytes, Any]:
-    """Return the table ``sandbox.dialect``."""
+    """Return the table ``sandbox.compat_mode``."""
     compat_mode = settings.compat_mode
     constants = _version_constants(b"REDIS", compat_mode.redis_version)
     if compat_mode.has_server_api:

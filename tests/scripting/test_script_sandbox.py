@@ -11,7 +11,7 @@ import pytest
 from cluster.native import script_calls
 from cluster.scripting import engine as engine_module
 from cluster.scripting.conversion import ScriptFailure
-from cluster.scripting.engine import CompileError, Failed, FailedOddly, LuaEngine, Outcome, Reply
+from cluster.scripting.engine import CompileError, Failed, FailedWithoutTable, LuaEngine, Outcome, Reply
 from cluster.settings import Settings
 from tests.support import c_modules
 
@@ -97,7 +97,7 @@ def run(lua: LuaEngine, body: str, *arguments: bytes) -> Outcome:
 
 def value(lua: LuaEngine, body: str) -> Any:
     outcome = run(lua, body)
-    assert not isinstance(outcome, (Reply, Failed, FailedOddly)), outcome
+    assert not isinstance(outcome, (Reply, Failed, FailedWithoutTable)), outcome
     return outcome
 
 
@@ -301,7 +301,7 @@ BRIM = FILL + "pcall(function() while true do t[#t + 1] = {} end end) "
 def test_a_script_that_uses_up_its_memory_fails_and_nothing_else_does(small: LuaEngine, body: str) -> None:
     outcome = run(small, body)
 
-    assert isinstance(outcome, Failed | FailedOddly), outcome
+    assert isinstance(outcome, Failed | FailedWithoutTable), outcome
     assert outcome.message is not None
     assert b"not enough memory" in outcome.message
     assert value(small, "return 'alive'") == b"alive"

@@ -28,7 +28,16 @@ from cluster.node.execution.script_checks import check_declared, flags_of_script
 from cluster.node.execution.script_debugging import ScriptDebugging
 from cluster.resp.encode import ONE, bulk, encoders_of, error, integer
 from cluster.scripting.api import SHA_DIGITS, sha1_hex
-from cluster.scripting.engine import MISSING, CompileError, Failed, FailedOddly, LuaEngine, LuaMissing, Outcome, Reply
+from cluster.scripting.engine import (
+    MISSING,
+    CompileError,
+    Failed,
+    FailedWithoutTable,
+    LuaEngine,
+    LuaMissing,
+    Outcome,
+    Reply,
+)
 from cluster.scripting.flags import HeaderError, ScriptFlag, read_script_header
 from cluster.scripting.functions import Function, FunctionStore
 from cluster.sessions.registry import Command
@@ -288,7 +297,7 @@ class Scripting:
         match outcome:
             case Reply(encoded):
                 return encoded
-            case FailedOddly(message):
+            case FailedWithoutTable(message):
                 return self._refusal(
                     self._server.settings.compat_mode.odd_script_failure % {b"name": run.name, b"text": message[:100]}
                 )

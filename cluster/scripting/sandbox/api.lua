@@ -5,11 +5,11 @@ local sandbox = ...
 local as_function, pairs, select = python.as_function, pairs, select
 local host, protect, quick, refuse_unknown, state = sandbox.host, sandbox.protect, sandbox.quick, sandbox.refuse_unknown, sandbox.state
 
-local dialect, log = sandbox.dialect, as_function(host.log)
+local compat_mode, log = sandbox.compat_mode, as_function(host.log)
 
 local function common_api()
     local api = { log = log, LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3 }
-    for name, value in pairs(dialect.constants) do
+    for name, value in pairs(compat_mode.constants) do
         api[name] = value
     end
     return api
@@ -45,7 +45,7 @@ sandbox.any_call, sandbox.any_pcall = api.call, api.pcall
 if quick.quicken then
     for name, finish in pairs({ call = quick.finish_call, pcall = quick.finish_try_call }) do
         api[name] = quick.quicken(quick.run_address, quick.memory_max_kb, api[name], caller_of(as_function(finish)), quick.run,
-            dialect.has_short_doubles and 1 or 0)
+            compat_mode.has_short_doubles and 1 or 0)
         sandbox.callers[api[name]] = true
     end
 end
@@ -72,12 +72,12 @@ end
 local library_api = common_api()
 library_api.register_function = as_function(host.register_function)
 local library_globals, protected_api = {}, protect(refuse_unknown(library_api))
-for _, name in pairs(dialect.api_names) do
+for _, name in pairs(compat_mode.api_names) do
     library_globals[name] = protected_api
 end
 sandbox.library_globals = refuse_unknown(library_globals)
 
 sandbox.libraries.redis = api
-if dialect.has_clock then
+if compat_mode.has_clock then
     sandbox.libraries.os = { clock = os.clock }
 end

@@ -31,7 +31,7 @@ end
 -- Returns the innermost function of a script at or above `level` (counted from the caller).
 --
 -- Like Redis it skips one C function, and also the functions of the sandbox that replace C functions.
-local function culprit(level)
+local function script_frame(level)
     level = level + 1
     local info = getinfo(level, "Slf")
     if info and info.what == "C" then
@@ -60,7 +60,7 @@ end
 
 -- The error handler of xpcall: turns an error into a table with its position in the script.
 local function describe(failure)
-    local info = culprit(2)
+    local info = script_frame(2)
     local is_last_call = not info
     info = info or only_position(sandbox.state.called)
     if type(failure) == "userdata" then

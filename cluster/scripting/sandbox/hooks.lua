@@ -12,7 +12,7 @@ local state = {
     -- True once the script must end: the hook then runs for every line.
     each_line = false,
     -- True while the hook still runs for every line although the script has ended.
-    is_calming = false,
+    is_resetting = false,
     -- True while a script or function runs, but not while a library is loaded.
     is_running = false,
     -- The functions of debugger.lua, after a script has been debugged; and whether a script is being debugged now.
@@ -28,7 +28,7 @@ local endings = {
 
 -- Raises the error again on every further line, so that a script cannot continue by catching it with pcall.
 local function hook()
-    local ending = not state.is_calming and interrupt()
+    local ending = not state.is_resetting and interrupt()
     if ending then
         state.each_line = true
         sethook(hook, "l")
@@ -36,9 +36,9 @@ local function hook()
     end
 end
 
-local function calm_hook()
+local function reset_hook()
     sethook(hook, "", HOOK_INSTRUCTIONS)
-    state.each_line, state.is_calming = false, false
+    state.each_line, state.is_resetting = false, false
 end
 
 -- Sets the hook of a new coroutine. Each coroutine has its own hook; without one it could run forever.
@@ -50,5 +50,5 @@ local function hook_thread(thread)
     end
 end
 
-sandbox.state, sandbox.hook, sandbox.calm_hook = state, hook, calm_hook
+sandbox.state, sandbox.hook, sandbox.reset_hook = state, hook, reset_hook
 sandbox.hook_thread, sandbox.HOOK_INSTRUCTIONS = hook_thread, HOOK_INSTRUCTIONS

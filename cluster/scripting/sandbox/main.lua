@@ -16,13 +16,13 @@
 --
 -- Redis 7.0.15: script_lua.c, eval.c, function_lua.c; lapi.c and lvm.c of its Lua.
 
-local host, quick, sources, dialect, is_function_engine = ...
+local host, quick, sources, compat_mode, is_function_engine = ...
 
 local loadstring, pairs = loadstring, pairs
 local raw_globals = _G
 
 local sandbox = {
-    host = host, quick = quick, dialect = dialect, is_function_engine = is_function_engine,
+    host = host, quick = quick, compat_mode = compat_mode, is_function_engine = is_function_engine,
     -- The source name of every part; see errors.lua.
     name = "=\1redis",
     -- The base library and the other libraries as scripts see them, before they are made read-only.
@@ -53,7 +53,7 @@ end
 for name, library in pairs(sandbox.libraries) do
     globals[name] = protect(library)
 end
-for _, name in pairs(dialect.api_names) do
+for _, name in pairs(compat_mode.api_names) do
     globals[name] = globals.redis
 end
 for _, name in pairs({ "cjson", "cmsgpack", "struct", "bit" }) do
@@ -64,7 +64,7 @@ end
 shown_metatable[sandbox.string_metatable] = protect({ __index = globals.string })
 refuse_unknown(globals)
 if not is_function_engine then
-    for _, name in pairs(dialect.api_names) do
+    for _, name in pairs(compat_mode.api_names) do
         globals["__" .. name .. "__err__handler"] = sandbox.describe
     end
 end

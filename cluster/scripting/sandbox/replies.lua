@@ -5,7 +5,7 @@ local sandbox = ...
 local concat, format, gsub, match, next, rawget, setmetatable, type = table.concat, string.format, string.gsub, string.match, next, rawget, setmetatable, type
 local as_function, getmetatable, hidden = python.as_function, getmetatable, sandbox.hidden
 local count_error, protocols = as_function(sandbox.host.count_error), as_function(sandbox.host.protocols)
-local short_double = sandbox.dialect.has_short_doubles and as_function(sandbox.host.short_double)
+local short_double = sandbox.compat_mode.has_short_doubles and as_function(sandbox.host.short_double)
 
 local bulk_headers = setmetatable({}, {
     __index = function(headers, size)

@@ -6,7 +6,7 @@ local error, next, pcall, rawget, select, setfenv, setmetatable = error, next, p
 local tostring, type, unpack, xpcall = tostring, type, unpack, xpcall
 local byte, concat, find, format, gsub, match = string.byte, table.concat, string.find, string.format, string.gsub, string.match
 local api, as_function, getinfo, getlocal, sethook = sandbox.libraries.redis, python.as_function, debug.getinfo, debug.getlocal, debug.sethook
-local calm_hook, describe, encode, globals, hidden = sandbox.calm_hook, sandbox.describe, sandbox.encode, sandbox.globals, sandbox.hidden
+local reset_hook, describe, encode, globals, hidden = sandbox.reset_hook, sandbox.describe, sandbox.encode, sandbox.globals, sandbox.hidden
 local environment, environment_metatable = sandbox.environment, sandbox.environment_metatable
 local presentable, restore_collection, state = sandbox.presentable, sandbox.restore_collection, sandbox.state
 local HOOK_INSTRUCTIONS = sandbox.HOOK_INSTRUCTIONS
@@ -43,7 +43,7 @@ end
 local function evaluate(chunk, keys, arguments)
     globals.KEYS, globals.ARGV = keys, arguments
     state.is_running, state.called = true, chunk
-    local done, value = xpcall(chunk, describe) if state.each_line then state.is_calming = true calm_hook() end
+    local done, value = xpcall(chunk, describe) if state.each_line then state.is_resetting = true reset_hook() end
     return outcome(done, value)
 end
 
@@ -54,7 +54,7 @@ local function run_debugged(chunk, keys, arguments)
     globals.KEYS, globals.ARGV = keys, arguments
     state.is_running, state.is_debugging, state.called = true, true, chunk
     sethook(state.debugger.hook, "l", HOOK_INSTRUCTIONS)
-    local done, value = xpcall(chunk, describe) state.is_calming = state.each_line calm_hook()
+    local done, value = xpcall(chunk, describe) state.is_resetting = state.each_line reset_hook()
     state.is_debugging = false
     api.call, api.pcall = quick_call, quick_pcall
     return outcome(done, value)
@@ -62,7 +62,7 @@ end
 
 local function call_function(callback, keys, arguments)
     state.is_running, state.called = true, callback
-    local done, value = xpcall(function() return callback(keys, arguments) end, describe) if state.each_line then state.is_calming = true calm_hook() end
+    local done, value = xpcall(function() return callback(keys, arguments) end, describe) if state.each_line then state.is_resetting = true reset_hook() end
     return outcome(done, value)
 end
 
@@ -80,7 +80,7 @@ end
 -- Runs the body of a library, which registers functions. Returns true, or false and the text of the error.
 local function load_library(chunk)
     environment_metatable.__index = sandbox.library_globals
-    local done, failure = pcall(chunk) if state.each_line then state.is_calming = true calm_hook() end
+    local done, failure = pcall(chunk) if state.each_line then state.is_resetting = true reset_hook() end
     environment_metatable.__index = globals
     restore_collection()
     if done then
@@ -129,10 +129,10 @@ local function attach_debugger(offered)
     state.debugger = offered
 end
 
-calm_hook()
+reset_hook()
 
 return {
-    many_tables = many_tables, adopt = adopt, attach_debugger = attach_debugger, calm_hook = calm_hook,
+    many_tables = many_tables, adopt = adopt, attach_debugger = attach_debugger, reset_hook = reset_hook,
     fail_once_more = fail_once_more, forget_arguments = forget_arguments, load_library = load_library, run = run,
     run_debugged = run_debugged, run_with = run_with, tools = tools,
 }
