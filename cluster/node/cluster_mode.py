@@ -199,7 +199,7 @@ class ClusterAdapter(ReplicationStatus):
     def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None:
         self._server.replication.engine.refuse_replicas(everyone, addresses)
         if self._server.events is not None:
-            self._server.events.look_soon()  # This master has started or stopped waiting for its data.
+            self._server.events.check_soon()  # This master has started or stopped waiting for its data.
 
 
 async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
@@ -244,7 +244,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
             nodes_conf.sync()  # A process that was killed may have left its last save unsynced.
     prepare_sharing(server)
     server.events = EventLog(server, host.durable.engine.shard, MACHINE.files.abspath(path), is_new_node=loaded is None)
-    server.bus.saver.on_save = server.events.look_soon
+    server.bus.saver.on_save = server.events.check_soon
     server.events.start(nursery)
     if not settings.strict_compatibility:
         server.commands.offer(b"cluster|events")

@@ -127,18 +127,18 @@ class DebugSession:
         console: Console,
         call: Callable[[list[bytes]], object],
         *,
-        patience_ms: int,
+        timeout_ms: int,
         settings: Settings,
     ) -> None:
         """Start a session; ``call`` runs a command as redis.call does.
 
-        After ``patience_ms`` without a stop, the script is stopped.
+        After ``timeout_ms`` without a stop, the script is stopped.
         """
         self._console = console
         self._call = call
         self._settings = settings
         self._words = _VALKEY_WORDS if settings.compat_mode.has_server_api else _REDIS_WORDS
-        self._patience_ms = patience_ms
+        self._timeout_ms = timeout_ms
         source = source.rstrip(b"\r\n")
         self._lines = source.split(b"\n") if source else []
         self._logs: list[bytes] = []
@@ -165,7 +165,7 @@ class DebugSession:
         is_breakpoint = self._breaks_next or line in self._breakpoints
         self._timed_out = False
         if not self._steps and not is_breakpoint:
-            if not is_by_count or self._console.elapsed_ms() < self._patience_ms:
+            if not is_by_count or self._console.elapsed_ms() < self._timeout_ms:
                 return False
             self._timed_out = True
         if is_breakpoint:

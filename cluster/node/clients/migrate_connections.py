@@ -202,7 +202,7 @@ class Exchange:
         if not connection.is_encrypted:
             connection.sock.setblocking(False)
             self._server.reactor.watch(connection.sock.fileno(), self._read_answers)
-        self._watch_silence()
+        self._start_timeout()
         self._listener.connected(connection.selected_database)
 
     def send(self, data: bytes, answers: int) -> None:
@@ -274,17 +274,17 @@ class Exchange:
         self._is_unresponsive = self._may_repeat = False
         self._listener.answered(answers)
 
-    def _watch_silence(self) -> None:
+    def _start_timeout(self) -> None:
         """Fail after the timeout without an answer. A thread watches its own steps."""
         self._is_unresponsive = True
-        self._timer = self._server.timers.call_at(clock.monotonic_ms() + self._timeout_ms, self._check_silence)
+        self._timer = self._server.timers.call_at(clock.monotonic_ms() + self._timeout_ms, self._check_timeout)
 
-    def _check_silence(self) -> None:
+    def _check_timeout(self) -> None:
         if self._is_unresponsive and not self._has_thread:
             self._may_repeat = False
             self._fail(MIGRATE_READING)
         else:
-            self._watch_silence()
+            self._start_timeout()
 
     def _fail(self, reason: bytes) -> None:
         """Close the connection. Begin again with a new one if the target surely processed nothing."""

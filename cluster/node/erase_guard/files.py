@@ -24,11 +24,11 @@ from cluster.recovery.safety_snapshots import INFO_FIELD, SNAPSHOT_SUFFIX, Safet
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-LOOK_S: Final = 0.1
+POLL_S: Final = 0.1
 """The interval for checking whether a comparison can begin."""
 RETRY_S: Final = 2
 """The interval for rechecking the missing keys, and for retrying an unreachable master."""
-PATIENCE_MS: Final = 10_000
+ALARM_AFTER_MS: Final = 10_000
 """The time after which a file that cannot be compared raises an alarm."""
 
 
@@ -136,7 +136,7 @@ class SafetySnapshots:
         sample: list[Key] = []
         failing_since_ms: int | None = None
         while watch.file.state is not State.QUIET:
-            await trio.sleep(RETRY_S if sample or failing_since_ms is not None else LOOK_S)
+            await trio.sleep(RETRY_S if sample or failing_since_ms is not None else POLL_S)
             if not has_present_data(self._server):
                 continue
             try:
@@ -151,7 +151,7 @@ class SafetySnapshots:
                 return
             except OSError as failure:
                 failing_since_ms = failing_since_ms or clock.monotonic_ms()
-                if clock.monotonic_ms() - failing_since_ms >= PATIENCE_MS:
+                if clock.monotonic_ms() - failing_since_ms >= ALARM_AFTER_MS:
                     self._note_failure(watch, reason_of(failure))
 
     async def _compare(self, watch: _Watch, sample: list[Key]) -> Finding | None:

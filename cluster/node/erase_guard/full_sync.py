@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 HEAD_BYTES: Final = 64 << 10
 """The beginning of a snapshot in which its auxiliary fields are sought."""
-ENQUIRY_S: Final = 0.9
+INFO_TIMEOUT_S: Final = 0.9
 """The longest wait for the INFO of a master whose snapshots have no replication history."""
 IDLE_BYTES_MAX: Final = 1 << 20
 """The maximum length of the replication stream's tail that is searched for writes."""
@@ -86,7 +86,7 @@ class OldData:
     async def _ask_for_former_history(self) -> None:
         """Add the one former history that a master of Redis, Valkey or an earlier release names in INFO."""
         server, info = self._server, {}
-        with trio.move_on_after(ENQUIRY_S), contextlib.suppress(OSError, ValueError):
+        with trio.move_on_after(INFO_TIMEOUT_S), contextlib.suppress(OSError, ValueError):
             link = await PeerConnection.open(server, *self._address, uses_tls=server.settings.tls_replication)
             with link:
                 info = await link.fields_of(b"INFO", b"replication")

@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 
 _READ_BYTES: Final = 1024
 _SEND_TIMEOUT_MS: Final = 5000
-_LOOK_UP_MS: Final = 100
+_POLL_MS: Final = 100
 """The interval at which a wait for the client's input checks whether the server must end."""
-_PATIENCE_MS: Final = 5000
+_DEFAULT_TIMEOUT_MS: Final = 5000
 """The time after which the debugger stops a running script if busy-reply-threshold is 0."""
 
 
@@ -69,7 +69,7 @@ class _Console:
 
     def receive(self) -> bytes:
         while not self._is_gone and not self._server.stopping.is_requested:
-            if not self._is_ready(select.POLLIN, _LOOK_UP_MS):
+            if not self._is_ready(select.POLLIN, _POLL_MS):
                 continue
             try:
                 return self._socket.recv(_READ_BYTES)
@@ -142,10 +142,10 @@ class ScriptDebugging:
 
     def _run(self, client: Client, source: bytes, run: Callable[[], bytes]) -> bytes:
         engine = self._scripting.engine
-        patience_ms = self._server.settings.busy_reply_threshold or _PATIENCE_MS
+        timeout_ms = self._server.settings.busy_reply_threshold or _DEFAULT_TIMEOUT_MS
         console = _Console(self._server, client)
         engine.debugger = DebugSession(
-            source, console, engine.call_for_debugger, patience_ms=patience_ms, settings=self._server.settings
+            source, console, engine.call_for_debugger, timeout_ms=timeout_ms, settings=self._server.settings
         )
         try:
             return run()

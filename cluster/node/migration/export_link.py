@@ -47,7 +47,7 @@ SNAPSHOTS_MAX: Final = 2
 """The number of snapshots that are sent at a time, because each child may copy much memory. Further ones wait."""
 TOO_MANY_WRITES: Final = "The writes that wait for the target exceed client-output-buffer-limit for replicas"
 _RECEIVE_BYTES: Final = 16 * 1024
-_CHILD_LOOK_S: Final = 0.02
+_CHILD_POLL_S: Final = 0.02
 _SYNCSLOTS: Final = (b"CLUSTER", b"SYNCSLOTS")
 
 
@@ -344,7 +344,7 @@ class _Connection:
     async def _collect(self, child: ChildProcess) -> None:
         """Log the child's lines, and collect the child when it has ended."""
         while child.exit is None:
-            await trio.sleep(_CHILD_LOOK_S)
+            await trio.sleep(_CHILD_POLL_S)
             child.poll()
             for level, text in child.log_lines():
                 self._server.log.of_child(child.pid, level, text)

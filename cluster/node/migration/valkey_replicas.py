@@ -19,7 +19,7 @@ from cluster.node.tls.socket import text_of
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-_LOOK_S: Final = 0.05
+_POLL_S: Final = 0.05
 _OFFSET: Final = re.compile(rb"^master_repl_offset:(\d{1,19})", re.MULTILINE)
 _REPLICA: Final = re.compile(rb"^slave\d+:.*,state=online,offset=(\d{1,19}),lag=(\d{1,19})", re.MULTILINE)
 
@@ -42,6 +42,6 @@ async def wait_for_replicas(server: Server, host: str, port: int) -> None:
                 offset = int(found[1]) if offset is None else offset
                 if have_acknowledged(info, offset, settings.cluster_node_timeout):
                     return
-                await trio.sleep(_LOOK_S)
+                await trio.sleep(_POLL_S)
     except OSError as problem:
         server.log.warning(f"A slot migration does not wait for the replicas of {host}:{port}: {text_of(problem)}")

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 _escape: Final = codecs.getencoder("unicode_escape")
 """Loaded at the start: at a failover, the node may have no free descriptor for the file of this codec."""
-LOOK_PAUSE_S: Final = 0.1
+CHECK_INTERVAL_S: Final = 0.1
 """The minimum interval between checks for events, because resharding saves nodes.conf for every slot."""
 WRITE_PAUSE_S: Final = 0.2
 RETRY_S: Final = 5.0
@@ -66,7 +66,7 @@ class EventLog:
         nursery.start_soon(self._look_forever)
         nursery.start_soon(self._write_forever)
 
-    def look_soon(self) -> None:
+    def check_soon(self) -> None:
         """Schedule a check for new events after the current event-loop iteration."""
         self._must_look.set()
 
@@ -97,7 +97,7 @@ class EventLog:
     def note_start(self) -> None:
         """Note that the data is loaded. A start that fails before that is no event, and no crash."""
         self._observer.note_start(clock.monotonic_ms())
-        self.look_soon()
+        self.check_soon()
 
     def note_shutdown(self, trigger: Trigger) -> None:
         """Note the command or the signal with which a shutdown begins."""
@@ -132,7 +132,7 @@ class EventLog:
     async def _look_forever(self) -> None:
         while True:
             self.look()
-            await trio.sleep(LOOK_PAUSE_S)
+            await trio.sleep(CHECK_INTERVAL_S)
             await self._must_look.wait()
             self._must_look = trio.Event()
 

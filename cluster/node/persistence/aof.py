@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 RESTART_ATTEMPTS = 10
 RESTART_PAUSE_S = 1
-POSITION_LOOK_S = 0.02
+POSITION_POLL_S = 0.02
 """How often a member of a durable shard checks whether its new data has a log position."""
 
 
@@ -167,7 +167,7 @@ class ServerAofAdapter:
         while attempts < RESTART_ATTEMPTS:
             attempts += not server.shard.outlives_disk_errors()
             while server.shard.keeps_old_file():
-                await trio.sleep(POSITION_LOOK_S)
+                await trio.sleep(POSITION_POLL_S)
             is_loading = server.loader.progress is not None  # Also beside the old data, which the file would keep.
             if not server.settings.appendonly or aof.state is not AofState.OFF or is_loading:
                 return

@@ -24,7 +24,7 @@ READ_BYTES = 1 << 20
 """The size of a read, and of the child's pipe. Busy clients run for a few milliseconds between two reads, so a pipe's
 usual 64 kB would make the snapshot much slower than the writes that pile up behind it."""
 FULL_OUTPUT_PAUSE_S = 0.002
-KILLED_LOOK_S = 0.1
+KILLED_POLL_S = 0.1
 
 
 class SnapshotSender:
@@ -114,7 +114,7 @@ class SnapshotSender:
         again and again, and drop it from each snapshot.
         """
         while True:
-            await trio.sleep(KILLED_LOOK_S)
+            await trio.sleep(KILLED_POLL_S)
             if child.poll() is not None:
                 return
 

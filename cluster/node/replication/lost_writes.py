@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 DELAY_MS: Final = 2000
 """The longest time for which a sync waits for the report of lost writes to be written."""
-ENQUIRY_MS: Final = 10_000
+QUERY_TIMEOUT_MS: Final = 10_000
 """The timeout for querying the new master."""
 FILES_MAX: Final = 10
 FILE_BYTES_MAX: Final = 128 << 20
@@ -111,7 +111,7 @@ class LostWrites:
         own, master = self._own, NewMaster()
         lost: LostStream | None = None
         counts: dict[Key, int] = {}
-        with trio.move_on_after(ENQUIRY_MS / 1000):
+        with trio.move_on_after(QUERY_TIMEOUT_MS / 1000):
             try:
                 uses_tls = self._server.settings.tls_replication
                 with await PeerConnection.open(self._server, self._host, self._port, uses_tls=uses_tls) as link:

@@ -75,7 +75,7 @@ LAST_BYTES_MAX = 8 << 20
 It is more than a socket's buffer usually holds, and keeps a master that is still alive from extending the stream
 without end.
 """
-HELD_LOOK_S = 0.02
+HELD_POLL_S = 0.02
 BUSY_READS = 16
 BUSY_MS = 16
 """The stream is busy after BUSY_READS reads within BUSY_MS. After a short read, the next is then delayed."""
@@ -281,7 +281,7 @@ class ReplicaLink:
     async def _receive_while_held(self, sock: socket.socket) -> bytes:
         """Return the next bytes. While a pause holds back the stream, check regularly whether it is over."""
         while self._stream is not None and self._stream.is_held:
-            with trio.move_on_after(HELD_LOOK_S):
+            with trio.move_on_after(HELD_POLL_S):
                 return await self._receive(sock)
             await self._apply()
         return await self._receive(sock)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from cluster.replication.server_view import ReplicaSession
     from cluster.sessions.session import Session
 
-ENQUIRY_MS: Final = 2000
+QUERY_TIMEOUT_MS: Final = 2000
 """The timeout for querying a replica's modules."""
 
 
@@ -121,7 +121,7 @@ class ReplicaTypes:
 
     def start_module_query(self, replica: Session, announced: Announcement) -> None:
         """Begin to ask a replica. That ends with ``end_module_query``."""
-        self._server.nursery.start_soon(self._enquire, replica, announced)
+        self._server.nursery.start_soon(self._query_modules, replica, announced)
         self._server.reactor.let_tasks_run()
 
     def end_module_query(self, announced: Announcement, info: object) -> None:
@@ -135,11 +135,11 @@ class ReplicaTypes:
                 self._server.sessions.unblock(client, None)
         self._server.reactor.request_flush()
 
-    async def _enquire(self, replica: Session, announced: Announcement) -> None:
+    async def _query_modules(self, replica: Session, announced: Announcement) -> None:
         server, info = self._server, None
         address = peer_ip(replica.address), announced.listening_port  # An announced address could be anybody's.
         try:
-            with trio.move_on_after(ENQUIRY_MS / 1000):
+            with trio.move_on_after(QUERY_TIMEOUT_MS / 1000):
                 uses_tls = server.settings.tls_replication
                 with await PeerConnection.open(server, *address, uses_tls=uses_tls, logs_in=False) as link:
                     questions = (b"INFO", b"replication"), (b"INFO", b"server"), (b"INFO", b"modules")

@@ -26,7 +26,7 @@ from cluster.settings import decode_text
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-_PATIENCE: Final = 10
+_TIMEOUT_FACTOR: Final = 10
 """The factor on the load timeout for a library that another master has already loaded."""
 
 
@@ -131,7 +131,7 @@ class SharedLibraries(SharedKind):
             library = self._store.current.libraries.get(name)
             try:
                 if library is None or library.code != code:
-                    loaded, until_ms = Collection(), clock.monotonic_ms() + _PATIENCE * LOAD_TIMEOUT_MS
+                    loaded, until_ms = Collection(), clock.monotonic_ms() + _TIMEOUT_FACTOR * LOAD_TIMEOUT_MS
                     if self._store.load(code, replace=False, into=loaded, until_ms=until_ms) != name:
                         raise LibraryError(b"Its code has another name")
                     library = loaded.libraries[name]
