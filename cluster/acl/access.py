@@ -48,14 +48,14 @@ class AccessControl:
         self.catalog = Catalog(read_records, settings.compat_mode)
         self._checker = Checker(find_keys, database_count, find_prefixes)
         self.log = AccessLog()
-        self.default = self.all_powerful(DEFAULT_NAME)
-        self.superuser = self.all_powerful(b"(superuser)")
+        self.default = self.unrestricted_user(DEFAULT_NAME)
+        self.superuser = self.unrestricted_user(b"(superuser)")
         """The user for commands from our master and from files being loaded. Clients cannot log in as this user."""
         self._users: dict[bytes, User] = {DEFAULT_NAME: self.default}
         self.on_change: UserListener = lambda user, before: None
         self.on_removal: Callable[[User], None] = lambda user: None
 
-    def all_powerful(self, name: bytes) -> User:
+    def unrestricted_user(self, name: bytes) -> User:
         """Create a user that may do everything, without adding it to the users of the server."""
         user = User.create(name, self.catalog)
         for rule in _ALL_POWERFUL:
@@ -126,7 +126,7 @@ class AccessControl:
         In Redis 7.0, ``on_removal`` is called for every old user except ``default``, also if a new user has the same
         name. The clients of all these users are therefore disconnected.
         """
-        new = {DEFAULT_NAME: self.all_powerful(DEFAULT_NAME)} | {user.name: user for user in users}
+        new = {DEFAULT_NAME: self.unrestricted_user(DEFAULT_NAME)} | {user.name: user for user in users}
         kept = new.keys() if self._settings.compat_mode.acl_load_keeps_clients else {DEFAULT_NAME}
         removed = [self._users.pop(name) for name in list(self._users) if name not in kept]
         for user in new.values():

@@ -425,14 +425,14 @@ static int abandon(Members *table)
 {
     PyObject *type, *value, *traceback;
     PyErr_Fetch(&type, &value, &traceback);
-    Members *heir = new_table(&members_type, table->kind);
-    int is_done = heir && !PyList_Append(abandoned, (PyObject *)heir);
+    Members *new_owner = new_table(&members_type, table->kind);
+    int is_done = new_owner && !PyList_Append(abandoned, (PyObject *)new_owner);
     if (is_done) {
-        heir->index = table->index;
-        heir->is_abandoned = 1;
+        new_owner->index = table->index;
+        new_owner->is_abandoned = 1;
         table->index = (Index){.count = 0};
     }
-    Py_XDECREF(heir);
+    Py_XDECREF(new_owner);
     PyErr_Restore(type, value, traceback);
     return is_done;
 }

@@ -42,7 +42,7 @@ class BootstrapAdapter:
         self.engine = BootstrapEngine(self._ctx, server.engine.operations, OwnShard(durability))
         self.zones = EvenZones(self._ctx, lambda: server.search is not None and server.search.progress.lacks_keys)
         self._asked: set[str] = set()
-        self._logged, self._calm_ms = "", self._ctx.now_ms
+        self._logged, self._quiet_since_ms = "", self._ctx.now_ms
         """The last logged problem, and the time at which the node was last healthy or last logged a problem."""
         self._threads = trio.Semaphore(LOOKUPS_MAX)
         self._on_other_module = self._ctx.handlers[MessageType.MODULE]
@@ -68,9 +68,9 @@ class BootstrapAdapter:
         """Log a problem that has lasted for LOG_MS. The engine logs its own reasons, if it runs."""
         ctx, trouble = self._ctx, self.engine.reason if self._bus.cannot_save else self.trouble()
         if not trouble:
-            self._logged, self._calm_ms = "", ctx.now_ms
-        elif trouble != self._logged and ctx.age_ms(self._calm_ms) >= LOG_MS:
-            self._logged, self._calm_ms = trouble, ctx.now_ms
+            self._logged, self._quiet_since_ms = "", ctx.now_ms
+        elif trouble != self._logged and ctx.age_ms(self._quiet_since_ms) >= LOG_MS:
+            self._logged, self._quiet_since_ms = trouble, ctx.now_ms
             ctx.log(LogLevel.WARNING, f"Cluster members: {trouble}.")
 
     def info(self) -> str:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 LATE_REPLY: Final = "late reply"
 """The ``BlockedState.kind`` of a client whose reply is held back."""
-_UPKEEP: Final = frozenset(
+_HOUSEKEEPING: Final = frozenset(
     {b"hello", b"auth", b"client", b"select", b"ping", b"quit", b"info", b"role", b"command", b"debug"}
     | {b"cluster", b"readonly", b"readwrite", b"asking", b"replconf", b"psync", b"sync", b"restore-asking"}
 )
@@ -32,7 +32,7 @@ _AROUND_TRANSACTIONS: Final = (b"multi", b"discard", b"watch", b"unwatch")
 
 def is_automatic_request(argv: list[bytes]) -> bool:
     """Return whether client libraries or other servers send such a request by themselves."""
-    return argv[0].lower() in _UPKEEP
+    return argv[0].lower() in _HOUSEKEEPING
 
 
 def commands_of(client: Client, row: Command, argv: list[bytes]) -> list[tuple[Command, list[bytes]]]:

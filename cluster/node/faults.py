@@ -33,7 +33,7 @@ from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
 from cluster.sessions.session import BlockedState
 
-_ENGINE_ORDERS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", b"trust", b"announce"})
+_ENGINE_COMMANDS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", b"trust", b"announce"})
 _CONTROL_NAME: Final = b"hashslot-control"
 _SENTINEL_NAME: Final = re.compile(rb"sentinel-[0-9a-f]{8}-(?:cmd|pubsub)")
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
@@ -67,9 +67,9 @@ class Faults:
         """True while this object must see each request."""
         return self._has_faults or self._record is not None
 
-    def order(self, name: bytes, arguments: list[str]) -> None:
+    def execute(self, name: bytes, arguments: list[str]) -> None:
         """Carry out DEBUG FAULT. Raises LookupError for an unknown name, and ValueError for invalid arguments."""
-        if name in _ENGINE_ORDERS:
+        if name in _ENGINE_COMMANDS:
             self._inform_engine(name, arguments)
         elif name == b"heal":
             self.heal()

@@ -24,7 +24,7 @@ from cluster.commands.management.cluster_shared import (
     not_saved,
     parse_slot,
     parse_slots,
-    refuse_during_move,
+    refuse_during_migration,
     subcommand_syntax_error,
 )
 from cluster.commands.management.debug import subcommand
@@ -209,9 +209,9 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     return bulk_array(db.visible_slot_keys(slot, limit))
 
 
-def _set_slots(client: Session, order: Callable[[], list[LocalEffect]]) -> bytes:
+def _set_slots(client: Session, operation: Callable[[], list[LocalEffect]]) -> bytes:
     """Add or delete slots. In a durable shard, the reply waits for a majority."""
-    reply = carry_out(client, order)
+    reply = carry_out(client, operation)
     client.server.shard.slots_were_set()
     return reply
 
@@ -220,7 +220,7 @@ def _set_slots(client: Session, order: Callable[[], list[LocalEffect]]) -> bytes
 def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
-    refuse_during_move(client, zip(slots, slots, strict=True))
+    refuse_during_migration(client, zip(slots, slots, strict=True))
     return _set_slots(client, lambda: operations.add_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
 
 
@@ -228,19 +228,19 @@ def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
 def cluster_delslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
-    refuse_during_move(client, zip(slots, slots, strict=True))
+    refuse_during_migration(client, zip(slots, slots, strict=True))
     return _set_slots(client, lambda: operations.delete_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
 
 
 @command("cluster|addslotsrange")
 def cluster_addslotsrange(client: Session, argv: list[bytes]) -> bytes:
-    refuse_during_move(client, _ranges(argv))
+    refuse_during_migration(client, _ranges(argv))
     return _set_slots(client, lambda: cluster_operations(client).add_slots(_ranges(argv), clock.monotonic_ms()))
 
 
 @command("cluster|delslotsrange")
 def cluster_delslotsrange(client: Session, argv: list[bytes]) -> bytes:
-    refuse_during_move(client, _ranges(argv))
+    refuse_during_migration(client, _ranges(argv))
     return _set_slots(client, lambda: cluster_operations(client).delete_slots(_ranges(argv), clock.monotonic_ms()))
 
 
@@ -260,7 +260,7 @@ def _ranges(argv: list[bytes]) -> Iterator[tuple[int, int]]:
 
 @command("cluster|flushslots")
 def cluster_flushslots(client: Session, argv: list[bytes]) -> bytes:
-    refuse_during_move(client)
+    refuse_during_migration(client)
     return _set_slots(client, lambda: cluster_operations(client).flush_slots(clock.monotonic_ms()))
 
 
@@ -273,7 +273,7 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
     slot, modes = parse_slot(argv[2]), [word.lower() for word in argv[3:]]
     if modes not in ([], [b"async"], [b"sync"]):
         raise CommandError(errors.SYNTAX)
-    refuse_during_move(client, [(slot, slot)])
+    refuse_during_migration(client, [(slot, slot)])
     lazily = modes == [b"async"] if modes else client.server.settings.lazyfree_lazy_user_flush
     _delete_keys(client, slot, lazily)
     return OK
@@ -333,7 +333,7 @@ def cluster_forget(client: Session, argv: list[bytes]) -> bytes:
 def cluster_replicate(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER REPLICATE <node-id> | NO ONE. Only the arity of Valkey allows the second form."""
     operations = cluster_operations(client)
-    refuse_during_move(client)
+    refuse_during_migration(client)
     if len(argv) > 3:
         if [word.lower() for word in argv[2:]] != [b"no", b"one"]:
             raise subcommand_syntax_error(argv)
@@ -374,7 +374,7 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
             raise CommandError(errors.SYNTAX)
         case _:
             raise subcommand_syntax_error(argv)
-    refuse_during_move(client)
+    refuse_during_migration(client)
     carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
     client.server.ledger_records.shard_left()
     if client.server.sharing is not None:
@@ -392,12 +392,12 @@ def cluster_bumpepoch(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     bumped = False
 
-    def order() -> list[LocalEffect]:
+    def operation() -> list[LocalEffect]:
         nonlocal bumped
         bumped, effects = operations.bump_epoch(clock.monotonic_ms())
         return effects
 
-    carry_out(client, order)
+    carry_out(client, operation)
     return simple(b"%b %d" % (b"BUMPED" if bumped else b"STILL", cluster_state(client).myself.config_epoch))
 
 

@@ -18,7 +18,7 @@ from cluster.commands.management.cluster_shared import (
     cluster_operations,
     cluster_state,
     parse_slots,
-    refuse_during_move,
+    refuse_during_migration,
 )
 from cluster.compat.families import Family
 from cluster.errors import CommandError
@@ -63,7 +63,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         operations.check_set_slot_allowed()
         client.is_durable_once = True
     slots, action = parse_slots(argv[2]), argv[3].lower()
-    refuse_during_move(client, zip(slots, slots, strict=True))
+    refuse_during_migration(client, zip(slots, slots, strict=True))
     end = 4 if action == b"stable" else 5
     has_options = client.is_master_link or settings.compat_mode.replicates_setslot
     if action not in _ACTIONS or len(argv) < end or (len(argv) > end and not has_options):
@@ -74,7 +74,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
     if client.is_master_link:
         return carry_out(client, lambda: operations.follow_set_slot(slots, action, target, now_ms), scope)
 
-    def order() -> list[LocalEffect]:
+    def operation() -> list[LocalEffect]:
         admitted = [slot for slot in slots if operations.admit_set_slot(slot, action, target)]
         if action == b"node" and any(map(state.myself.owns, admitted)):
             operations.announce_durable_slots()
@@ -85,23 +85,23 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
 
     timeout_ms = _timeout_ms(argv[end:])
     if isinstance(argv, _Replicated) or state.rules.commits_slots:
-        return carry_out(client, order, scope)
+        return carry_out(client, operation, scope)
     feed = client.server.replication.feed  # Not the append-only file: nodes.conf has the result.
     is_postponed = action == b"node" and operations.is_postponed(slots, target)
     replicas = _replicas_that_follow(client) if has_options and not is_postponed else []
     if not replicas:
-        reply = carry_out(client, order, scope)
+        reply = carry_out(client, operation, scope)
         if state.myself.is_master and not is_postponed:
             feed.feed_without_database(bulk_array([b"PING", NOTE + b" ".join(argv[2:end])]))
         return reply
-    _try_out(client, order, scope)
+    _dry_run(client, operation, scope)
     for slot in slots:
         feed.feed([(client.db.index, [*argv[:2], b"%d" % slot, *argv[3:end]])])
     online = sum(replica.state is ReplicaState.ONLINE for replica in replicas)
     if online and not client.in_exec:
         _run_again_when_acknowledged(client, argv, online, now_ms + timeout_ms if timeout_ms else None)
         return None
-    return carry_out(client, order, scope)
+    return carry_out(client, operation, scope)
 
 
 def apply_replicated_setslot(client: Session, note: bytes) -> None:
@@ -142,12 +142,12 @@ def _replicas_that_follow(client: Session) -> list[Replica]:
     return [replica for replica in replicas if replica.announced.has_version]
 
 
-def _try_out(client: Session, order: Callable[[], object], scope: Scope | None) -> None:
+def _dry_run(client: Session, operation: Callable[[], object], scope: Scope | None) -> None:
     """Validate an operation without applying it. Raises CommandError if it would be refused."""
     assert client.server.engine is not None
     checkpoint = client.server.engine.checkpoint(scope)
     try:
-        order()
+        operation()
     finally:
         checkpoint.restore()
 

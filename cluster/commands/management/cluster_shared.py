@@ -37,7 +37,7 @@ def cluster_operations(client: Session) -> ClusterOperations:
     return engine.operations
 
 
-def carry_out(client: Session, order: Callable[[], list[LocalEffect]], scope: Scope | None = None) -> bytes:
+def carry_out(client: Session, operation: Callable[[], list[LocalEffect]], scope: Scope | None = None) -> bytes:
     """Execute a cluster operation, save nodes.conf, then perform the effects.
 
     Raises CommandError if the operation is refused or nodes.conf cannot be saved. ``scope``: see Checkpoint.
@@ -46,14 +46,14 @@ def carry_out(client: Session, order: Callable[[], list[LocalEffect]], scope: Sc
     if bus is None or client.is_plain:
         raise CommandError(errors.CLUSTER_DISABLED)
     try:
-        effects = bus.carry_out(order, scope)
+        effects = bus.carry_out(operation, scope)
     except OSError as failure:
         raise not_saved(failure) from failure
     bus.perform(effects)
     return OK
 
 
-def refuse_during_move(client: Session, ranges: Iterable[tuple[int, int]] = ((0, SLOT_COUNT - 1),)) -> None:
+def refuse_during_migration(client: Session, ranges: Iterable[tuple[int, int]] = ((0, SLOT_COUNT - 1),)) -> None:
     """Raise CommandError on a master if an open atomic slot migration has one of the slots in these inclusive
     ranges.
     """

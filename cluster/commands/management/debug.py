@@ -458,7 +458,7 @@ def _fault(client: Session, arguments: list[bytes]) -> bytes:
     if arguments[0].lower() == b"unused":
         return client.server.faults.of_commands.describe_unused()
     try:
-        client.server.faults.order(arguments[0].lower(), [argument.decode("latin-1") for argument in arguments[1:]])
+        client.server.faults.execute(arguments[0].lower(), [argument.decode("latin-1") for argument in arguments[1:]])
     except (LookupError, ValueError):
         raise _UnknownSubcommand from None
     return OK

@@ -251,7 +251,7 @@ class Stopping:
             self._server.log.notice("Waiting for replicas before shutting down.")
         return True
 
-    def heed_signals(self) -> None:
+    def handle_signals(self) -> None:
         """Shut down at SIGTERM and SIGINT, and survive a terminal hangup."""
         for number in (SIGTERM, SIGINT):
             # A handler instead of a trio task: a second Ctrl-C must work while a save blocks the loop.
@@ -274,9 +274,9 @@ class Stopping:
         else:
             server.log.from_handler(f"Received {name} scheduling shutdown...")
         self._signal = name
-        server.reactor.call_soon(self._heed_signal)
+        server.reactor.call_soon(self._handle_signal)
 
-    def _heed_signal(self) -> None:
+    def _handle_signal(self) -> None:
         """Obey a signal now, and not only when the cron runs next. During a load, the start looks for signals."""
         cron = self._server.cron
         if cron is not None:

@@ -125,7 +125,7 @@ def _start(server: Server, *, in_background: bool) -> int:
         server.oom_score.apply()
         server.watchdog.settings_changed()
         server.collector.start()
-    server.stopping.heed_signals()
+    server.stopping.handle_signals()
     if settings.crash_log_enabled:
         MACHINE.process.on_signal(signal.SIGABRT, lambda number, frame: report_and_die(log, number, frame))
     return MACHINE.loop.run(lambda: _serve(server, in_background))
@@ -217,14 +217,14 @@ async def _load(server: Server, serve: Callable[[], None]) -> bool:
     node before it knows its role.
     """
 
-    async def heed_signals() -> None:
+    async def handle_signals() -> None:
         while True:
             await trio.sleep(0.1)
             serve()
             server.stopping.check()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(heed_signals)
+        nursery.start_soon(handle_signals)
         loaded = await _load_data(server)
         if not loaded:
             server.loader.begin_loading(0)  # Until the exit, LOADING hides an incomplete data set.

@@ -70,17 +70,17 @@ def check_clock_speed() -> Outcome:
 
 def check_xen_clock() -> Outcome:
     """Warn of the slow default clock of Xen."""
-    return _judge(system.CLOCK_SOURCE, lambda value: value == "xen", _XEN_CLOCK)
+    return _check_setting(system.CLOCK_SOURCE, lambda value: value == "xen", _XEN_CLOCK)
 
 
 def check_overcommit() -> Outcome:
     """Warn if the kernel may refuse memory to a forked child."""
-    return _judge(system.OVERCOMMIT, lambda value: value != "1", _OVERCOMMIT)
+    return _check_setting(system.OVERCOMMIT, lambda value: value != "1", _OVERCOMMIT)
 
 
 def check_huge_pages() -> Outcome:
     """Warn of huge pages: with them, a write to a page that a child shares copies two megabytes."""
-    return _judge(system.HUGE_PAGES, lambda value: "[always]" in value, _HUGE_PAGES)
+    return _check_setting(system.HUGE_PAGES, lambda value: "[always]" in value, _HUGE_PAGES)
 
 
 _CHECKS: Final[tuple[tuple[str, Callable[[], Outcome]], ...]] = (
@@ -156,7 +156,7 @@ def warn_of_small_maxmemory(settings: Settings, log: Log) -> None:
         )
 
 
-def _judge(path: str, is_harmful: Callable[[str], bool], warning: str) -> Outcome:
+def _check_setting(path: str, is_harmful: Callable[[str], bool], warning: str) -> Outcome:
     value = read_setting(path)
     if not value:
         return None

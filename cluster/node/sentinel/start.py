@@ -102,7 +102,7 @@ def _make_server(config: Config, engine: SentinelEngine) -> Server:
     server.migrate_connections = MigrateConnections(server.rng)  # The cron expects it.
     adapter.server = server
     config.rewriters.append(lambda conf: configuration.write(engine.state, conf))
-    server.stopping.heed_signals()
+    server.stopping.handle_signals()
     return server
 
 

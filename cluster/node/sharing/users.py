@@ -50,7 +50,7 @@ class SharedUsers(SharedKind):
         self._secret = MACHINE.process.random_bytes(32).hex().encode()
         super().__init__(server, hash_password(self._secret).decode())
         self._acl = server.acl
-        self.node_user = server.acl.all_powerful(NODE_USER)
+        self.node_user = server.acl.unrestricted_user(NODE_USER)
         self._salted_revision = 0
         """The last revision that had no bare hash."""
         self._has_warned = False
