@@ -35,7 +35,7 @@ class EventLoop:
         self.export_writes: Callable[[list[tuple[int, list[bytes]]]], None] | None = None
         """The function that receives all propagated commands while slots are migrating to another node."""
         self.is_idle = False
-        """True while the server is idle and its cron runs once a second. The next request calls ``Cron.leave_idle_mode``."""
+        """True while the server is idle and its cron runs once a second. See ``Cron.leave_idle_mode``."""
         self._kept_alive_ms = 0
 
     def begin(self) -> None:

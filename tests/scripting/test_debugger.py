@@ -48,7 +48,7 @@ def call(argv: list[bytes]) -> None:
 
 @pytest.fixture
 def session(console: FakeConsole) -> DebugSession:
-    return DebugSession(SOURCE, console, call, patience_ms=1000, settings=Settings())
+    return DebugSession(SOURCE, console, call, timeout_ms=1000, settings=Settings())
 
 
 def test_the_first_line_stops_and_continue_does_not(session: DebugSession, console: FakeConsole) -> None:
@@ -72,7 +72,7 @@ def test_breakpoints_stop(session: DebugSession, console: FakeConsole) -> None:
     assert console.sent[-1] == b"*2\r\n+* Stopped at 3, stop reason = break point\r\n+->#3   three\r\n"
 
 
-def test_patience_ends(session: DebugSession, console: FakeConsole) -> None:
+def test_the_timeout_stops_a_running_script(session: DebugSession, console: FakeConsole) -> None:
     session.arrive(1, False, True)
     console.say(b"c")
     session.next_task()
