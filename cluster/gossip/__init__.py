@@ -6,6 +6,9 @@ the bus performs in a fixed order: local effects, then the save of nodes.conf, t
 epoch is therefore on disk before it is sent. The periodic tick takes the same path, every 100 ms, or once a second
 while all nodes answer and nothing changes. cluster/failover/ adds elections to this engine.
 
+In this package, the *adapter* is the code that does the engine's I/O, and a *large cluster* has at least 40 nodes
+(outgoing.has_pong_table). An *ordinary* shard fails over as in Redis; a *durable* shard uses Raft.
+
 * Engine: engine.py (start here), engine_context.py, effects.py, local_node.py.
 * Cluster state: state.py, nodes.py, persistence_levels.py, promotions.py.
 * Membership: membership.py, invitations.py, address_verification.py.

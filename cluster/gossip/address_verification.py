@@ -19,9 +19,9 @@ from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import Gossip, MessageType
 
 ANSWER_MS: Final = 5000
-"""The time that an address verification has for its answer."""
+"""The timeout of an address verification."""
 PAUSE_MS: Final = 500
-"""The least time between two address verifications of one address for a peer."""
+"""The minimum interval between two verifications of the same address."""
 
 
 def begin(ctx: Context, node: Node, ip: str, bus_port: int, since_ms: int) -> None:

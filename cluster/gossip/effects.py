@@ -3,7 +3,8 @@
 Each input to the engine returns its *local* effects, which the adapter performs before the next input. Disk and network
 effects wait for ``before_sleep``, which returns any remaining local effects, at most one SaveConfig, and then the bus
 effects. The bus effects must not start until the save is on disk; otherwise a node could send a vote, crash, and vote
-again in the same epoch. The same order protects new epochs and changed slot claims.
+again in the same epoch. The same order protects new epochs and changed slot claims. If the save fails, only the
+messages in NEEDS_DISK are dropped.
 
 The effects correspond to the calls from Redis 7.0.15's cluster.c into other files, and to clusterBeforeSleep().
 """
@@ -121,9 +122,9 @@ class RefuseReplicas:
 
 @attrs.frozen
 class SendFailoverCommand:
-    """Ask this node for DBSIZE, and then call ``peer_answered``.
+    """Send DBSIZE to the node ``node_id``, and then call ``peer_answered``.
 
-    If it has keys and is a replica of this node, which lacks them, it gets CLUSTER FAILOVER FORCE in between.
+    If that node is a replica with keys that this master has lost, it is also sent CLUSTER FAILOVER FORCE.
     """
 
     node_id: str

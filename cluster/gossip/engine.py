@@ -4,8 +4,8 @@ These are clusterProcessPacket(), clusterCron() and clusterBeforeSleep() of Redi
 failure detection and slot ownership are in the other modules of this package, and cluster/failover/ adds its own
 through the context's handlers and hooks.
 
-No message raises an exception, whatever it contains. A message that claims to be from this node changes nothing, and
-one with an epoch of 2**63 or more is ignored, so that epochs always fit into 64 bits.
+No message raises an exception, whatever it contains. The header and gossip of a message that claims to be from this
+node are not applied, and a message with an epoch of 2**63 or more is ignored, so that epochs always fit into 64 bits.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
 
 NEWS_SAVE_MS: Final = 1000
-"""In a large cluster, news of other shards waits for this time after the last save, because a save writes all nodes."""
+"""In a large cluster, changes of other shards are saved at most this often, because a save writes all nodes."""
 MOVES_SAVE_MS: Final = 5000
-"""The same time while other shards move slots and no node is suspected. Each ping of an owner names its slots again."""
+"""The same interval while other shards migrate slots and no node is suspected. Pings repeat the claims anyway."""
 EPOCH_LIMIT: Final = 1 << 63
 
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
@@ -288,8 +288,9 @@ class GossipEngine:
     def _take_config(self, link: Link, sender: Node, header: Header) -> None:
         """Update the sender's role, then its slots (only masters claim slots), then call the hooks of failover.
 
-        Two nodes have two links, and a message can overtake an earlier one on the other link. An epoch that is smaller
-        than the sender's shows that, unless this link has brought the sender's epoch already.
+        Two nodes have two links, so their messages can be reordered. If B's message with config epoch 5 arrives after
+        one with epoch 6 on the other link, it is stale and is not applied. If the same link has already carried epoch
+        6, the message is really newer, for example because B now replicates a master with epoch 5.
         """
         ctx = self.ctx
         if header.config_epoch < sender.config_epoch:
@@ -409,7 +410,7 @@ class GossipEngine:
         return min(self._heartbeats.next_tick_ms(), self._quorum_check.next_tick_ms)
 
     def _lacks_only_slots_of_others(self) -> bool:
-        """Return whether this node of a large cluster only waits for failovers, which messages will tell it."""
+        """Return whether this node of a large cluster is down only until other shards have failed over."""
         state = self.ctx.state
         return outgoing.has_pong_table(state) and not state.health_clock.may_be_suspected
 
@@ -457,7 +458,7 @@ class GossipEngine:
     # -- myself -------------------------------------------------------------------------------------
 
     def refresh_myself(self) -> None:
-        """Take over this node's address, hostname and flags from the settings, which can change at run time."""
+        """Update this node's address, hostname and flags from the settings, which can change at run time."""
         ctx, settings = self.ctx, self.ctx.settings
         myself = ctx.state.myself
         if myself.is_nofailover != settings.cluster_replica_no_failover:

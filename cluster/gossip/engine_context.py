@@ -154,7 +154,7 @@ class Context:
         return True
 
     def has_foreign_data(self) -> bool:
-        """Return whether this replica has the data of another shard. Clear the mark if it has synchronised since."""
+        """Return whether this replica has the data of another shard. Clear the flag if it has synchronised since."""
         state = self.state
         if state.has_foreign_data and (not state.myself.is_replica or self._has_synchronised()):
             state.has_foreign_data = False

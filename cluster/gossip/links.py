@@ -23,7 +23,7 @@ RECONNECT_MS: Final = 100
 """A link that is lost sooner after the last attempt to connect is opened by the next tick, and not at once."""
 RENEWAL_SHARE: Final = 8
 RENEWAL_MS_MIN: Final = 400
-"""A new link has at least this part of a node timeout, and this time, to bring the answer that the old one owes."""
+"""The minimum time left for a replacement link to bring the PONG: an eighth of the node timeout, and at least this."""
 
 
 def new_link(ctx: Context, node: Node | None) -> Link:
@@ -51,11 +51,11 @@ def close_link(ctx: Context, link: Link | None) -> None:
 
 
 def renew_if_unresponsive(ctx: Context, node: Node, unresponsive_ms: int) -> None:
-    """Close the link on which ``node`` has owed an answer for ``unresponsive_ms``, if perhaps only that link is broken.
+    """Reconnect to ``node`` if its PING has been pending for so long that the link itself may be broken.
 
-    Redis does that after half a node timeout. But a busy peer then loses its answer, and needs several event-loop
-    iterations between its commands for a new link. So a link that delivers its bytes stays longer. It can still end in
-    a stuck proxy.
+    Redis does that after half a node timeout. But that discards the PONG of a busy peer, which then needs several
+    event-loop iterations to accept a new link. So a link whose bytes TCP acknowledges is kept longer, though not
+    forever, because it may end in a stuck proxy.
     """
     link, timeout_ms = node.link, ctx.node_timeout_ms
     if link is None or ctx.now_ms - link.created_ms <= timeout_ms or unresponsive_ms <= timeout_ms // 2:
@@ -67,8 +67,8 @@ def renew_if_unresponsive(ctx: Context, node: Node, unresponsive_ms: int) -> Non
 def renew_if_behind(ctx: Context, node: Node) -> None:
     """Connect again to a node without slots if none of its links has brought its config epoch.
 
-    A replica names the epoch of its master, which can be smaller than its own former one. All its messages look
-    overtaken then, except those on a link that is opened now.
+    A replica names the epoch of its master, which can be smaller than its own former one. All its messages then look
+    stale, except those on a link that is opened now.
     """
     known = [link.config_epoch for link in (node.link, node.inbound_link) if link is not None]
     if not node.slot_count and max(known, default=0) < node.config_epoch:
@@ -89,7 +89,7 @@ def detach(ctx: Context, link: Link) -> None:
 
 
 def lost(ctx: Context, link: Link, *, in_order: bool) -> None:
-    """Forget a link that broke or, ``in_order``, that the peer closed. Connect again at once, to know why.
+    """Forget a link that broke or, ``in_order``, that the peer closed. Reconnect at once to detect a crash.
 
     The node counts as pinged from now on, even if the attempt to connect again fails only later.
     """

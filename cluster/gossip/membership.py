@@ -1,8 +1,8 @@
 """Cluster membership: handshakes, gossip about third nodes, address changes and removals.
 
-A node enters the node table through CLUSTER MEET, a MEET message, or gossip from a known node, unless CLUSTER FORGET
-has blacklisted its id. Gossip from an unknown sender adds no node, so clusters cannot merge by accident. Addresses and
-hostnames from the bus are validated, because they end up in nodes.conf.
+A node enters the node table through CLUSTER MEET, a MEET message, or gossip from a known node. Gossip cannot add an id
+that CLUSTER FORGET has blacklisted. Gossip from an unknown sender adds no node, so clusters cannot merge by accident.
+Addresses and hostnames from the bus are validated, because they end up in nodes.conf.
 
 If another node id answers at B's address, B loses that address and counts as unresponsive, so it becomes PFAIL and then
 FAIL. (Redis 7.0.15 stops checking such a node.) B gets a new address from its own PING, or from the gossip of a peer
@@ -166,7 +166,7 @@ def _note_report(ctx: Context, node: Node, sender: Node, *, is_failing: bool) ->
 
 
 def _note_pong_seen_by_others(ctx: Context, node: Node, entry: GossipEntry) -> None:
-    """Take over the time of a later PONG that another node received from ``node``. This saves pings.
+    """Adopt the time of a later PONG that another node received from ``node``. This saves pings.
 
     That is done only while no ping is pending and no node reports a failure. It includes this node itself, for which
     CLUSTER NODES shows when a peer last got its PONG.
@@ -238,7 +238,7 @@ def update_address(ctx: Context, node: Node, link: Link, header: Header) -> bool
         return False
     if ctx.settings.cluster_members and ip not in (node.ip, header.my_ip):
         if link.inbound:
-            # A call from loopback to another address has passed a proxy on this machine.
+            # A connection from loopback to another address has passed through a proxy on this machine.
             if not is_loopback(ip) or is_loopback(link.local_ip):
                 address_verification.begin(ctx, node, ip, header.bus_port, link.created_ms)
             if not node.ip or node.bus_port != header.bus_port:
@@ -261,11 +261,10 @@ def _is_on_my_machine(ctx: Context, node: Node) -> bool:
 
 
 def end_verification(ctx: Context, sender: Node | None, link: Link, header: Header) -> None:
-    """Take the answer to an address verification.
+    """Process the answer to an address verification.
 
-    The node moves if it has answered there itself, and not at its known address.
-
-    A loopback address gives way to any other one, because only this machine can use it.
+    The new address is stored if the expected node has answered there and not at its known address. It also replaces a
+    working loopback address, which only this machine can use.
     """
     close_link(ctx, link)
     if sender is None or sender.verification is not link:
@@ -303,7 +302,7 @@ def is_master_unconfirmed(ctx: Context) -> bool:
     has_answered = master.link is not None and master.answered_link_created_ms == master.link.created_ms
     call = master.inbound_link
     if call is not None and ctx.settings.cluster_members and call.peer_ip != master.ip:
-        call = None  # It may have left the known address, which such a call does not change.
+        call = None  # An inbound link from another IP does not confirm the known address.
     has_called = call is not None and master.data_received_ms >= master.ping_sent_ms
     return not has_answered and not has_called
 
@@ -341,7 +340,7 @@ def cancel_invitation(ctx: Context, node_id: str) -> None:
 
 
 def forget(ctx: Context, node_id: str, seconds: int) -> None:
-    """Keep gossip from adding this node again for a time, in which all nodes can be told."""
+    """Blacklist a node id for ``seconds``, so that gossip cannot add it again before all nodes have forgotten it."""
     _expire_forgotten(ctx)
     ctx.state.forgotten[node_id] = ctx.now_ms + seconds * 1000
 

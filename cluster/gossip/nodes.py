@@ -154,9 +154,7 @@ class Node:
     master: Node | None = None
     """The master that it replicates. None for a master, and for a replica whose master is not known here."""
     former_master: Node | None = field(default=None, repr=False)
-    """The master that it replicated before its promotion, until ownership/successor_by_shard_id.py has judged that
-    change.
-    """
+    """The master that it replicated before its promotion, until ownership/successor_by_shard_id.py has checked it."""
     replicas: list[Node] = field(factory=list)
     members: int = 0
     """The digest of all nodes that it knows (Header.members); 0 for a Redis node."""
@@ -179,9 +177,7 @@ class Node:
     answered_ms: int = 0
     """The time of its last answer to this node itself: a PONG, or a vote (failure_detection/quorum_check.py)."""
     reverse_answered_ms: int = 0
-    """The time at which this node sent the last reverse ping that it has answered
-    (failure_detection/reverse_pings.py).
-    """
+    """The send time of the last reverse ping that it has answered (failure_detection/reverse_pings.py)."""
     data_received_ms: int = 0
     """The time of its last message of any type."""
     answered_link_created_ms: int = 0
@@ -193,11 +189,11 @@ class Node:
     is_stopping: bool = False
     """True while it is shutting down, according to its last message."""
     waits_to_stop: bool = False
-    """True while it serves on after SIGTERM, or stops with all others (failover/shutdown_delay.py)."""
+    """True during its shutdown delay after SIGTERM, or in a cluster-wide shutdown (failover/shutdown_delay.py)."""
     claims_role: bool = False
-    """True while this replica takes its master's role to even the zones, or is about to (bootstrap/zones.py)."""
+    """True while this replica takes over, or is about to, to balance masters across zones (bootstrap/zones.py)."""
     persistence_level: int = 0
-    """The number for what its persistence can lose (persistence_levels.py); 0 if it names none, as Redis."""
+    """Its persistence level (persistence_levels.py); 0 for a node that announces none, such as Redis."""
     condition: Condition = NO_CONDITION
     failback_master: int = 0
     """The short id of the former master of its shard, which has handed over its role and may fail back; 0: none."""
@@ -230,7 +226,7 @@ class Node:
     refused_since_ms: int = 0
     """The time since which its port has refused connections, without a sign of life; 0: it has not."""
     crashed_ms: int = 0
-    """The time at which it fell silent before its latest absence. A sign of life leaves this unchanged."""
+    """The start of its latest crash or host outage. This is kept after it returns."""
     has_dropped_link: bool = False
     """True if the last connection to it was ended by its side, and not by this node."""
     has_hung_up: bool = False
@@ -238,14 +234,12 @@ class Node:
     has_lost_disk: bool = False
     """True for this node's master while it is unresponsive, and an empty node has its entry in ``cluster-members``."""
     was_suspected_early: bool = False
-    """True if the latest PFAIL is due to its absence, not to the node timeout. See :attr:`is_early_suspect`."""
+    """True if the latest PFAIL is from a crash or dead host, not the node timeout. See :attr:`is_early_suspect`."""
 
     kernel_answers: bool | None = None
-    """The latest finding of its probe; None: there is none. Written by the adapter (transport/probes.py)."""
+    """The latest result of its probe; None: there is none. Written by the adapter (transport/probes.py)."""
     unconfirmed_ms: int = 0
-    """The time for which its kernel has not answered, while this node has looked
-    (failure_detection/unresponsive_hosts.py).
-    """
+    """The time for which its host has acknowledged no probe (failure_detection/unresponsive_hosts.py)."""
     unresponsive_ms: int = 0
     """The last part of that time, in which this node has reached a majority."""
     is_unreachable: bool = False
@@ -329,7 +323,7 @@ class Node:
 
     @property
     def slot_bits(self) -> int:
-        """Its slots as a number. That is kept, because a migration compares the slots of all masters many times."""
+        """Its slots as a bitmask. It is cached, because a migration compares the slots of all masters many times."""
         if self.known_bits is None:
             self.known_bits = int.from_bytes(self.slots, "little")
         return self.known_bits

@@ -42,10 +42,12 @@ GOSSIP_SHARE: Final = 10
 In that time a majority of masters gets a report of a failing node; the comment above clusterSendPing() has the
 arithmetic."""
 PONG_TABLE_NODES_MIN: Final = (GOSSIP_ENTRIES_MIN + 1) * GOSSIP_SHARE
-"""The size of the cluster from which on nodes of this server exchange their tables of PONG times. In a smaller one a
-tenth of the nodes is not more than the least number of entries, and every node pings all others."""
+"""The size from which a cluster counts as large, and Hashslot nodes exchange PONG tables (wire/pong_table.py).
+
+Below it, a message has only GOSSIP_ENTRIES_MIN random entries, and every node pings all others.
+"""
 FAIL_NEWS_FACTOR: Final = 2
-"""The node timeouts for which messages with the table name a node that became FAIL to its replicas."""
+"""In a large cluster, gossip tells a failed master's replicas of its FAIL flag for this many node timeouts."""
 REPORT_TARGETS: Final = 8
 """The number of masters to which a new suspicion is reported at once. All masters choose the same ones, so each of them
 can count a majority. If all reported to all, the failure of one master among 500 would cost 250,000 messages."""
@@ -237,7 +239,7 @@ def pong_unknown_node(ctx: Context, link: Link) -> None:
 
 
 def ping_unless_pending(ctx: Context, node: Node) -> None:
-    """Queue a PING for ``node`` if it has a link and owes no answer."""
+    """Queue a PING for ``node`` if it has a link and no PING is pending."""
     if node.link is not None and not node.ping_sent_ms:
         send_ping(ctx, node.link, MessageType.PING)
 
@@ -375,7 +377,7 @@ def publish(ctx: Context, body: Publish, *, is_sharded: bool) -> None:
 
 
 def _audience(state: ClusterState, *, is_sharded: bool) -> tuple[Link, ...]:
-    """Return the links on which a publication leaves."""
+    """Return the links on which a Pub/Sub message is sent."""
     nodes: Iterable[Node] = state.nodes.values()
     if is_sharded:
         master = state.myself.shard_master

@@ -13,7 +13,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 
 KEPT: Final = 8
-"""The records that the state keeps. The node reads them after each save (cluster/history/observer.py)."""
+"""The number of records to keep. cluster/history/observer.py reads them after each save."""
 
 
 def cause_of_absence(node: Node) -> Cause:

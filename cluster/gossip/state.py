@@ -113,7 +113,7 @@ class ManualFailoverState:
     master_offset: int = -1
     """On the replica: the offset at which the master paused; -1: not known yet."""
     accepts_loss: bool = False
-    """On the replica: the operator orders it to become master without complete data."""
+    """On the replica: the operator has forced its promotion even without complete data."""
     can_start: bool = False
     """On the replica: all of the master's stream is processed, and votes may be requested."""
     trigger: Trigger = NO_TRIGGER
@@ -133,7 +133,7 @@ class HealthClock:
     is_newborn: bool = False
     """True if the first evaluation knew no owner of any slot. Then this node has no slots that it could have lost."""
     may_be_suspected: bool = True
-    """False if at most the slots of other masters were missing since this node was new, or began to serve."""
+    """False if this node has only ever been down for other shards' uncovered slots since it last began to serve."""
     has_been_ok: bool = False
     """True if the state has been ``ok`` in this process."""
     among_minority_ms: int = 0
@@ -146,9 +146,9 @@ class HealthClock:
     """If not 0, a master counts as reachable only after it has answered over a link made since this time.
     Set at start and after a stall of this process, because its flags may be outdated then."""
     evidence_complete_ms: int = 0
-    """The time at which a majority had answered so; 0: not yet."""
+    """The time at which a majority had given such a fresh answer; 0: not yet."""
     stalled_epoch: int = -1
-    """The current epoch at the time of the stall; -1: the evidence is demanded for another reason."""
+    """The current epoch at the time of the stall; -1: fresh answers are required for another reason."""
     saved_epoch: int = -1
     """The current epoch in the nodes.conf with which this process started, if a node has won it; otherwise -1."""
     last_tick_ms: int = 0
@@ -191,14 +191,9 @@ class ClusterState:
     has_foreign_master: bool = False
     """True on a replica whose master does not announce its imports, as Redis (ownership/stale_keys.py). It is saved."""
     grants: str = ""
-    """The migrations that this node's shard has granted and not yet released, as one word of that module.
-
-    It is saved.
-    """
+    """The unfinished migration ledger entries that nodes.conf duplicates, as one word (slots/stale_files.py)."""
     possible_successor: Node | None = field(default=None, repr=False)
-    """A master that has taken all slots of this node's shard, until ownership/successor_by_shard_id.py has judged
-    it.
-    """
+    """A master that has taken all of this shard's slots, until ownership/successor_by_shard_id.py has checked it."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
     size: int = 1
@@ -232,22 +227,22 @@ class ClusterState:
     backup: Backup = Backup.NONE
     """Unless NONE, this node does not replicate, because that would drop the backup."""
     failback_master_id: str = ""
-    """The former master of this shard that has passed its role on at a stop, and may take it back."""
+    """The former master of this shard that handed over its role in a graceful shutdown, and may fail back."""
     stop_record: str = ""
-    """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
+    """The time of this node's shutdown and digests of its data files, as one word for nodes.conf."""
     in_sync_files: tuple[str, ...] = ()
     """Digests of the files that this replica left in sync at a cluster-wide shutdown (failover/cluster_shutdown.py).
 
     It is saved.
     """
     stopped_replicas: tuple[str, ...] = ()
-    """The replicas that ran until that stop, and whose masters this node has not heard since. It is saved."""
+    """The replicas that ran until that shutdown, and whose masters this node has not heard since. It is saved."""
     is_confirmed_by_quorum: bool = False
     """True while a majority of masters confirms that these files have all writes of the shard."""
     durable_members: tuple[str, ...] = ()
     """The members of this node's durable shard, which elect its master. Emptying this makes the node leave it."""
     probed: tuple[Node, ...] = ()
-    """The nodes whose kernels the adapter must probe before each tick (failure_detection/unresponsive_hosts.py)."""
+    """The nodes whose hosts the adapter must probe before each tick (failure_detection/unresponsive_hosts.py)."""
     is_in_command: bool = False
     """True while a busy script reads the bus. A durable shard does not change this node's role then."""
     durable_record: str = ""

@@ -1,4 +1,4 @@
-"""An event as a value, and as a line of the node's file and of the reply to CLUSTER EVENTS.
+"""The event type and its one-line encoding, which the history file and CLUSTER EVENTS share.
 
 The format is the CRC-32 of the rest in hexadecimal, a blank, and a JSON object in ASCII. Fields with their default are
 left out. A reader ignores fields and kinds that it does not know, so later releases can add some.
@@ -19,9 +19,9 @@ import attrs
 from cluster.causes import Cause, Loss
 
 TEXT_MAX: Final = 100
-"""The most characters of a name, an address, or a list of slots."""
+"""The maximum length of a name, an address, or a list of slots."""
 VOTERS_MAX: Final = 16
-"""The most voters that an event names. It counts all."""
+"""The maximum number of voters that an event lists. ``votes`` counts all of them."""
 _NUMBER_END: Final = 1 << 64
 _TIME_END_MS: Final = 1 << 45
 
@@ -52,7 +52,7 @@ class Party(NamedTuple):
 
 @attrs.frozen
 class Event:
-    """One happening, as one node has seen it."""
+    """An event as one node observed it."""
 
     kind: Kind
     at_ms: int
@@ -61,7 +61,7 @@ class Event:
     former: Party | None = None
     """The former master, or the former owner of slots."""
     until_ms: int = 0
-    """The time of the last move, if slots moved in several steps."""
+    """The time of the last migration, if slots moved in several steps."""
     cause: Cause = Cause.UNKNOWN
     command: str = ""
     user: str = ""
@@ -77,7 +77,7 @@ class Event:
     outage_ms: int | None = None
     loss: Loss = Loss.POSSIBLE
     lost_writes: int | None = None
-    """The number that the former master has found after its return."""
+    """The number of lost writes that the former master has found after its return."""
     has_more_lost: bool = False
     file: str = ""
     """The name of a safety snapshot that has keys which the cluster lacks."""

@@ -7,7 +7,7 @@ from typing import Final
 from cluster.history.events import Event, Kind, encode
 
 KEPT: Final = 100
-"""The most events of each group."""
+"""The number of events kept for each group."""
 _GROUPS: Final = {
     Kind.LEFT: Kind.JOINED,
     Kind.BACK: Kind.FAILED,

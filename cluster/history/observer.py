@@ -1,9 +1,9 @@
-"""The events that one node derives from its view of the cluster, by comparing the view with the one before.
+"""Derives events by comparing this node's view of the cluster with its previous view.
 
 This module reads the state and changes nothing. It uses no clock, socket or file, so it also runs beside the simulator.
 
 The new master has the full record of a failover (gossip/promotions.py). Every other node notes what it has seen. That
-serves if the new master is gone, or runs another server.
+is the fallback if the new master is gone, or is not a Hashslot node.
 
 The slots that go from one master to another are one event, until none has moved for SAME_MOVE_MS.
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 SAME_MOVE_MS: Final = 60_000
 NEWCOMER_MS: Final = 30_000
-"""For this time after it has joined, a node takes the nodes that it finds for old members."""
+"""For this long after joining, a node treats the nodes that it discovers as existing members, and logs no join."""
 
 
 class _Member(NamedTuple):
@@ -62,7 +62,7 @@ class Observer:
         self._slots_version = state.routing_version
         self._promotions = state.promotions
         self._migrations: dict[tuple[Party | None, Party], tuple[Event, int]] = {}
-        """The events of the moves that can still grow, with their slots."""
+        """The events of the slot migrations that can still grow, with their slots."""
         self._joined_ms: int | None = None
         self._lacked_data = self._has_led = False
         self._replacement: Event | None = None
@@ -144,7 +144,7 @@ class Observer:
     # -- slots ----------------------------------------------------------------------------------------
 
     def _compare_slots(self, now_ms: int) -> list[Event]:
-        """Note the slots with a new owner as moves or as failovers. Return the failovers."""
+        """Note the slots with a new owner as migrations or as failovers. Return the failovers."""
         state, owners = self._state, self._owners
         self._slots_version = state.routing_version
         failovers: list[Event] = []
@@ -169,7 +169,7 @@ class Observer:
         return failovers
 
     def _has_replaced(self, node: Node, owner: _Owner) -> bool:
-        """Return whether ``node`` has got its first slots from ``owner`` in a failover, and not in a move."""
+        """Return whether ``node`` has got its first slots from ``owner`` in a failover, and not in a migration."""
         if node.is_myself:
             return self._state.promotions != self._promotions
         before = self._members.get(node.node_id)

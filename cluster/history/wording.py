@@ -1,4 +1,4 @@
-"""The sentences for events, which the node's log, ``history`` and ``watch`` share. Callers escape them."""
+"""Formats events for the node's log and for the CLI's ``history`` and ``watch``. Callers escape the text."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Machine:
-    """The machine of the code that runs now."""
+    """The operating system interfaces in use, real or simulated."""
 
     def __init__(self) -> None:
         self.files = Files()
@@ -28,7 +28,7 @@ class Machine:
 
     @cached_property
     def loop(self) -> Loop:
-        """The event loop's part."""
+        """The interface to trio, which is imported on first use."""
         from cluster.machine.loop import Loop  # noqa: PLC0415 - The CLI must not wait for the import of trio.
 
         return Loop()

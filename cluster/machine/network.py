@@ -1,4 +1,4 @@
-"""Sockets, names and pollers. Calls that fail raise OSError."""
+"""Sockets, name resolution and pollers. Calls that fail raise OSError."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Network:
         return socket.socket(fileno=os.dup(sock.fileno()))
 
     def getaddrinfo(self, host: bytes | str, port: int | None, family: int = 0, flags: int = 0) -> list[Any]:
-        """Look up the addresses for a stream socket. This blocks, unless ``host`` is a number."""
+        """Look up the addresses for a stream socket. This blocks, unless ``host`` is a numeric address."""
         return list(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM, flags=flags))
 
     def local_port_count(self) -> int:

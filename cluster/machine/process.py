@@ -1,4 +1,4 @@
-"""The process: its id, randomness, signals, threads, children, memory, limits, platform and end."""
+"""The process: its id, randomness, signals, threads, children, memory, limits, platform and exit."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ class Process:
         return pid
 
     def wait(self, pid: int, *, blocks: bool) -> int | None:
-        """Collect a child. Return its exit code, the negated signal, or None while it runs. Raises OSError."""
+        """Reap a child. Return its exit code, the negated signal, or None while it runs. Raises OSError."""
         ended, status = os.waitpid(pid, 0 if blocks else os.WNOHANG)
         return os.waitstatus_to_exitcode(status) if ended else None
 

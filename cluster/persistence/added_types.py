@@ -1,8 +1,10 @@
-"""The types that Redis 7.0 lacks, with one description each. Files, payloads, replicas, moves and the CLI ask only it.
+"""The registry of data types that Redis provides through modules: JSON documents and vector sets.
+
+Persistence, DUMP, replication, slot migration and the CLI all look these *added types* up here.
 
 A value of such a type has the methods of ``CollectionValue``, which copy it and give its size and its digest. Its
-``type_name`` leads to the description. In a file it is the value of a module: an id, fields, and an end mark.
-This is no public interface.
+``type_name`` leads to the description. In a file it is the value of a module: an id, fields, and an end mark. This is
+not a public interface.
 """
 
 from __future__ import annotations

@@ -4,10 +4,11 @@
 iteration are sent (:meth:`AppendOnlyFile.flush`). aof_rewrite rewrites the file; aof_directory manages the files and
 the manifest.
 
-With ``appendfsync always``, all effects fed before a flush are on the disk after it, or the process has ended. Only a
-member of a durable shard goes on. One fsync covers all commands of an event-loop iteration. After a short write, the
-written part is removed again, or the next write continues with the rest. After a failed fsync, pages may be lost
-although the next fsync succeeds. The server therefore refuses writes until a rewrite has replaced the file.
+With ``appendfsync always``, all effects fed before a flush are on the disk after it, or the process has ended. The
+exception is a member of a durable shard, which survives disk errors because its replies wait for other members. One
+fsync covers all commands of an event-loop iteration. After a short write, the written part is removed again, or the
+next write continues with the rest. After a failed fsync, pages may be lost although the next fsync succeeds. The server
+therefore refuses writes until a rewrite has replaced the file.
 
 The states are OFF, ON and WAIT_REWRITE. In WAIT_REWRITE the AOF was switched on at run time, and the first rewrite
 still writes the existing data. New commands go to a temporary file, which becomes part of the AOF together with that
@@ -528,16 +529,20 @@ class AppendOnlyFile:
             self._advance_synced_position()
 
     def seal(self) -> None:
-        """Sync what the passes after the shutdown have added, and ask for no more effects.
+        """Sync the writes that were added during the shutdown, and stop collecting effects.
 
-        nodes.conf then gets a digest of the files. The next start takes files that differ from it for a backup.
+        nodes.conf then gets a digest of the files. The next start treats files that differ from it as a restored
+        backup.
         """
         if not self.has_synced(self.position):
             self.make_durable()
         self.wants_effects = False
 
     def syncs_ahead(self) -> bool:
-        """Prepare a rewrite by background fsyncs, as long as each halves the rest. Return True until it may start."""
+        """Sync in the background before a rewrite, and return True while the rewrite should wait.
+
+        This repeats as long as each fsync halves the unsynced data, which shortens the blocking fsync before the fork.
+        """
         if self._is_syncing_ahead:
             return True
         rest = self.incr_size - self._synced_size
@@ -554,7 +559,7 @@ class AppendOnlyFile:
         self._note_sync(file_number, problem)
 
     def go_on_in(self, descriptor: int) -> None:
-        """Continue in another, empty file, which also gets the effects that wait."""
+        """Continue in another, empty file, which also gets the buffered effects."""
         if self.descriptor >= 0:
             # The old file is needed until the new base exists, and permanently if the rewrite fails.
             self._sync_in_background(self.descriptor, self._note_sync)

@@ -175,7 +175,7 @@ def parse_manifest(text: bytes) -> Manifest:
 
 
 def _parse_line(raw: bytes, number: int) -> AofFile:
-    # Redis does not see the line end behind a NUL either.
+    # Redis does not see the line end after a NUL either.
     if len(raw) > LINE_BYTES_MAX or not raw.endswith(b"\n") or b"\0" in raw:
         raise ManifestError("The AOF manifest file contains too long line", number)
     line = raw.strip(_TRIMMED)

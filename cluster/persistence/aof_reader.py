@@ -9,8 +9,8 @@ first. A header alone never allocates memory: a length beyond the end of the fil
 Like a master's stream, a window of the file is split at its line ends, and each piece is compared with its expected
 header. Commands that do not match are read step by step.
 
-See loadSingleAppendOnlyFile in aof.c. Like Redis, the reader accepts any text behind the number in a header, and skips
-any two bytes behind a word. :attr:`AofReader.oddities` counts commands with such damage.
+See loadSingleAppendOnlyFile in aof.c. Like Redis, the reader accepts any text after the number in a header, and skips
+any two bytes after a word. :attr:`AofReader.oddities` counts commands with such damage.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from cluster.keyspace.strings import atoll
 from cluster.native.kernel import scan
 
 Batch = list[tuple[list[bytes], int]]
-"""Commands, each with the position behind it."""
+"""Commands, each with the position after it."""
 
 WINDOW_BYTES: Final = 256 * 1024
 LINE_BYTES_MAX: Final = 1023
 """The longest header or annotation (AOF_ANNOTATION_LINE_MAX_LEN)."""
 COUNT_MAX: Final = 2**31 - 1
 _PAUSE_MAX: Final = 256
-"""The most commands that are read step by step before the fast path is tried again."""
+"""The maximum number of commands read step by step before the fast path is tried again."""
 _STAR: Final = 0x2A
 _DOLLAR: Final = 0x24
 _HASH: Final = 0x23
 
 
 class BadFormat(AofError):
-    """An error: the file contains something that is not a command."""
+    """The file contains something that is not a command."""
 
     def __init__(self, offset: int, reason: str) -> None:
         super().__init__(f"{reason} (offset {offset})")
@@ -45,7 +45,7 @@ class BadFormat(AofError):
 
 
 class EndOfFile(AofError):
-    """An error: the file ends inside the command that begins at ``offset``."""
+    """The file ends inside the command that begins at ``offset``."""
 
     def __init__(self, offset: int) -> None:
         super().__init__(f"the file ends inside the command at offset {offset}")
@@ -77,7 +77,7 @@ class AofReader:
 
     @property
     def offset(self) -> int:
-        """The position behind the last returned command."""
+        """The position after the last returned command."""
         return self._base + self._position
 
     def batch(self) -> Batch:
@@ -129,7 +129,7 @@ class AofReader:
     # The fast path ----------------------------------------------------------------------------------------------
 
     def _read_ahead(self) -> Batch:
-        """Return the commands in their usual spelling that come next in the window."""
+        """Return the commands in canonical RESP encoding that come next in the window."""
         start = self._position
         commands: list[list[bytes]] = []
         ends: list[int] = []
@@ -183,7 +183,7 @@ class AofReader:
         return len(self._buffer)  # An incomplete annotation at the end of the file can be ignored.
 
     def _number(self, position: int, what: str) -> tuple[int, int]:
-        """Return the number in the header at ``position``, and the position behind the line."""
+        """Return the number in the header at ``position``, and the position after the line."""
         end = self._buffer.find(b"\n", position, position + LINE_BYTES_MAX)
         if end < 0:
             if len(self._buffer) - position >= LINE_BYTES_MAX:

@@ -5,8 +5,9 @@ the values for INFO.
 
 The files in the manifest always form a complete data set. One rename of the manifest replaces the old files by the new
 ones, and only then are the old files removed. A failed rewrite leaves one more incr file and nothing else. After
-repeated failures, the next attempt is delayed. No effect waits at the fork, because the new base and the next file
-would both get it. Effects that the old file refuses first get an incr file of their own, which the base replaces too.
+repeated failures, the next attempt is delayed. The AOF buffer must be empty at the fork, or its commands would be in
+both the new base and the next incr file. If they cannot be written to the old file, they get an incr file of their own,
+which the base replaces too.
 
 See rewriteAppendOnlyFileBackground, backgroundRewriteDoneHandler, aofRewriteLimited, aofDelHistoryFiles in aof.c, and
 serverCron. Log texts are Redis's.
@@ -157,7 +158,7 @@ class AofRewriting:
         aof = self._aof
         aof.make_durable()  # Even with appendfsync always, the removal of a short write is not synced yet.
         if aof.ends_in_a_command or (aof.has_failed_sync and not is_repair):
-            return False  # A start refuses an incomplete file that is not the last one.
+            return False  # Loading refuses a truncated file unless it is the last one.
         if not self._open_next_incr():
             return False
         aof.make_durable()

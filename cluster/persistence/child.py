@@ -44,7 +44,7 @@ EXPECTED: Final[set[int]] = set()
 
 
 def collect_orphans() -> None:
-    """Collect the processes that others have left to this one, such as process 1 of a container. Never waits."""
+    """Reap orphaned processes, which this one inherits as PID 1 of a container. Never blocks."""
     if MACHINE.process.owns_interpreter:
         system.collect_children(spared=EXPECTED)
 
@@ -56,11 +56,11 @@ class ChildKind(enum.Enum):
     RDB_SOCKET = "rdb to replicas"
     AOF = "aof"
     SLOTS = "slot migration"
-    """Writes the keys of slots that move. It may run beside other children."""
+    """Writes the keys of an atomic slot migration. It may run beside other children."""
     BACKUP = "backup"
     """Writes a snapshot for the CLI's backup. It may run beside other children."""
     KEPT = "kept file"
-    """Writes keys that the node is about to erase. It may run beside other children."""
+    """Writes a safety snapshot of keys that the node is about to erase. It may run beside other children."""
     DEBUGGER = "lua debugger"
     """Runs a script in the debugger. Any number of these may run, beside one child of another kind."""
 
@@ -195,7 +195,7 @@ class ChildProcess:
 
 
 class ParentGone(Exception):
-    """An error: the parent has closed the pipe, so it is dead and the child's work is useless."""
+    """The parent has closed the pipe, so it is dead and the child's work is useless."""
 
 
 class ChildReporter:

@@ -36,7 +36,7 @@ short_crc64: CrcFunction = kernel.crc64
 
 @functools.cache
 def bulk_crc64() -> CrcFunction:
-    """Return the fastest function for whole files: anycrc if it is installed, else the kernel's."""
+    """Return the fastest function for whole files: anycrc if it is installed, else that of cluster/native/."""
     if anycrc is None:
         return short_crc64
     model: Any = anycrc.Model("CRC64-REDIS")

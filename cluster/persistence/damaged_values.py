@@ -1,4 +1,4 @@
-"""Reads values with inner damage. Redis loads them unchecked, and fails when a command meets the damage.
+"""Repairs internally corrupt values, which Redis loads unchecked and fails on only when a command reads them.
 
 :func:`read_damaged` reads a value again that the strict reader (rdb_values) has refused. It keeps what Redis would find
 first, drops what cannot be read, and names each repair for the log (``Cursor.repairs``).

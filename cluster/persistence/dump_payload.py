@@ -44,7 +44,7 @@ _VERSION: Final = RDB_VERSION.to_bytes(2, "little")
 
 
 def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None) -> bytes:
-    """Return the payload of ``value`` for DUMP and MIGRATE. Expiring fields are for ``family``, or the node's own."""
+    """Return the payload of ``value`` for DUMP and MIGRATE. ``family`` selects the layout of expiring hash fields."""
     if type(value) is bytes and len(value) < COMPRESS_MIN_BYTES:
         # Most values are short texts, and resharding sends very many of them.
         return _sealed(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))

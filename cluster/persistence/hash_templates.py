@@ -1,4 +1,4 @@
-"""The compact hashes of Redis 8.10 (RDB version 15), whose field names stand in a template. They load as usual hashes.
+"""The compact hashes of Redis 8.10 (RDB version 15), which share field names in templates. They load as plain hashes.
 
 A template is a count, and as many names. In a file, each template has a record of its own, which begins with its id.
 

@@ -1,4 +1,4 @@
-"""The data of a module in files and payloads: numbers and texts, each behind the code of its kind, and an end mark."""
+"""Encodes and reads the fields of a module value in RDB format: integers and strings, each after its opcode."""
 
 from __future__ import annotations
 

@@ -143,12 +143,12 @@ class Cursor:
         raise self.error(f"Unknown RDB string encoding type {encoding}")
 
     def read_members(self, put: Callable[[bytes, bytes | None], object], count: int, has_texts: bool) -> None:
-        """Give ``count`` strings to ``put``, each with the string behind it or with None."""
+        """Give ``count`` strings to ``put``, each with the string after it or with None."""
         for _ in range(count):
             put(self.string(), self.string() if has_texts else None)
 
     def _integer(self, width: int) -> int:
-        """Return a signed integer of a few bytes, the lowest byte first."""
+        """Return a signed little-endian integer of ``width`` bytes."""
         data, start = self.data, self.position
         if start + width > len(data):
             raise ShortRead(start + width - len(data))

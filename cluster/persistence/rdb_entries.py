@@ -1,7 +1,7 @@
 """Reads the keys of an RDB file with their values as bytes, for a program that passes them on to a server.
 
-Values of the usual types are skipped, not decoded, so only the file's checksum vouches for them. Memory is needed for
-one chunk of the file and the keys in it.
+Values of the usual types are skipped, not decoded, so only the file's checksum detects their corruption. Memory is
+needed for one chunk of the file and the keys in it.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ class EntryParser(RdbParser):
             yield from (list(portion) for _, portion in groupby(entries, attrgetter("database")))
 
     def _entry(self) -> bool:
-        """Let the kernel try first. Python would walk through a large collection again with each part that arrives."""
+        """Try the native reader first. Python would rescan a large collection with each chunk that arrives."""
         count, missing_bytes = self._cut(1)
         if missing_bytes:
             raise ShortRead(missing_bytes)

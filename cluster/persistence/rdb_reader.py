@@ -1,7 +1,7 @@
-"""Reads an RDB file or stream in slices.
+"""Reads an RDB file or stream incrementally.
 
 :class:`RdbParser` gets bytes in chunks of any size and passes keys to an :class:`RdbSink`. It reads files that the
-event loop loads between two iterations, snapshots from a replica's socket, and files with an AOF behind the RDB part.
+event loop loads between two iterations, snapshots from a replica's socket, and files with an AOF after the RDB part.
 
 Any input leads to keys, a request for more bytes, or an RdbError with the offset and Redis's text. Besides what the
 sink keeps, the parser needs memory only for twice the current entry, or 32 MiB. Keys are passed on before the checksum
@@ -75,7 +75,7 @@ class RdbSink:
     """The receiver of a file's contents. Subclasses override methods; those of this class ignore their input."""
 
     packing_limits: tuple[tuple[int, int, int], ...] | None = None
-    """When the kernel may pack collections (keyspace.packed). None: never."""
+    """The size limits within which the native reader packs collections (keyspace.packed). None: never pack."""
     uses: list[tuple[bytes, int | None, int | None]] | None = None
     """The idle times and frequencies of the keys that :meth:`keys` gets next. None: such keys come one by one."""
     settings: Settings = DEFAULTS
@@ -189,7 +189,7 @@ class RdbParser:
         self._ended = True
 
     def leftover(self) -> bytes:
-        """Return the bytes behind the end of the RDB part (an AOF, an end mark). Call it when the parser is done."""
+        """Return the bytes after the end of the RDB part (an AOF, an end mark). Call it when the parser is done."""
         return b"".join((self._cursor.data[self._cursor.position :], *self._pending))
 
     def _refill(self) -> bool:
@@ -525,7 +525,7 @@ def describe_aux(name: bytes, text: bytes, unix_s: int | None) -> tuple[str, str
 def load_slices(parser: RdbParser, file: BinaryIO, max_keys: int) -> Iterator[int]:
     """Parse the RDB part of ``file``. Yield the offset after every ``max_keys`` keys, after each chunk and at the end.
 
-    If bytes behind the RDB part (an AOF) were read already, :meth:`RdbParser.leftover` returns them.
+    If bytes after the RDB part (an AOF) were read already, :meth:`RdbParser.leftover` returns them.
     """
     while True:
         match parser.parse(max_keys):

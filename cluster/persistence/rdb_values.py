@@ -59,7 +59,7 @@ class ValueKind(enum.Enum):
 
 
 class EmptyValue(Exception):
-    """An error: a collection without elements. An old bug wrote some; loading skips them, RESTORE refuses them."""
+    """A collection without elements. An old bug wrote some; loading skips them, RESTORE refuses them."""
 
 
 PACKED_NODE: Final = 2

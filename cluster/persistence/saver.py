@@ -4,8 +4,9 @@
 processes, polls them, and logs what Redis logs. Commands turn its results into replies. The periodic work calls
 :meth:`SnapshotScheduler.poll` and :meth:`SnapshotScheduler.save_point_due`.
 
-At most one child runs, whatever its kind. Children for AOF rewrites are registered by :meth:`SnapshotScheduler.adopt`
-too. After a successful snapshot, ``keyspace.dirty`` is reduced by exactly the changes that the snapshot contains.
+As in Redis, at most one child for BGSAVE, a full sync or an AOF rewrite runs at a time; the other kinds in child.py may
+run beside it. After a successful snapshot, ``keyspace.dirty`` is reduced by exactly the changes that the snapshot
+contains.
 
 ``*_unix_s`` is in seconds since 1970, as in LASTSAVE and INFO; sizes are in bytes.
 """
@@ -62,7 +63,7 @@ class SnapshotScheduler:
     offset: Callable[[], int] = int
     """Returns the offset of the replication stream, also while ``place`` returns None."""
     aof_stamp: Callable[[], str] = str
-    """Returns the words about the append-only file for ``dbfilename``, or nothing."""
+    """Returns the stamp by which a snapshot describes the append-only file beside it, or an empty string."""
 
     write_marker: WriteMarker = attrs.field(factory=WriteMarker)
     child: ChildProcess | None = None
@@ -106,7 +107,7 @@ class SnapshotScheduler:
         self._own_file = self._file_identity()
 
     def was_file_replaced(self) -> bool:
-        """Return whether another program has put a file in the place of this server's snapshot."""
+        """Return whether another program has replaced this server's snapshot file."""
         return self._own_file is not None and self._file_identity() not in ((), self._own_file)
 
     def _file_identity(self) -> tuple[int, ...]:

@@ -1,4 +1,4 @@
-"""The keys of some slots with their values, in parts, for a child that writes them."""
+"""Iterates over the keys and values of a set of slots in batches, for a forked child that writes them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The snapshot of some slots for an atomic slot migration: their keys as commands.
 
-The commands begin and end in database 0, and name no other one without keys. Redis and Valkey both know them, except
-for those of added types. Expired keys are included: their deletions follow as writes.
+The commands begin and end in database 0, and select another database only if it has keys. Redis and Valkey both know
+them, except for those of added types. Expired keys are included: their deletions follow as writes.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ _encode: Callable[[tuple[bytes, ...]], bytes] = hiredis.pack_command  # type: ig
 
 
 class UnfitValue(HashslotError):
-    """An error: the target cannot hold a value. The text names the key."""
+    """The target cannot hold a value. The text names the key."""
 
 
 def type_refusal(key: bytes, kind: AddedType) -> str:
-    """Return the cause for which a move to Valkey fails at this key."""
+    """Return the reason why a migration to Valkey fails at this key."""
     remark = " without its module" if kind.is_portable else ""
     return f"Key '{key[:100].decode('utf-8', 'replace')}' is {kind.noun}, which Valkey cannot hold{remark}"
 

@@ -98,7 +98,7 @@ class SnapshotOptions:
     """The only slots whose keys are written; none for all keys."""
     usage: Usage | None = None
     family: Family | None = None
-    """The reader of expiring fields. None: the family that the settings name."""
+    """Whether expiring hash fields get Redis's or Valkey's layout. None: follow the compatibility mode."""
 
 
 def write_snapshot(
@@ -260,7 +260,7 @@ def save_file(
     log: Log,
     progress: Callable[[int], None] | None = None,
 ) -> bool:
-    """Write ``folder/filename``. On an error, log it, leave the old file unchanged and return False."""
+    """Write ``directory/filename``. On an error, log it, leave the old file unchanged and return False."""
     temp_name = temp_file_name(MACHINE.process.pid())
     temp_path = os.path.join(directory, temp_name)
     final_path = os.path.join(directory, filename)

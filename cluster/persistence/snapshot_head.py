@@ -34,7 +34,7 @@ class SnapshotHead:
 
 
 def read_head(path: str) -> SnapshotHead:
-    """Read the beginning of a file, which may be damaged or no snapshot. Raises OSError."""
+    """Read the beginning of a file, which may be damaged or not a snapshot. Raises OSError."""
     with MACHINE.files.open_file(path, "rb") as file:
         return parse_head(file.read(HEAD_BYTES))
 

@@ -3,10 +3,10 @@
 The layout is: nodes (an id of 16 bytes, big-endian, and a listpack with entries relative to it), then the counters,
 then the consumer groups with their pending entries. Version 2 (Redis 7.0) added the first id, the greatest deleted id,
 the number of entries ever added and each group's reading position. Version 3 (7.2) added a consumer's last activity,
-which is ignored. Redis: rdbSaveObject and rdbLoadObject in rdb.c, the beginning of t_stream.c. Version 4 (8.6) ends
-with the idempotent producers: two limits, the records of each producer, and two statistics, which are ignored. Version
-5 (8.8) ends each group with the ids that XNACK released. Both are known from the payloads of Redis 8.8.
-keyspace/producers.py and consumer_groups.py fit them into version 2.
+which is read but not written. Redis: rdbSaveObject and rdbLoadObject in rdb.c, the beginning of t_stream.c. Version 4
+(8.6) ends with the idempotent producers: two limits, the records of each producer, and two statistics, which are
+ignored. Version 5 (8.8) ends each group with the ids that XNACK released. Both are known from the payloads of Redis
+8.8. keyspace/producers.py and consumer_groups.py fit them into version 2.
 
 Nodes are kept unchanged, including deleted entries, so that reading and writing gives the same bytes. Only a node
 without live entries is dropped. The ids of live entries ascend, and the length is their number. Redis does not check

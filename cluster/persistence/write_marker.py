@@ -3,8 +3,8 @@
 A master that starts without keys lets a replica with keys take over. That is wrong if the keys were deleted or have
 expired, because a stale replica would bring them back. Only the file can tell the two cases apart.
 
-A snapshot has the aux field WRITTEN_FIELD, with the offset of the replication stream. An append-only file without a
-snapshot begins with WRITTEN_ANNOTATION, and OFFSET_ANNOTATION with that offset. Redis and older releases skip all
+A snapshot has the aux field WRITTEN_FIELD, with the offset of the replication stream. An empty AOF base without an RDB
+preamble begins with WRITTEN_ANNOTATION, and OFFSET_ANNOTATION with that offset. Redis and older releases skip all
 three.
 
 A server that has never had a key, a write or a marked file writes no marker. So a master that has lost its files still

@@ -76,7 +76,7 @@ def portions(data: bytes) -> Iterator[list[bytes]]:
 
 
 def _decode_entry(data: bytes, position: int) -> tuple[bytes, int]:
-    """Return the entry at ``position`` and the position behind it, which may be beyond ``data``."""
+    """Return the entry at ``position`` and the position after it, which may be beyond ``data``."""
     encoding = data[position]
     if encoding < 0xC0:
         kind = encoding >> 6

@@ -1,7 +1,7 @@
 """Zipmap, the compact encoding of hashes in Redis 2.4 and older. Read only.
 
 The layout is a count byte (254: unknown). Then for each field: its length, the field, the value's length, the number of
-unused bytes behind the value, the value, the unused bytes. 0xFF at the end. A length is one byte, or 0xFE and four
+unused bytes after the value, the value, the unused bytes. 0xFF at the end. A length is one byte, or 0xFE and four
 bytes. Redis: zipmap.c.
 
 :func:`portions` accepts what Redis's deep check accepts, and otherwise raises RdbError.

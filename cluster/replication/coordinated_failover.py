@@ -19,7 +19,7 @@ from cluster.replication.state import FailoverState, ReplicationState
 
 
 class FailoverRefused(Exception):
-    """An error: FAILOVER cannot start. Its text is the error for the client."""
+    """FAILOVER cannot start. Its text is the error for the client."""
 
 
 class CoordinatedFailover:

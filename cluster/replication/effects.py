@@ -63,13 +63,13 @@ class SendStream(Value):
 
 
 class SendStreamSoon(Value):
-    """Repeat the step before the sleep soon, because a replica that is behind can get more of the stream."""
+    """Call ``before_sleep`` again soon, because a replica that is behind can get more of the stream."""
 
     __slots__ = ()
 
 
 class SendToReplica(Value):
-    """Queue bytes that are not part of the stream behind the replica's earlier output."""
+    """Queue bytes that are not part of the stream after the replica's earlier output."""
 
     __slots__ = __match_args__ = ("replica", "data")
 
@@ -117,7 +117,7 @@ class AnswerWait(Value):
 
 
 class CollectEffects(Value):
-    """Start or to stop collecting the effects of commands for the stream."""
+    """Start or stop collecting the effects of commands for the stream."""
 
     __slots__ = __match_args__ = ("is_wanted",)
 
@@ -184,7 +184,7 @@ class ConnectToMaster(Value):
 
 
 class DropMasterLink(Value):
-    """Close the connection to the master in any state, and to accept no more data from it."""
+    """Close the connection to the master in any state, and accept no more data from it."""
 
     __slots__ = ()
 
@@ -199,7 +199,7 @@ class SendToMaster(Value):
 
 
 class RoleChanged(Value):
-    """The news that ``state.is_replica``, ``state.is_yielding`` or ``state.serves_fresh_data`` may have changed."""
+    """Note that ``state.is_replica``, ``state.is_yielding`` or ``state.serves_fresh_data`` may have changed."""
 
     __slots__ = ()
 

@@ -26,9 +26,9 @@ from cluster.replication.state import ReplicationState
 from cluster.settings import Settings
 
 YOUNG_MS: Final = 30_000
-"""The time after its start in which a master yields although clients have written keys."""
+"""For this long after its start, a master yields even if clients have written keys."""
 PROTECTION_MS: Final = 3_600_000
-"""The time after its start from which on a master with keys serves every replica."""
+"""After this uptime, a master that has keys serves every replica."""
 YIELD_MS: Final = 90_000
 """The longest time for which a master yields. redis-sentinel needs down-after-milliseconds, by default 30 seconds."""
 OFFER_MS: Final = 4000
@@ -49,13 +49,13 @@ class EmptyMasterGuard:
         self._first_offer_ms: int | None = None
         self._last_offer_ms = 0
         self._emptied_offset: int | None = None
-        """The offset of the loaded files, if they prove that the data set was rightly empty then."""
+        """The offset of the loaded files, if they prove that the data set had been emptied by deletion or expiry."""
         self._has_log = False
         self._served: set[str] = set()
         """The names of the replicas that this master has served. After a restart, they may not know their history."""
 
     def data_loaded(self, now_ms: int, *, has_log: bool, was_emptied: bool, has_lost_log: bool = False) -> None:
-        """Note the end of the start.
+        """Note that loading at startup has finished.
 
         ``has_log``: an append-only file with writes was loaded.
         ``was_emptied``: the keys of the loaded files were deleted or have expired. A replica can have later ones.

@@ -57,11 +57,11 @@ The rest stays in the shared backlog. If the kernel accepts the whole part at on
 (:class:`SendStreamSoon`). Otherwise the reactor continues when the socket is writable again."""
 
 KEPT_BYTES_MAX = 64 << 20
-"""The most that the backlog keeps beyond its size for the report of lost writes (lost_writes.py)."""
+"""The maximum that the backlog retains beyond its size for the report of lost writes (lost_writes.py)."""
 RESERVE_BYTES_MAX = 64 << 20
-"""The most that the backlog keeps for a slow member of a durable shard (durability/stream_retention.py)."""
+"""The maximum that the backlog retains for a slow member of a durable shard (durability/stream_retention.py)."""
 SUCCESSION_MS = 600_000
-"""The time for which a new master keeps its history from the beginning, for the return of its predecessor."""
+"""How long a promoted master retains its stream, so that the former master can see which keys have changed since."""
 
 _VIEW_BYTES = 320
 """The size of a memoryview, which holds the rest of a partly sent piece."""
@@ -93,16 +93,14 @@ class ReplicationFeed:
         self._kept_offset: int | None = None
         """The first offset that the backlog keeps beyond its size. It tells which writes were lost in a failover."""
         self._kept_until_ms = 0
-        """The time up to which an acknowledgement does not end that."""
+        """Until this time, a replica's acknowledgement does not clear ``_kept_offset``."""
         self._reserved_offset: int | None = None
         """The first offset that a member of the durable shard lacks."""
         self._reserve_bytes = 0
         self._announcements: dict[int, Announcement] = {}
         self._unsettled: list[bytes] = []
         self._unfinished: list[tuple[Replica, int]] = []
-        """The replicas that get further parts in this event-loop iteration, each with the offset up to which it gets
-        them.
-        """
+        """The replicas that get more of the stream in this event-loop iteration, each with its target offset."""
         self._limits_checked_at = 0
         """The end of the stream at the last check of the replicas' output limits before a sleep."""
 
@@ -200,7 +198,7 @@ class ReplicationFeed:
     def reserve_from(self, offset: int | None) -> None:
         """Let the backlog keep the stream from ``offset`` on, up to RESERVE_BYTES_MAX. None ends that.
 
-        A replica that continues must stay below its output buffer limit. Otherwise it would return again and again.
+        A replica that continues must stay below its output buffer limit. Otherwise it would be disconnected repeatedly.
         """
         hard_bytes = self.settings.client_output_buffer_limit["replica"].hard_bytes
         self._reserve_bytes = min(RESERVE_BYTES_MAX, hard_bytes // 2) if hard_bytes else RESERVE_BYTES_MAX
@@ -214,7 +212,7 @@ class ReplicationFeed:
         return self.backlog is not None and self.backlog.first_byte_offset == self.state.second_repl_offset
 
     def keep_no_more(self) -> None:
-        """End what :meth:`keep_from` began."""
+        """Stop the retention that :meth:`keep_from` started."""
         self._kept_offset = None
 
     def is_only_kept(self, offset: int) -> bool:
@@ -291,8 +289,7 @@ class ReplicationFeed:
             self._effects.append(SendStreamSoon())
 
     def next_parts(self) -> list[tuple[Replica, bytes]]:
-        """Return the next parts of a :class:`SendStream`, or none if all replicas have what this event-loop iteration
-        has added.
+        """Return the next parts of a :class:`SendStream`, until this event-loop iteration's writes are sent.
 
         A replica whose connection has not accepted the last part gets no further one now.
         """
@@ -400,7 +397,7 @@ class ReplicationFeed:
             self._effects.append(Log("notice", text))
             return False
         replica.state = ReplicaState.ONLINE
-        replica.ack_ms = now_ms  # The replica was silent while it loaded the snapshot.
+        replica.ack_ms = now_ms  # The replica sent no ACK while it loaded the snapshot.
         self.refresh_good_replicas(now_ms)
         self._effects.append(Log("notice", f"Synchronization with replica {replica.name} succeeded"))
         return True

@@ -23,7 +23,7 @@ def note_command_of_redis_8_8(replication: Replication) -> list[Effect]:
 
 
 def note_type(replication: Replication, name: bytes, lacking: list[Replica]) -> list[Effect]:
-    """Note that the present command needs an added type, and disconnect the replicas that lack it."""
+    """Note that the current command needs a module type, and disconnect the replicas that lack it."""
     backlog, master = replication.feed.backlog, replication.state.master
     if backlog is not None:
         own_offset = replication.state.master_repl_offset + 1

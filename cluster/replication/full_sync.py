@@ -5,7 +5,7 @@ can serve. It takes each replica through the states wait_bgsave → (send_bulk) 
 snapshot itself. :class:`Replication` returns the effects that the methods here collect.
 
 The stream for a replica begins directly after the offset in its +FULLRESYNC, and the snapshot was taken at this offset.
-So no byte is missing and none comes twice. The stream behind this offset begins with SELECT. A replica can join a
+So no byte is missing and none comes twice. The stream after this offset begins with SELECT. A replica can join a
 running snapshot only if another replica waits for it, because the stream since its start is stored only then.
 
 See Redis 7.0 replication.c (syncCommand, startBgsaveForReplication, updateSlavesWaitingBgsave,
@@ -161,7 +161,7 @@ class FullSync:
         self._start(common, kind)
 
     def _start(self, capabilities: Capability, kind: tuple[RdbRequirement, Family]) -> None:
-        """Order a snapshot for the waiting replicas that need this ``kind``. All must support ``capabilities``."""
+        """Start a snapshot for the waiting replicas that need this ``kind``. All must support ``capabilities``."""
         requirement = kind[0]
         is_streamed = Capability.EOF in capabilities and (
             self.settings.repl_diskless_sync or requirement is not RdbRequirement.NONE

@@ -6,7 +6,8 @@ master's, the master has seen all its writes, and no safety snapshot is needed (
 history is never used to allow a partial resync.
 
 The text form is a space-separated list: the current position or ``-``, then the ancestors, latest first. Each is
-``<replication id>:<offset>:<reach>``.
+``<replication id>:<offset>:<reach>``, where ``offset`` and ``reach`` are the lower and upper bounds of the offset that
+the data set has reached.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Final, NamedTuple
 import attrs
 
 ANCESTORS_MAX: Final = 32
-"""The most histories that a data set remembers. Each failover and each restart of a master adds one."""
+"""The maximum number of ids that a data set remembers. Each failover and each restart of a master adds one."""
 _NO_PLACE: Final = "-"
 _SPAN: Final = re.compile(r"([0-9a-f]{40}):(\d{1,19}):(\d{1,19})", re.ASCII)
 
@@ -48,9 +49,9 @@ class Relation(enum.Enum):
     PREFIX = enum.auto()
     """The master has all of the replica's history."""
     NEAR = enum.auto()
-    """One of them has crashed, and the histories part within the moment before that crash, or not at all."""
+    """One of them has crashed, and the histories diverge just before that crash, or not at all."""
     AHEAD = enum.auto()
-    """The master has only a beginning of the replica's history."""
+    """The master has only a prefix of the replica's history."""
     UNRELATED = enum.auto()
     """The master does not know the replica's history, or the replica has writes outside of any."""
 
@@ -73,10 +74,7 @@ class ReplicationHistory:
 
 
 def parse_history(text: str) -> ReplicationHistory:
-    """Return the replication history in a text.
-
-    A text that is none gives the empty replication history, which proves nothing.
-    """
+    """Parse the text form. Invalid text gives an empty history, which is unrelated to every other."""
     first, *others = text.split(" ", ANCESTORS_MAX + 1)[: ANCESTORS_MAX + 1]
     place, ancestors = _parse_span(first), [span for word in others if (span := _parse_span(word)) is not None]
     if len(ancestors) != len(others) or (place is None and first != _NO_PLACE):
@@ -102,7 +100,7 @@ def relate(own: ReplicationHistory, master: ReplicationHistory, master_replid: s
     shared = None if place is None else master.span_of(place.replid)
     if place is None or shared is None:
         return Relation.UNRELATED
-    # A history that goes on has every byte that a replica can have got from it.
+    # A master that still uses this replication id has every byte that was sent under it.
     end = place.offset if place.replid == master_replid else place.reach
     if end <= shared.offset:
         return Relation.PREFIX

@@ -4,7 +4,7 @@ This is a state machine without I/O: it gets bytes from the master and returns a
 log, and whether the master continues the stream or sends a snapshot. The data of the snapshot passes through and is not
 stored.
 
-No input raises an exception: invalid input ends in :class:`GiveUp`, and no action follows. All bytes behind the
+No input raises an exception: invalid input ends in :class:`GiveUp`, and no action follows. All bytes after the
 handshake or the snapshot belong to the stream, whatever the chunks of input are.
 
 See Redis 7.0 replication.c (syncWithMaster, slaveTryPartialResynchronization, readSyncBulkPayload).
@@ -127,7 +127,7 @@ class MasterHandshake:
         self.in_transfer = False
         """True between the header and the end of the snapshot."""
         self.refusal = b""
-        """The error by which the master has put off PSYNC, if any."""
+        """The error by which the master has temporarily refused PSYNC, if any."""
         self._buffer = b""
         self._ended = False
         self._left_bytes = _NO_TRANSFER

@@ -53,7 +53,7 @@ class LostStream:
     is_exact: bool = True
     """False if the first of the writes may be in the new history."""
     housekeeping: list[tuple[int, Command]] = attrs.field(factory=list)
-    """The deletions of expired and evicted data. They are no writes."""
+    """The deletions of expired and evicted data. They do not count as writes."""
     inherited_bytes: int = 0
     """The size of the first commands, which an earlier master has produced. They have no stream metadata."""
 
@@ -112,7 +112,7 @@ def parse_commands(data: bytes) -> list[Command]:
 
 
 def has_writes(stream: bytes) -> bool:
-    """Return whether a part of the stream has more than pings and messages, or is not whole."""
+    """Return whether a part of the stream has more than pings and messages, or cannot be parsed."""
     try:
         return any(command[0].upper() not in (*MESSAGES, b"SELECT") for command in parse_commands(stream))
     except ValueError:

@@ -143,7 +143,7 @@ class Replication:
     def applied(self, data: bytes, database: int = 0, is_whole: bool = True) -> None:
         """Note executed bytes of the master's stream, and add them to this server's own stream.
 
-        ``database`` is the one that the stream has selected behind them. ``is_whole``: they are whole commands.
+        ``database`` is the one that the stream has selected after them. ``is_whole``: they are whole commands.
         """
         master = self.state.master
         if not data or master is None:

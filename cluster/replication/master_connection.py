@@ -1,4 +1,4 @@
-"""A connection to the master: the meaning of everything that happens on it for this server.
+"""Applies the events on one connection to the master to this server's replication state.
 
 This module joins the protocol (:class:`MasterHandshake`) with the server's replication state (:class:`Replication`):
 what to send, whether the next attempt begins at once, and when the data set counts as complete. The node's link
@@ -34,7 +34,7 @@ class MasterConnection:
         self._expected = ("", NO_OFFSET)
 
     def close(self) -> None:
-        """Note that the performer has closed the connection."""
+        """Note that the adapter has closed the connection."""
         self.is_closed = True
 
     # --- the handshake -----------------------------------------------------------------------------------------------
@@ -58,7 +58,7 @@ class MasterConnection:
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
                 capabilities=(*self._replication.guard.capabilities(), *names),
-                follows_failing_disk=state.rules.is_durable,  # The shard may need this copy to elect a successor.
+                follows_failing_disk=state.rules.is_durable,  # The shard may need this replica for an election.
             )
         )
         return self.handshake.connected()

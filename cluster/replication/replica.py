@@ -52,7 +52,7 @@ class Capability(enum.Flag):
 
 HAS_DATA = b"has-data"
 TAKES_OVER = b"takes-over"
-"""Values of REPLCONF capa that only nodes of this project send. See empty_master_guard.py."""
+"""Values of REPLCONF capa that only Hashslot nodes send. See empty_master_guard.py."""
 NODE_ID_PREFIX = b"node-id="
 """The beginning of the value of REPLCONF capa by which a node of a cluster names itself.
 
@@ -69,7 +69,7 @@ class RdbRequirement(enum.Flag):
 
 
 class ModuleQuery(enum.Enum):
-    """The state of the master's question for the modules of a replica."""
+    """The state of the master's query for a replica's modules."""
 
     NONE = enum.auto()
     RUNNING = enum.auto()
@@ -89,7 +89,7 @@ class Announcement:
     has_version: bool = False
     """True after REPLCONF version, which Valkey sends and Redis does not."""
     reads_any_family: bool = False
-    """True after REPLCONF capa any-family, which only nodes of this project send."""
+    """True after REPLCONF capa any-family, which only Hashslot nodes send."""
     has_data: bool = False
     takes_over: bool = False
     would_lose_data: bool = False
@@ -102,7 +102,7 @@ class Announcement:
     module_query: ModuleQuery = ModuleQuery.NONE
 
     def note_own_capability(self, name: bytes) -> None:
-        """Note a value of REPLCONF capa that only nodes of this project send."""
+        """Note a value of REPLCONF capa that only Hashslot nodes send."""
         if name.startswith(NODE_ID_PREFIX):
             self.node_id = name.removeprefix(NODE_ID_PREFIX)[:40].decode("latin-1")
         self.has_data |= name == HAS_DATA

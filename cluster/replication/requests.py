@@ -43,7 +43,7 @@ def take_over(replication: Replication, session: ReplicaSession, replid: str, no
 
 
 def examine(replication: Replication, session: ReplicaSession, replid: str, offset: int, now_ms: int) -> list[Effect]:
-    """Look whether the replica has data that this master has lost in a restart. Then :func:`admit` refuses it."""
+    """Check whether the replica has data that this master has lost in a restart. Then :func:`admit` refuses it."""
     announced = replication.feed.announcement(session.id)
     replication.guard.examine(announced, replica_name(session, announced), replid.lower(), offset, now_ms)
     return replication.take()

@@ -17,7 +17,7 @@ WITHOUT_WRITES: Final = re.compile(
 
 
 class ResumePoint(NamedTuple):
-    """A history, the offset of a byte in it, and the database that is selected behind that byte."""
+    """A replication id, an offset, and the database that the stream has selected there."""
 
     replid: str
     offset: int

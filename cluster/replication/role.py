@@ -104,7 +104,7 @@ class Role:
         self.cancel_link()
         self.feed.settle()
         if state.rules.is_durable and self.feed.backlog is not None and not self.feed.backlog.histlen:
-            # The other members of the durable shard expect a stream without a past to begin behind the last write.
+            # With an empty backlog, the other members expect the stream to start right after the last write.
             self._move_to(state.last_write, state.last_write, None, now_ms)
         state.resume_points.restore(state.last_write, state.master_repl_offset, None)
         self._discard_cached_master()
@@ -165,7 +165,7 @@ class Role:
             self._move_to(place, state.last_write, latest, now_ms)
 
     def _move_to(self, place: ResumePoint, last_write: ResumePoint, latest: ResumePoint | None, now_ms: int) -> None:
-        """Switch to another resume point of the current data set. The backlog does not lead there."""
+        """Switch to another resume point of the current data set. The backlog is discarded."""
         state, feed = self.state, self.feed
         feed.disconnect_replicas()
         feed.free_backlog()

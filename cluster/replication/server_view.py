@@ -13,7 +13,9 @@ import attrs
 
 OPEN_SLOTS_FIELD: Final = b"cluster-slot-states"
 NOTED_SLOTS_FIELD: Final = b"hashslot-open-slots"
-"""The field of a master that closes slots by a note in a PING. A replica that ignores the note ignores this too."""
+"""The aux field used instead if the master replicates CLUSTER SETSLOT inside a PING. Replicas that ignore such a PING
+also ignore this field, so they never open a slot that they would not close.
+"""
 
 
 class ReplicaSession(Protocol):
@@ -69,7 +71,7 @@ class ServerView(Protocol):
     def child_is_active(self) -> bool:
         """Return True if a child process (snapshot, AOF rewrite) runs, or has ended and was not handled yet.
 
-        At most one child of any kind runs at a time.
+        At most one such child runs at a time.
         """
 
     def disk_snapshot_is_running(self) -> bool:

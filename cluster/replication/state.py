@@ -137,7 +137,7 @@ class ReplicationState:
     is_yielding: bool = False
     """True while such a master refuses writes, so that Sentinels promote a replica."""
     has_yielded: bool = False
-    """True from then until it has the new master's data. Its few keys must not count as a copy."""
+    """True from then until it has the new master's data. Sentinels must treat it as a replica without data."""
     master_is_empty: bool = False
     """True for a replica that such a master has refused."""
     accepts_empty_master: bool = False

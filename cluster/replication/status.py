@@ -23,7 +23,7 @@ class ReplicationStatus:
     def master_link_age_ms(self, now_ms: int) -> int:
         """Return the time since the master's last data, which can be long before the loss of the connection is noticed.
 
-        Redis counts from the loss. So it elects a replica that was cut off from its master for any time.
+        Redis counts from the loss. So it elects a replica that was partitioned from its master, however long ago.
         """
         state = self._replication.state
         if state.link_up and state.master is not None:

@@ -5,11 +5,11 @@ command.
 
 The commands do not depend on how the stream is divided into chunks. The only exception is :class:`StreamError`. After
 it, the position is lost and a full synchronisation is needed. An empty line is not a command; it counts with the
-command behind it.
+command after it.
 
-A master spells its commands in only one way. A window of the stream is therefore split at its line ends, and each piece
-is compared with its expected header. Commands that do not match are read step by step: a value with a line end, an
-incomplete command, or anything unusual. A large value is gathered while it arrives. No later step copies it, because
+A master always uses the canonical RESP encoding. A window of the stream is therefore split at its line ends, and each
+piece is compared with its expected header. Commands that do not match are read step by step: a value with a line end,
+an incomplete command, or anything unusual. A large value is gathered while it arrives. No later step copies it, because
 that would stall the node.
 
 See Redis 7.0 networking.c (processMultibulkBuffer, processInlineBuffer, for a client that is the master).
@@ -36,11 +36,11 @@ _BETWEEN = -1
 
 _WINDOW_BYTES = 64 * 1024
 _PAUSE_MAX = 256
-"""The most commands that are read step by step before the fast path is tried again."""
+"""The maximum number of commands read step by step before the fast path is tried again."""
 
 
 class StreamError(Exception):
-    """An error: the bytes are not a valid stream of commands. The text is for the log."""
+    """The bytes are not a valid stream of commands. The text is for the log."""
 
 
 class StreamParser:
@@ -69,13 +69,13 @@ class StreamParser:
     def __init__(self) -> None:
         self._buffer = b""
         self._base = 0
-        """The offset of the buffer. Offsets count from the beginning of the stream, positions from there."""
+        """The buffer's offset in the stream. A *position* is relative to the buffer."""
         self._parsed: deque[bytes] = deque()
         """The bytes before the buffer that are not released."""
         self._released = 0
         """The offset up to which :meth:`release` has returned the bytes."""
         self._end = 0
-        """The offset behind the last complete command."""
+        """The offset after the last complete command."""
         self._last_start = 0
         """The offset of the last taken command."""
         # The command that is being read: its position, and what is known about it.
@@ -92,7 +92,7 @@ class StreamParser:
         self._pause = 0
         self._pause_left = 0
         self._gathered = BytesIO()
-        """The received part of a large value. The buffer has only the bytes behind that value."""
+        """The received part of a large value. The buffer has only the bytes after that value."""
 
     def feed(self, data: bytes) -> None:
         """Add received data."""
@@ -140,7 +140,7 @@ class StreamParser:
                 self._read_window()
 
     def _read_window(self) -> None:
-        """Read all commands in their usual spelling from the next window. If there is none, pause this method."""
+        """Read all commands in canonical encoding from the next window. If there is none, pause this method."""
         start = self._position
         self.ahead, self._ends = [], []
         scan(self._buffer[start : start + _WINDOW_BYTES], self.ahead, self._ends)

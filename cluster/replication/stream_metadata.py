@@ -67,9 +67,7 @@ class StreamMetadata:
         self._count_note()
 
     def note_imported(self, offset: int, end_offset: int) -> None:
-        """Note that the commands from ``offset`` to before ``end_offset`` come from the source of an atomic slot
-        migration.
-        """
+        """Note that an atomic slot migration imported the commands from ``offset`` up to ``end_offset``."""
         if self._import_ends and self._import_ends[-1] == offset:
             self._import_ends[-1] = end_offset
         else:

@@ -1,4 +1,4 @@
-"""The context of an input, which all rules of Sentinel share: state, time, and the effects caused so far."""
+"""The context that all of Sentinel's rules share: state, time, and the effects caused so far."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""The ``sentinel`` directives: how the configuration file becomes the state of a Sentinel, and the state the file.
+"""Reads the ``sentinel`` directives of the configuration file into the state, and writes the state back.
 
 A file is applied in three rounds, so the order of its lines does not matter: first the global directives, then
 ``monitor``, then the other directives about one master.
 
 A file with ``myid`` was written by a Sentinel, which must be able to start from it. There, duplicates, unresolved host
-names and missing scripts are no errors. Redis refuses them.
+names and missing scripts are tolerated. Redis refuses them.
 
 See the section "Config handling" of sentinel.c.
 """

@@ -1,6 +1,6 @@
 """Effects: values by which the engine asks for I/O. The adapter performs them in order.
 
-A batch has at most one SaveConfig, in the first place. So votes and epochs are on disk before an event, a command or a
+A batch has at most one SaveConfig, which comes first. So votes and epochs are on disk before an event, a command or a
 reply of the same batch is sent.
 """
 
@@ -124,7 +124,7 @@ class KillScript:
 
 @attrs.frozen
 class Crash:
-    """End the process at once with status 99, as SENTINEL SIMULATE-FAILURE ordered."""
+    """End the process at once with status 99, as SENTINEL SIMULATE-FAILURE requested."""
 
 
 Effect: TypeAlias = (

@@ -41,7 +41,7 @@ def vote(ctx: Context, master: Master, epoch: int, candidate: str) -> None:
         ctx.needs_save = True
         ctx.event(Level.WARNING, "+vote-for-leader", f"{candidate} {epoch}", master)
         if candidate != state.my_id:
-            # Counts as an attempt of this Sentinel, which so leaves the candidate the time to finish the failover.
+            # Delay this Sentinel's own attempt, so that the candidate has time to finish the failover.
             master.failover_start_ms = ctx.now_ms + ctx.rng.randrange(DESYNC_MS)
 
 

@@ -158,7 +158,7 @@ def select_replica(ctx: Context, master: Master, *, is_ordered: bool) -> Replica
     if not master.flags & Flag.S_DOWN:
         good = [replica for replica in good if not replica.has_missed_command]
     if master.is_yielding:
-        good = [replica for replica in good if not replica.source_link_is_up]  # The others have copied the empty set.
+        good = [replica for replica in good if not replica.source_link_is_up]  # The others have resynced empty.
     if not is_ordered:
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_ordered=is_ordered)):
@@ -175,9 +175,7 @@ def _is_data_lost(master: Master) -> bool:
 
 
 def _is_master_gone(ctx: Context, master: Master, *, is_ordered: bool) -> bool:
-    """Return whether to give up the master's data: on an operator's command at once, else after
-    ``failover-timeout``.
-    """
+    """Return whether to give up the master's data: at once in a manual failover, else after ``failover-timeout``."""
     if is_ordered:
         return bool(master.flags & Flag.S_DOWN) or master.link.lost_ms is not None
     return bool(master.flags & Flag.S_DOWN) and ctx.age_ms(master.s_down_since_ms) >= master.failover_timeout_ms

@@ -3,12 +3,11 @@
 An instance is subjectively down if it has not answered for ``down-after-milliseconds``. A master is objectively down if
 at least ``quorum`` Sentinels report it as down.
 
-When the process of a master is gone, its machine refuses connections. The master is then down after ``crash-timeout``.
-A firewall refuses connections too. So the master must have closed the Pub/Sub connection before. It receives nothing
-there, so its kernel closes that connection cleanly, and not by a reset. And the replicas must have lost the master as
-well. One of them must have been in sync until then, and be able to replace it: after a failed failover, the next one
-comes late. The rule is off by default, because a restart looks like a crash, and a replaced master accepts writes when
-it returns.
+With ``crash-timeout``, a master whose port refuses connections is down after that shorter time. A firewall also refuses
+connections, so more evidence is required. The master must first have closed the Pub/Sub connection cleanly, which its
+kernel does after a crash because that connection has no unread data. The replicas must have lost the master too, and
+one that can be promoted must have been in sync, because a failed failover delays the next attempt. The rule is off by
+default, because a restart looks like a crash, and a replaced master accepts writes when it returns.
 
 A master that has restarted without its data yields to a replica that has it, and is down at once. See
 cluster/replication/empty_master_guard.py.
@@ -32,7 +31,7 @@ from cluster.settings import decode_text
 TICK_MS: Final = 100
 """The longest time between two ticks of a running process."""
 LATE_TICK_MS: Final = 300
-"""The time between two ticks from which on the process counts as stalled."""
+"""The time between two ticks at which the process counts as stalled."""
 LOST_SHARE: Final = 0.9
 """The part of ``down-after-milliseconds`` for which a connection must be lost before its instance is down."""
 SAME_LOSS_MS: Final = 200

@@ -16,7 +16,7 @@ from cluster.sentinel.state import Master, OtherSentinel
 
 
 def receive(ctx: Context, payload: str) -> None:
-    """Handle another Sentinel's message: monitor the sender, take over a higher epoch and a newer master address."""
+    """Handle another Sentinel's message: monitor the sender, adopt a higher epoch and a newer master address."""
     message = parse(payload)
     master = None if message is None else ctx.state.masters.get(message.master_name)
     if message is None or master is None or message.run_id == ctx.state.my_id:
@@ -86,7 +86,7 @@ def _resolve_collision(ctx: Context, master: Master, message: Hello) -> None:
 
 
 def _take_over_configuration(ctx: Context, master: Master, sender: OtherSentinel, message: Hello) -> None:
-    """Take over the master's address and config epoch from a Sentinel with a newer configuration."""
+    """Adopt the master's address and config epoch from a Sentinel with a newer configuration."""
     master.config_epoch = message.config_epoch
     ctx.needs_save = True
     if ctx.is_at(master.address, message.master_host, message.master_port):

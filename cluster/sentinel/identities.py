@@ -1,9 +1,10 @@
-"""Instances that this Sentinel knows twice, under two addresses or two spellings of one.
+"""Removes duplicate records of an instance that this Sentinel knows under two addresses.
 
-The run id in INFO identifies a server. It counts only on the connection that brought it, because another process may
-have the address since. A server gets no command to follow another one before both are identified.
+A server is identified by the run id in INFO, which is valid only for the connection that carried it, because another
+process may have taken the address since. REPLICAOF is sent only when both servers are identified; otherwise a master
+could be told to replicate itself.
 
-SENTINEL MYID shows which Sentinel answers at an address. Its vote must not count for two records.
+Another Sentinel is identified by SENTINEL MYID, so that its vote is not counted twice.
 """
 
 from __future__ import annotations

@@ -200,7 +200,7 @@ def send_hello(ctx: Context, instance: Instance) -> None:
 
 
 def ask_replicas(ctx: Context, master: Master) -> None:
-    """Send INFO to all replicas of a master that owe no answer to an earlier one."""
+    """Send INFO to all replicas of a master that have none pending."""
     for replica in master.replicas.values():
         if not replica.info_is_pending:
             ask_info(ctx, replica)
@@ -218,7 +218,7 @@ def send_waiting_hellos(ctx: Context, connection: Connection) -> None:
 def send_periodic_commands(ctx: Context, instance: Instance) -> None:
     """Send INFO, PING and the hello message, each if it is due."""
     link, timings = instance.link, ctx.state.timings
-    # Redis sends no PING without the Pub/Sub connection. It can therefore take an instance that is up for down.
+    # Redis sends no PING without the Pub/Sub connection, and so can mark a healthy instance as down.
     if link.commands is None or link.pending_commands >= PENDING_MAX * len(link.owners):
         return
     if isinstance(instance, DataInstance) and not instance.info_is_pending:

@@ -216,7 +216,7 @@ class Master(DataInstance):
     is_yielding: bool = False
     """The master's last answer to PING says that it has restarted without data, and that a replica has the data."""
     relieved_run_id: str | None = None
-    """The run id of the previous master, if it was well, and this Sentinel has replaced it on an operator's command."""
+    """The run id of the previous master, if it was healthy when this Sentinel replaced it in a manual failover."""
 
     leader: str | None = None
     """The id of the Sentinel that this one voted for."""

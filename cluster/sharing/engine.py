@@ -7,8 +7,8 @@ requests are repeated, and nodes that agree send nothing more.
 A node may have missed changes (it was *away*) after a start, after a stall, or if it hears a peer again while it
 reaches no majority. It then catches up with the reachable peers while its clients wait.
 
-Some kinds are shared without a directive. Their engine also contacts peers that do not share them yet (*guests*), which
-makes those start. Redis nodes and older releases never answer.
+Some kinds need no directive to be shared. Their engine also *invites* the peers that do not share them yet: it sends
+them a request, on which they start sharing. Redis nodes and older releases never answer.
 
 After a batch of inputs, the adapter saves the records, sets ``stored_revision``, and sends the result of
 ``take_messages``. Times are monotonic milliseconds.
@@ -32,16 +32,16 @@ UNRESPONSIVE_PEER_MS: Final = 1000
 CATCH_UP_MS_MAX: Final = 5000
 """The time for which it waits for any peer."""
 INVITE_MS: Final = 2000
-"""The time between the questions to a guest."""
+"""The interval between requests to an invited peer."""
 
 
 @attrs.define
 class Peer:
-    """The knowledge about another node."""
+    """The state of the exchange with one peer."""
 
     heard_ms: int = 0
     link: Link | None = None
-    """The link of the last question."""
+    """The link of the last request."""
     asked_ms: int = 0
     asked_revision: int = 0
     is_shared: bool = True
@@ -52,9 +52,9 @@ class Peer:
     stored_revision: int = 0
     """The latest one that it has on its disk."""
     copied_ms: int = 0
-    """The latest time from which this node has all records of the peer."""
+    """This node has all records that the peer had at this time."""
     invited_ms: int = 0
-    """The time of the first question to it as a guest."""
+    """The time of its first invitation."""
     lines: Mapping[bytes, bool] | None = None
     digest: str = ""
     """These two are from its last message."""
@@ -78,12 +78,12 @@ class SharingEngine:
         self._invites = False
         self._answers: list[tuple[Link, SharingMessage]] = []
         self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
-        """The records and the wanted names for the next question to a peer, which leaves at once."""
+        """The records and the wanted names for the next request to a peer, which leaves at once."""
 
     # -- this node's changes --------------------------------------------------------------------------
 
     def propose(self, values: Mapping[bytes, bytes]) -> None:
-        """Add the values whose names have no record."""
+        """Add these values as proposals (records.py), unless their names already have records."""
         new = {name: value for name, value in values.items() if name not in self.records.by_name}
         self.records.put(self.records.proposed(new, self._state.myself.node_id))
 
@@ -134,13 +134,13 @@ class SharingEngine:
                 yield node, self._peer(node)
 
     def reports(self) -> dict[str, Mapping[bytes, bool] | None]:
-        """Return the lines of all nodes that share, by id. Those of a peer count only if it has equal records."""
+        """Return ``SharingMessage.lines`` of each sharing node by id; None for a peer whose records differ."""
         digest = self.records.digest
         found = {node.node_id: peer.lines if peer.digest == digest else None for node, peer in self._sharing_peers()}
         return found | {self._state.myself.node_id: self.lines}
 
     def invite(self) -> None:
-        """Treat the peers that do not share this kind as guests. The node may have heard them before this call."""
+        """Start inviting the peers that do not share this kind. The node may have heard them before this call."""
         self._invites = True
         for node in self._state.nodes.values():
             if not node.is_myself:

@@ -17,11 +17,11 @@ _T = TypeVar("_T")
 
 @attrs.frozen
 class SharingMessage:
-    """A question that offers and requests records, or its answer."""
+    """A request that offers and asks for records, or its answer."""
 
     is_answer: bool
     asked_ms: int
-    """The time of the question on the clock of the node that asks. The answer repeats it."""
+    """The time of the request on the requester's clock. The answer repeats it."""
     revision: int
     """The revision of that node's records. The answer repeats it."""
     digest: str = ""
@@ -33,9 +33,9 @@ class SharingMessage:
     records: Mapping[bytes, Record] = attrs.field(factory=dict)
     wanted: tuple[bytes, ...] = ()
     versions: Mapping[bytes, Version] | None = None
-    """All versions of a node that answers, if its digest differs from that of the question."""
+    """All versions of a node that answers, if its digest differs from that of the request."""
     lines: Mapping[bytes, bool] | None = None
-    """The names in the sender's configuration, each with whether its value is the record's. None: it does not tell."""
+    """The names in the sender's configuration, each with whether its value is the record's. None: not reported."""
 
 
 def encode_message(note: SharingMessage) -> bytes:

@@ -3,11 +3,12 @@
 Of two records with one name, the greater version wins on every node. So all nodes end with equal records, in whatever
 order the changes arrive.
 
-A deletion and a new creation each begin a generation. A change on a node that has missed the deletion stays in the
-earlier generation, and loses. A deleted name therefore keeps a record without a value.
+A deletion and a new creation each begin a generation. If node A deletes a user while B, unaware of that, changes the
+user's password, B's change stays in the earlier generation and loses. A deleted name therefore keeps a tombstone, a
+record without a value.
 
-A value from a node's own configuration or data files has the lowest version. It counts only if the cluster has no
-record of that name.
+A value from a node's own configuration or data files is a *proposal*, which has the lowest version. It counts only if
+the cluster has no record of that name.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class Version(NamedTuple):
     """The rank of a record among those with its name."""
 
     generation: int
-    """Odd while the name exists, even after a deletion."""
+    """An odd number while the name exists, and an even number once it is deleted."""
     counter: int
     origin: str
     """The id of the node that made the change."""

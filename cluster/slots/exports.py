@@ -6,11 +6,12 @@ replica that could succeed it has the entry; otherwise a promoted A1 would serve
 answers DONE, A *releases* the slots, which deletes their keys.
 
 After the grant, A serves the slots again only if B's shard answers UNKNOWN or leaves the cluster. Each attempt has a
-unique name, so a late message cannot affect a later attempt. If a release carries an error message, the new owner may
-lack the keys, so A first writes them to a safety snapshot.
+unique name, so a late message cannot affect a later attempt. If A releases slots after a failure, for example because a
+third master has claimed them, the new owner may lack the keys, so A first writes them to a safety snapshot.
 
 Before the grant, a slow replica aborts the attempt. After it, clients are waiting, so A proceeds without that replica
-after a node timeout. Only the wait for B's answer is unbounded.
+after a node timeout. There is no time limit on waiting for B's answer, for the majority of a durable shard, or for
+nodes.conf to be saved when A takes the slots back.
 
 A Valkey target sends neither answer: its claim on the bus counts as DONE, and GRANT_MS without a claim as UNKNOWN.
 Valkey also does not wait for its own replicas, so the source does that before the pause.
@@ -37,7 +38,7 @@ PAUSE_MS: Final = 5000
 """The longest pause of writes before the grant. Then the attempt is given up."""
 GRANT_MS: Final = 10_000
 COPIES_MAX: Final = 10
-"""The number of snapshots that one master sends for a migration."""
+"""The maximum number of attempts, each with a new snapshot, that one master makes for a migration."""
 UNSENT_BYTES_MAX: Final = 65536
 """Writes are paused only when no more than this waits for the socket, unless a setting allows more."""
 CANCELLED: Final = "Cancelled by the operator"
@@ -66,12 +67,12 @@ class Export(Job):
     """The migration of some slots to another shard."""
 
     def __init__(self, ctx: MigrationContext, entry: Entry) -> None:
-        """Begin a migration, or take up one from the ledger."""
+        """Begin a migration, or resume one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.CONNECTING
         self.copies = 0
         self.problem = ""
-        """The cause for which the last link has ended."""
+        """The reason why the last link has ended."""
         self._connect_ms = 0
         self._paused_ms = self._granted_ms = ctx.now_ms
         self._goes_by_claims = self._has_probed = False
@@ -98,7 +99,7 @@ class Export(Job):
 
     @property
     def closed(self) -> int:
-        """The slots whose requests must wait. The target would send a client back before its claim."""
+        """The slots whose requests must wait. The target would redirect clients back until it has claimed them."""
         ctx, slots = self._ctx, self.entry.slots
         if self.state in _BEFORE_GRANT:
             return 0
@@ -310,7 +311,8 @@ class Export(Job):
     def _take_back(self, cause: str) -> None:
         """Claim the slots again, except for those that a third master has meanwhile. Call this until that is done.
 
-        The replicas first acknowledge a new entry, because a replaced master's epoch would oust its successor.
+        The replicas must first acknowledge a new ledger entry, which shows that this node is still their master. If it
+        had been replaced, its new epoch would take the shard's slots from its successor.
         """
         owners, entry = self._ctx.owners, self.entry
         if not self._has_probed:

@@ -1,4 +1,4 @@
-"""The slot of a pattern, and a hash tag for a slot."""
+"""Finds the hash slot that a glob pattern is confined to, and a hash tag that maps to a given slot."""
 
 from __future__ import annotations
 

@@ -9,8 +9,9 @@ Before its claim, the target may abort at any time, because the source still has
 lets the source take the slots back, only when no successor could still claim them.
 
 Before the grant is requested, a slow replica aborts the attempt. Later the target proceeds without that replica: after
-a node timeout if clients are waiting, and after ``repl-timeout`` if it already serves them. Only the wait for its own
-disk is unbounded, because the source may hold the only persistent copy.
+a node timeout if clients are waiting, and after ``repl-timeout`` if it already serves them. A durable shard always
+waits for its majority. The wait for the target's own disk is unbounded too, because the source may hold the only
+persistent copy.
 
 If target B fails and its promoted replica B1 finds the entry COMPLETE, B1 is *in doubt*, as in two-phase commit: it
 cannot know whether the slots were granted. It waits for the source's RESUME, or infers the outcome from the bus
@@ -32,7 +33,7 @@ from cluster.slots.migration_context import Job, MigrationContext
 from cluster.slots.migration_effects import Link
 
 FRESH_MS: Final = 250
-"""A grant within this time after the request finds a master that no automatic failover has replaced."""
+"""A grant that arrives this soon after the request is used at once, because no automatic failover is that fast."""
 _NEW_MASTER: Final = "The target's master has changed or restarted"
 
 
@@ -59,7 +60,7 @@ class Import(Job):
     """The migration of some slots from another shard."""
 
     def __init__(self, ctx: MigrationContext, entry: Entry, link: Link | None = None) -> None:
-        """Begin a migration with its link, or take up one from the ledger."""
+        """Begin a migration with its link, or resume one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
         self._is_granted = self._has_probed = False
@@ -82,9 +83,7 @@ class Import(Job):
             self.state = _STATE_OF_PHASE.get(entry.phase, State.DENYING)
 
     def _spare_own_slots(self) -> None:
-        """End a migration whose slots the shard has got since the entry, and keep their keys.
-
-        They may be the only copy.
+        """End an import whose slots this shard already owns, and keep their keys, which may be the only copy.
 
         The entry is from an old snapshot, or a master that does not know the ledger has led the shard meanwhile. A
         source that still has the keys sends RESUME, and then gets the slots back.
@@ -146,7 +145,7 @@ class Import(Job):
     # -- before the claim -------------------------------------------------------------------------------
 
     def _is_disturbed(self) -> bool:
-        """End the migration, or begin to doubt, if it cannot go on with its link. Return whether that has happened."""
+        """Abort the import, or enter IN_DOUBT, if it cannot continue on its link. Return whether that happened."""
         link = self.link
         assert link is not None
         if failure := self.failure or link.failure:
@@ -223,7 +222,10 @@ class Import(Job):
             self._claim()
 
     def _claim_late(self) -> None:
-        """Claim when the replicas have acknowledged a new entry. A replaced master's epoch would oust its successor."""
+        """Claim the slots once the replicas acknowledge a new entry, which shows that this node is still their master.
+
+        If it had been replaced, its new epoch would take the shard's slots from its successor.
+        """
         if not self._has_probed:
             self._has_probed = True
             self._record(self.entry)

@@ -24,7 +24,7 @@ ENTRY_PREFIX: Final = b"hashslot-move "
 
 
 class Phase(enum.Enum):
-    """The phases of a migration. The values stand in the stream and in files."""
+    """The phases of a migration. The values are stored in the stream and in files."""
 
     EXPORTING = "exporting"
     """The source serves the slots, and copies their keys."""

@@ -111,12 +111,12 @@ class MigrationContext:
     now_ms: int = 0
     effects: list[Effect] = attrs.field(factory=list)
     deleted: int = 0
-    """The obsolete slots whose keys are gone."""
+    """The slots that were scheduled for deletion and have no keys left."""
     debug: DebugHolds = attrs.field(factory=DebugHolds)
 
     @property
     def doubt_ms(self) -> int:
-        """The time in which the other shard can replace its master, and that master can take up a migration."""
+        """The time in which the other shard can replace its master, and that master can resume a migration."""
         return 2 * self.settings.cluster_node_timeout + 10_000
 
     @property
@@ -193,7 +193,7 @@ class Job:
             self._send(ACK)
 
     def _loss_of_link(self) -> str:
-        """Return the cause for which the link is of no further use, or nothing."""
+        """Return the reason why the link is of no further use, or nothing."""
         ctx, link = self._ctx, self.link
         if link is None or link.lost:
             return "" if link is None else link.lost

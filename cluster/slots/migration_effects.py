@@ -65,7 +65,7 @@ class Link:
     data_bytes: int = 0
     """The keys and the bytes that the link has carried."""
     lost: str = ""
-    """The cause for which the link has ended. The source makes another attempt."""
+    """The reason why the link has ended. The source makes another attempt."""
     failure: str = ""
     """A cause that ends the atomic slot migration, such as a lack of memory."""
     messages: set[bytes] = attrs.field(factory=set)
@@ -120,9 +120,9 @@ class Restrict(NamedTuple):
     closed: int = 0
     """All requests for them wait, and get no redirection meanwhile."""
     obsolete: int = 0
-    """Their keys are deleted in slices, on the replicas too. Then the adapter calls ``keys_deleted``."""
+    """Their keys are deleted incrementally, on the replicas too. Then the adapter calls ``keys_deleted``."""
     unconfirmed: int = 0
-    """The obsolete slots of moves that have failed. No other shard is known to have their keys."""
+    """The ``obsolete`` slots whose migration has failed. No other shard is known to have their keys."""
     refused: int = 0
     """The closed slots whose requests get an error, and do not wait."""
 

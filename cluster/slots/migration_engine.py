@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 TICK_MS: Final = 100
 MOVES_MAX: Final = 256
-"""The number of moves that one master has open at a time."""
+"""The maximum number of concurrent migrations per master."""
 NOT_MASTER: Final = b"ERR Slot migration can only be used on primary nodes."
 _HIDDEN: Final = (Phase.GRANTED, Phase.RELEASED, Phase.IMPORTING, Phase.DISCARDED)
 _OBSOLETE: Final = (Phase.RELEASED, Phase.DISCARDED)
@@ -257,7 +257,7 @@ class MigrationEngine:
             # Another attempt may have brought the slots, and some may have moved on since.
             kept = ctx.slots_with_moved_keys(is_move_known=entry is not None)
             if name in self._old_files.claims:
-                kept = 0  # The files lack this migration. Their keys of its slots are from an earlier stay.
+                kept = 0  # The files predate this migration, so any keys in its slots are stale.
             if entry is None or entry.phase is Phase.FAILED:
                 phase = Phase.SUCCESS if greeting.slots & kept else Phase.FAILED
                 entry = Entry(name, False, phase, greeting.slots, peer, 0)
@@ -307,9 +307,9 @@ class MigrationEngine:
             self.follow(entry._replace(phase=Phase.SUCCESS if is_success else Phase.FAILED, message=message))
 
     def files_loaded(self, may_delete: Callable[[], bool] = lambda: True, *, is_backup: bool = False) -> bool:
-        """Note the end of the start's load, before slots and keys are compared. Return whether keys are outdated.
+        """Note the end of loading at startup, before slots and keys are compared. Return whether keys are outdated.
 
-        ``may_delete`` is asked only if the files have keys of moved slots. Without its consent, these keys stay.
+        ``may_delete`` is asked only if the files have keys of moved slots. If it returns False, these keys stay.
         ``is_backup``: an operator restores this shard from the files, so the keys of finished migrations stay in any
         case.
         """
@@ -327,7 +327,7 @@ class MigrationEngine:
         self._note_migrations()
 
     def data_flushed(self) -> None:
-        """Note FLUSHALL, FLUSHDB or SWAPDB, of a client or of the stream. A copy that is under way is wrong then."""
+        """Note FLUSHALL, FLUSHDB or SWAPDB, of a client or of the stream. It invalidates transfers in progress."""
         for job in self.jobs.values():
             job.failure = FLUSHED
         if not self._leads():

@@ -24,7 +24,7 @@ NODE_ID_LENGTH = 40
 
 
 class SlotRangeError(ValueError):
-    """An error: a piece of text is no slot, no range of slots and no open slot. The message names the piece."""
+    """The text is not a slot, a slot range or an open slot."""
 
 
 class SlotRange(NamedTuple):
@@ -108,7 +108,7 @@ def bits_to_ranges(bits: int) -> list[SlotRange]:
     """Return the ranges of slots that are set in a number."""
     first = max(lowest_slot(bits), 0)
     run = bits >> first
-    if run and not run & run + 1:  # One range, as in most moves.
+    if run and not run & run + 1:  # One range, as in most migrations.
         return [SlotRange(first, bits.bit_length() - 1)]
     return bitmap_to_ranges(bits.to_bytes(BITMAP_BYTES, "little"))
 

@@ -100,7 +100,7 @@ class Moved(Generic[NodeT_co]):
 
 @attrs.frozen
 class Ask(Generic[NodeT_co]):
-    """The outcome that the slot is moving to another node, which has the keys already (ASK, for this request only)."""
+    """The outcome that the slot is moving to another node, and the keys are not here (ASK, for this request only)."""
 
     slot: int
     node: NodeT_co

@@ -11,8 +11,8 @@ with the loaded ledger at startup:
   entry again, and the target's answer decides whether they are deleted.
 * A missing *import* means that a target with only snapshots claimed the slots before it saved their keys. The source
   will take the slots back, and writes would be lost, so until then they are neither served nor migrated. Requests wait
-  for a node timeout after the start, and then fail as if the shard were down. If a working source does not ask within
-  ``doubt_ms``, it has forgotten the migration, and the slots stay.
+  for a node timeout after the start, and then fail as if the shard were down. If a working source does not ask for the
+  outcome within ``doubt_ms`` (two node timeouts and ten seconds), it has forgotten the migration, and the slots stay.
 
 Keys that may be the only copy are never deleted. That covers slots that no other master claims, other keys in foreign
 slots (as in Redis), and a backup that an operator has restored on a master, because the target may be restored too. The
@@ -46,7 +46,7 @@ class StaleFiles:
         self.claims: dict[str, Entry] = {}
         """The imports that only nodes.conf has, by name."""
         self._source_works_since_ms: dict[str, int] = {}
-        """By the name of a claim."""
+        """For each entry of ``claims``, the time since which its source's shard has had a working master."""
         self._started_ms: int | None = None
         """The time of the first step after the load."""
         self._has_files = False

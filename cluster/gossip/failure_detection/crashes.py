@@ -1,8 +1,8 @@
 """Detects a crashed process from its TCP connections, long before the node timeout expires.
 
 When a process exits, its kernel closes its connections and refuses new ones. A peer is marked as PFAIL after
-``cluster-crash-timeout`` if it closed its connection to this node, its side ended this node's connection to it, and its
-port has refused connections ever since. FAIL still takes a majority of masters (failure_detector.py).
+``cluster-crash-timeout`` if there are three signs: it closed the inbound link cleanly, it closed or reset the outbound
+link, and its port has refused connections ever since. FAIL still takes a majority of masters (failure_detector.py).
 
 No single sign is enough. A firewall also refuses connections, but it can only reset one, not close it cleanly. A live
 master closes an idle connection, but keeps using the other. A busy or suspended process shows none of the signs,
@@ -19,8 +19,9 @@ Redis nodes announce no persistence level and send no such report. Their master 
 it has an append-only file and would lose nothing by restarting. Other nodes without a persistence level get no early
 FAIL message (outgoing.broadcast_fail).
 
-Detection falls back to the node timeout in two cases: if the master crashes with unread data, between a PING and its
-PONG, so that its kernel resets the connection; and if its links end more than IN_SYNC_MS apart on an overloaded host.
+Even with a replica in sync, detection falls back to the node timeout if the master crashes with unread data, between a
+PING and its PONG, so that its kernel resets the connection; and if its links end more than IN_SYNC_MS apart on an
+overloaded host.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def note_refusal(ctx: Context, node: Node) -> bool:
         node.refused_since_ms = ctx.now_ms
         node.crashed_ms = node.ping_sent_ms
     report_if_in_sync(ctx, node)
-    # The answer can have waited for this process. The attempt was made before the refusal for sure.
+    # Count up to the start of the attempt, not up to now, because this process may have read the refusal late.
     refused_ms = node.connecting_ms - node.refused_since_ms
     if not timeout_ms or node.is_suspected or refused_ms < timeout_ms:
         return False
@@ -89,7 +90,7 @@ def note_sign_of_life(ctx: Context, node: Node) -> None:
 
 
 def withdraw_report(ctx: Context, node: Node) -> None:
-    """Take back the report that this replica was in sync with ``node``."""
+    """Withdraw the report that this replica was in sync with ``node``."""
     if node is ctx.state.myself.master and ctx.state.in_sync_ms:
         ctx.state.in_sync_ms = 0
         ctx.todo(Todo.ANNOUNCE)
@@ -128,7 +129,7 @@ def can_be_replaced(master: Node) -> bool:
 
 
 def _was_in_sync(ctx: Context, master: Node) -> bool:
-    """Return whether this replica may replace ``master``, which is absent, before the node timeout."""
+    """Return whether this replica may replace ``master``, which is unreachable, before the node timeout."""
     local_node = ctx.local_node
     if master.is_stopping:
         return False

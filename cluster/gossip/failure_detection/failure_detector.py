@@ -28,12 +28,12 @@ REPORT_VALIDITY_FACTOR: Final = 2
 FAIL_UNDO_FACTOR: Final = 2
 """A master that is back but does not serve stays FAIL for this many node timeouts, so that a failover can finish."""
 ANSWER_MS: Final = 500
-"""A node that owes an answer for less than this time counts as answering."""
+"""A node counts as responsive while its pending PING is younger than this."""
 FAIL_REPEAT_MS: Final = 2000
 """A master that is back and serves stays FAIL for this long. A replica that begins an election repeats the FAIL message
 within this time. It would otherwise count as a new failure."""
 COLLECTING_MS: Final = 1500
-"""The time after the crash timeout in which only the masters that collect the reports declare a crashed node FAIL."""
+"""In a large cluster, only the masters that collect the reports declare FAIL for this long after the crash timeout."""
 
 
 def may_report(ctx: Context, node: Node) -> bool:
@@ -69,7 +69,7 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
         return
     reports = count_failure_reports(ctx, node)
     if node.is_early_suspect:
-        # Reports count for long, so some can be of an earlier crash. The others notice this one when this node does.
+        # Ignore reports that may concern an earlier crash. All nodes notice this one at about the same time.
         oldest_ms = (node.refused_since_ms or node.crashed_ms) - ctx.settings.cluster_crash_timeout
         reports = sum(at_ms >= oldest_ms for at_ms in node.fail_reports.values())
     reports += may_report(ctx, ctx.state.myself)

@@ -1,7 +1,7 @@
 """Computes ``cluster_state``, which decides whether this node may serve queries (clusterUpdateState() in Redis).
 
 The state depends on slot coverage and on reaching a majority of masters (quorum_check.py). Only this module calls
-ClusterState.set_health. A master leaves the FAIL state only when:
+ClusterState.set_health. A master normally leaves the FAIL state only when:
 
 1. it has been up for WRITABLE_DELAY_MS,
 2. it has been in the majority for the rejoin delay, and
@@ -13,7 +13,8 @@ resumes, its old flags still show a healthy cluster, so it would accept writes t
 The fresh answers can also shorten the wait. An election needs a majority and a new epoch, so if a majority answers
 without showing a new epoch, A serves again after EVIDENCE_DELAY_MS. That delay covers the two promotions that the
 answers may not reveal: CLUSTER FAILOVER TAKEOVER, and a candidate that did not know the latest epoch and reused it. If
-there is a new epoch, A waits for the rejoin delay, and after a restart also for WRITABLE_DELAY_MS.
+there is a new epoch, A waits for the rejoin delay after a stall, or for WRITABLE_DELAY_MS after a restart. A node that
+starts without knowing any slot owner skips the startup delay, because it had no slots to lose.
 
 Peers suspect a node that refuses their connections after ``cluster-crash-timeout`` (crashes.py). A master that is
 itself refused by a majority therefore stops serving that long after the first refusal, and recovers as after a stall.
@@ -46,7 +47,8 @@ changed slot table arrives before the first write is accepted."""
 WRITABLE_DELAY_MS: Final = 2000
 STALL_MS_MIN: Final = 500
 """A shorter stall is ignored even if the node timeout is shorter, because a command can take as long. So no election
-begins sooner after a master fell silent."""
+begins sooner after a master stopped responding.
+"""
 EVIDENCE_DELAY_MS: Final = REJOIN_DELAY_MS_MIN
 """The wait after a majority has answered. A peer that sees outdated slots sends an UPDATE over its own link then."""
 
@@ -113,9 +115,9 @@ def keep_alive(ctx: Context) -> None:
 
 
 def stop_if_refused(ctx: Context) -> None:
-    """Stop serving if a majority of masters has refused connections for the crash timeout, or plan that.
+    """Stop serving if a majority of masters has refused connections for the crash timeout, or schedule that.
 
-    Called after each refusal and at the planned time.
+    Called after each refusal and at the scheduled time.
     """
     state, clock = ctx.state, ctx.state.health_clock
     clock.stop_ms = FOREVER_MS
@@ -182,7 +184,7 @@ def _doubt_everything(ctx: Context, stalled_ms: int) -> None:
 
 
 def wait_for_majority(ctx: Context) -> None:
-    """Stop serving until a majority of masters has answered anew."""
+    """Stop serving until a majority of masters has answered a new PING."""
     demand_evidence(ctx)
     ctx.state.health_clock.stalled_epoch = ctx.state.current_epoch
     if ctx.state.health is not ClusterHealth.FAIL:
@@ -232,7 +234,7 @@ def _is_covered(ctx: Context) -> bool:
 
 
 def _may_rejoin(ctx: Context, voters: list[Node]) -> bool:
-    """Return whether this master has been in the majority for the rejoin delay, and has the evidence for it."""
+    """Return whether this master has been in the majority for the rejoin delay, and has its fresh PONGs."""
     clock = ctx.state.health_clock
     rejoin_delay_ms = min(max(ctx.node_timeout_ms, REJOIN_DELAY_MS_MIN), REJOIN_DELAY_MS_MAX)
     has_evidence = _has_evidence(ctx, voters)
@@ -254,7 +256,7 @@ def _was_surely_not_replaced(ctx: Context, voters: list[Node]) -> bool:
 def _has_evidence(ctx: Context, voters: list[Node]) -> bool:
     """Return whether a majority of masters has given a fresh answer, EVIDENCE_DELAY_MS ago or earlier.
 
-    Always True while no such evidence is demanded.
+    Always True while ``demand_evidence`` is not in effect.
     """
     clock = ctx.state.health_clock
     if not clock.evidence_since_ms:

@@ -3,15 +3,15 @@
 New nodes become known faster than in Redis. For YOUNG_VIEW_MS after a node was added, the random ping is sent on every
 tick instead of once a second, and a new replica broadcasts a PONG (outgoing.broadcast_pong).
 
-The cost of a tick does not grow with the cluster, because it visits only nodes that need attention (see
-Node.is_settled) and those from which no node has had a PONG recently. In a large cluster, the random ping becomes a
-round robin: in each round, every node pings the node at the same distance from itself in the ring of ids. Each node
-thus answers once per round, and the PONG table (../wire/pong_table.py) spreads that within a few rounds. With
-independent random choices, some nodes would be missed for seconds, and then be pinged by all nodes at once.
+Ticks stay cheap as the cluster grows, because they normally visit only nodes that need attention (see Node.is_settled)
+and those from which no node has had a PONG recently. In a large cluster, the random ping becomes a round robin: in each
+round, every node pings the node at the same distance from itself in the ring of ids. Each node thus answers once per
+round, and the PONG table (../wire/pong_table.py) spreads that within a few rounds. With independent random choices,
+some nodes would be missed for seconds, and then be pinged by all nodes at once.
 
 Under load the table arrives late, and all peers look unresponsive together. Pinging them all would add to the load, so
-a node pings only a few per quarter of a node timeout. This limit does not apply to the pings on which a failover
-depends: between masters, within a shard, and to a node that is reported as failing.
+a node pings at most an eighth of the cluster per quarter of a node timeout. This limit does not apply to the pings on
+which a failover depends: between masters, within a shard, and to a node that is reported as failing.
 """
 
 from __future__ import annotations
@@ -34,27 +34,27 @@ TICK_MS: Final = 100
 EARLY_MS: Final = 50
 """Ticks are not exact to the millisecond. Work that is due so soon after a tick is done with it."""
 TICKS_PER_TIMEOUT: Final = 4
-"""The least number of ticks in a node timeout, so that the engine does not take its own rest for a stall."""
+"""The minimum number of ticks per node timeout, so that an idle period is not mistaken for a stall."""
 EARLY_PING_SHARE: Final = 16
-"""Pings go out by this part of a node timeout before they are due. With many nodes, one is due all the time. So a tick
-sends all pings of the next moment, and the next tick can come later."""
+"""Pings may leave early by the node timeout divided by this. Batching them lets a large cluster tick less often."""
 RETRY_SHARE: Final = 4
 RETRY_MS_MAX: Final = 1000
-"""After a failed attempt to connect, the next one waits for a quarter of the time since the node fell silent, and for
-RETRY_MS_MAX at most. Redis tries with every tick, so each node of a large cluster would dial a dead one ten times a
-second. A node that returns sends a PING, and gets a connection at once."""
+"""After a failed attempt to connect, the next one waits for a quarter of the time since the node stopped responding,
+and for RETRY_MS_MAX at most. Redis tries with every tick, so each node of a large cluster would dial a dead one ten
+times a second. A node that returns sends a PING, and gets a connection at once.
+"""
 MEMBER_RETRY_MS_MAX: Final = 200
 """The same limit for the members of this node's durable shard, whose writes may wait for the link."""
 REPORTS_PER_TIMEOUT: Final = 8
-"""A suspicion that no majority has confirmed is reported to further masters, so often in a node timeout."""
+"""How many times per node timeout an unconfirmed PFAIL is reported to the next group of masters."""
 ALLOWANCE_SHARE: Final = 8
 ALLOWANCES_PER_TIMEOUT: Final = 4
-"""In a large cluster, the pings that can wait go to an eighth of the nodes at most, so often in a node timeout."""
+"""The rate limit on non-urgent pings in a large cluster: an eighth of the nodes, this many times per node timeout."""
 RANDOM_PING_CANDIDATES: Final = 5
 YOUNG_VIEW_MS: Final = 3000
-"""For so long after a node was added, the random ping goes out with every tick, so that a cluster forms sooner."""
+"""For this long after a node was added, the random ping goes out with every tick, so that a cluster forms sooner."""
 YOUNG_PENDING_MAX: Final = 4
-"""That ping is left out while more nodes than these owe an answer. Their answers bring the same news."""
+"""That extra ping is skipped while more nodes than this are watched, since their PONGs bring the same gossip."""
 
 _URGENT: Final = int(NodeFlags.HANDSHAKE | NodeFlags.PFAIL)
 _NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
@@ -75,7 +75,7 @@ class Heartbeats:
         """The time at which suspicions are reported to the next group of masters; 0: all of them have the reports."""
         self._report_group = 0
         self._allowance = 0
-        """The number of pings that can wait and may still go out before ``_next_allowance_ms``."""
+        """The number of non-urgent pings that may still go out before ``_next_allowance_ms``."""
         self._next_allowance_ms = 0
 
     def tick(self, has_new_suspect: bool) -> bool:

@@ -10,7 +10,8 @@ missing, it pings all masters by the time that the majority's answers are half a
 timeout to answer, as in Redis, so a partitioned master stops within one and a half. A PING that happened to leave early
 does not shorten this time, because the peers may only be busy. A command that blocks this process extends it.
 
-A PING can wait behind publications. A peer that reads them, and whose messages arrive, owes no answer yet.
+A PING can be queued behind Pub/Sub messages. Its timeout does not start while the peer is still reading them and its
+own messages arrive.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from cluster.gossip.state import FOREVER_MS, Todo
 HEAD_START_SHARE: Final = 16
 """The witnesses are pinged earlier than the other masters, by the node timeout divided by this."""
 TICKS_MS: Final = 200
-"""The PINGs and the verdict each wait for a tick. All masters are asked sooner by this time, or by the head start."""
+"""Sending the PINGs and noticing their timeout each take up to a tick, so the PINGs leave up to this much earlier."""
 LATE_TICK_MS_MIN: Final = 300
 """Ticks are 100 ms apart. If one comes so long after the last, this process was blocked."""
 
@@ -129,10 +130,10 @@ class QuorumCheck:
         return [node for node in working if not 0 < node.ping_sent_ms < oldest_ms][: self._needed]
 
     def _check_timeouts(self, read_ms: int, all_due_ms: int) -> None:
-        """Stop serving if so many masters owe an answer for a node timeout that the others are no majority.
+        """Stop serving if the masters that have not timed out are no longer a majority.
 
-        Before that, connect to them anew, because perhaps only the connections are broken. An answer that was asked
-        for before ``all_due_ms`` is owed only from then on.
+        Before that, reconnect to the others, because perhaps only the connections are broken. The timeout of a PING
+        sent before ``all_due_ms`` starts only at that time.
         """
         ctx, clock, timeout_ms = self.ctx, self.ctx.state.health_clock, self.ctx.node_timeout_ms
         waits_ms = {node: read_ms - max(self._owes_since_ms(node), all_due_ms) for node in self._ring}
@@ -149,11 +150,11 @@ class QuorumCheck:
             clock.unanswered_since_ms = read_ms - timeout_ms
 
     def _owes_since_ms(self, node: Node) -> int:
-        """Return the time since which ``node`` owes an answer; the current time if it owes none."""
+        """Return the time at which the timeout of the pending PING started, or the current time if there is none."""
         if not node.ping_sent_ms:
             return self.ctx.now_ms
         if self._asked_ms.get(node, 0) <= _last_answer_ms(node):
             self._asked_ms[node] = max(node.ping_sent_ms, _last_answer_ms(node))
         busy_ms = 0 if node.link is None else min(node.link.drained_ms, node.data_received_ms)
-        # A master that demands evidence does not serve, and has asked all masters anew.
+        # After health.demand_evidence, this master does not serve, and has pinged all masters again.
         return max(self._asked_ms[node], busy_ms, self.ctx.state.health_clock.evidence_since_ms)

@@ -22,7 +22,7 @@ from cluster.gossip.wire.messages import MessageType
 CONNECT_MS: Final = 200
 """The time that an outbound link gets to connect before a reverse ping is sent."""
 ANSWER_SHARE: Final = 4
-"""A connected link gets this part of a node timeout to bring the answer."""
+"""A connected link gets the node timeout divided by this to bring the answer."""
 BACKLOG_MS: Final = 200
 """After a stall of this process, the PONGs that have waited in the sockets are read within this time."""
 

@@ -7,7 +7,8 @@ reach each other just before they reach their healthy master A, and must not rep
 
 The members of a durable shard probe each other, and cluster/durability/ acts on the results. For ordinary shards,
 masters probe each other and replicas probe their master. A lost master is treated as crashed (crashes.py), and a master
-that reaches no majority stops serving. Its writes until then are lost, so this requires a positive setting.
+that reaches no majority stops serving. Its writes until then are lost, so ordinary shards do this only if the timeout
+is explicitly set to a positive value.
 
 An inconclusive probe counts neither way, and time during which this process was blocked does not count. A busy or
 suspended process is never unreachable, and neither is a node behind a proxy.
@@ -26,14 +27,15 @@ from cluster.gossip.state import Todo
 
 DURABLE_TIMEOUT_MS: Final = 1000
 TIMEOUT_MS_MIN: Final = 500
-"""TCP repeats a lost packet after 200 ms."""
+"""TCP retransmits a lost packet after 200 ms."""
 DOUBT_MS: Final = 250
 """A kernel that has answered within this time counts for the majority."""
 LOOK_MS_MAX: Final = 250
 """The time between two ticks counts up to this limit."""
 AGREEMENT_MS: Final = 1000
-"""A replica counts as in sync only if the masters give its master up this soon after it. Otherwise that master may have
-served on without the replica."""
+"""A replica withdraws its in-sync report if its unreachable master is not marked as FAIL within this time, because that
+master may still be accepting writes.
+"""
 EARLY_MS: Final = 50
 """Ticks are not exact to the millisecond."""
 
@@ -63,7 +65,7 @@ def is_partitioned(ctx: Context) -> bool:
 
 
 def review(ctx: Context, elapsed_ms: int) -> bool:
-    """Count the findings of the probes, ``elapsed_ms`` after the previous tick. Return True if a master is newly PFAIL.
+    """Evaluate the probe results, ``elapsed_ms`` after the previous tick. Return True if a master is newly PFAIL.
 
     Also choose the nodes to probe. An unreachable node stays among them for a node timeout, whatever its role becomes.
     """
@@ -134,7 +136,7 @@ def _review_own_shard(ctx: Context, voters: Sequence[Node], elapsed_ms: int) -> 
 
 
 def _voters(ctx: Context) -> list[Node]:
-    """Return the masters with slots, if this node is one of them and watches ordinary shards for silence."""
+    """Return the masters with slots, if this node is one of them and probing is enabled for ordinary shards."""
     if ctx.settings.cluster_silence_timeout <= 0 or not ctx.state.myself.slot_count:
         return []
     voters = [node for node in ctx.state.nodes.values() if node.is_master and node.slot_count]

@@ -1,12 +1,12 @@
-"""The locked file nodes.conf. A save leaves the complete old or the complete new version, with one exception.
+"""Locks, reads and writes nodes.conf. Saves are atomic, with one exception.
 
 Redis always overwrites the file in place. Here that is done only while the content fits into one block. It saves a
 resharding thousands of renames, each of which costs several times an fsync. A file that grows in place needs a further
 fsync. So spaces at the end of the last line round the length up, and most saves leave the length as it is.
 
 Larger content is written to a new file, which then replaces the old one. Sometimes that is impossible: the file is a
-mount of its own, the directory is read-only, or the disk has no space for a second file. Then the file is overwritten
-in place too. The exception: a power cut at that moment can damage a file of more than one block.
+bind mount, the directory is read-only, or the disk has no space for a second file. Then the file is overwritten in
+place too. The exception: a power cut at that moment can damage a file of more than one block.
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ def _shown_epoch(node: Node) -> int:
 
 
 def _slots_text(node: Node) -> str:
-    """Return the slots as in ``0-5460 5462``. The text is kept until they change, because each save needs it."""
+    """Return the slots as in ``0-5460 5462``. The text is cached until they change, because each save needs it."""
     if node.slots_text is None:
         edges = sorted(node.slot_edges)
         ranges = zip(edges[::2], edges[1::2], strict=True)

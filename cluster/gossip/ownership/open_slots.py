@@ -43,7 +43,7 @@ def replace_with(ctx: Context, text: str) -> None:
 
 
 def follow_owner(state: ClusterState, slot: int, owner: Node) -> None:
-    """Update the marks of a slot that ``owner`` has just won. An import goes on from the new owner.
+    """Update the open state of a slot that ``owner`` has just won. An import goes on from the new owner.
 
     Redis 7.0.15 ignores claims to an importing slot. So if its owner fails, the importing node answers CLUSTERDOWN.
     """

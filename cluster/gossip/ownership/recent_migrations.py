@@ -1,8 +1,12 @@
 """Remembers recent slot migrations, so that a delayed message cannot undo one.
 
 Suppose that a slot migrates from A to B. A message from before the migration can still claim it for A, even with a
-greater epoch than B's, and B would give up the slot and delete its keys. So B remembers the import for a node timeout.
-By then every node has had a newer ping from A, and no longer repeats the old claim in an UPDATE.
+greater epoch than B's, and B would give up the slot and delete its keys. So B remembers the import for a node timeout,
+and answers such a claim by taking a greater epoch (slot_config.py). After that time, every node has had a newer ping
+from A, and no longer repeats the old claim in an UPDATE.
+
+Likewise, A's replicas remember which slots A gave away, so that a delayed claim from A does not reassign them to a
+shard that no longer has their keys.
 
 Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 """

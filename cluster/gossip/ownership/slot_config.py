@@ -1,9 +1,10 @@
 """Applies the slots and roles that peers claim: in a conflict, the greater config epoch wins.
 
 A slot changes its owner only for a claim with a greater config epoch, or if its owner no longer claims it. A master
-that loses its last slot becomes a replica of the new owner, and so do its replicas. There are two exceptions: a durable
-shard decides its own slots and roles, and a claim from before a migration does not undo it (recent_migrations.py). The
-package docstring gives the order of precedence.
+that loses its last slot becomes a replica of the new owner, and so do its replicas. If that owner is in another shard,
+this requires ``cluster-allow-replica-migration``. There are two exceptions: a durable shard decides its own slots and
+roles, and a claim from before a migration does not undo it (recent_migrations.py). The package docstring gives the
+order of precedence.
 
 See "Hash slots configuration propagation" (rules 1 and 2) and "How nodes change their master" in the Redis Cluster
 specification, and clusterUpdateSlotsConfigWith() and clusterSetMaster() in Redis 7.0.15.
@@ -39,12 +40,12 @@ def _may_save_later(ctx: Context, node: Node) -> bool:
 
 
 def epoch_for_pings(ctx: Context, sender: Node, header: Header) -> int:
-    """Return the epoch that pings go on naming although ``header`` raises the current one; 0: they name the new one.
+    """Return the old epoch that pings keep announcing after ``header`` raises the current one; 0: use the new one.
 
-    A message names only an epoch that is on disk. So each atomic slot migration would cost every node a save before its
-    next ping. But a master that takes an epoch for itself tells all nodes, and this node can pass it on after the next
-    save. The epoch of an election is passed on at once, because a returning master looks for it in the answers
-    (failure_detection/health.py).
+    A node announces only an epoch that is on its disk, so each atomic slot migration would cost every node of a large
+    cluster an fsync before its next ping. But a master that bumps its own epoch broadcasts it, so this node can wait
+    for its next regular save. The epoch of an election is relayed at once, because a returning master looks for it in
+    the PONGs (failure_detection/health.py).
     """
     state = ctx.state
     is_own_claim = sender.is_master and header.master_id is None and header.config_epoch == header.current_epoch
@@ -101,7 +102,7 @@ def _assign_at_once(ctx: Context, claimant: Node, config_epoch: int, slots: int)
     if former.slot_bits == slots and ctx.hand_over_slots(former, claimant):
         return True  # The usual failover.
     if former is state.myself or state.importing or state.migrating:
-        return False  # Each slot can have keys or a mark.
+        return False  # Each slot may have keys here, or be migrating or importing.
     ctx.assign_slots(slots, claimant)  # The usual atomic slot migration.
     return True
 
@@ -131,7 +132,7 @@ def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: i
 def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None:
     """Answer a claim from before the migration of these slots with a greater epoch.
 
-    All nodes accept that, also Redis's.
+    All nodes accept that epoch, including Redis nodes.
 
     Redis 7.0.15 gives the slots back and deletes their keys, though their former owner no longer claims them.
     """
@@ -344,9 +345,10 @@ def release_slots(ctx: Context, node: Node) -> None:
 
 
 def names_former_successor(ctx: Context, node: Node, header: Header) -> bool:
-    """Return whether ``node`` says that its slots have passed to a successor, under an outdated epoch of that one.
+    """Return whether ``header`` is a delayed message from a time when the master ``node`` was a replica.
 
-    The slots have returned or passed on since then. They stay with ``node`` until a newer message names their owner.
+    Its config epoch is then older than the known epoch of the master that it names. The slots stay with ``node`` until
+    a newer message names their owner.
     """
     successor = ctx.state.find(header.master_id) if header.master_id and node.slot_count else None
     if successor is None or successor.is_myself or header.config_epoch >= successor.config_epoch:

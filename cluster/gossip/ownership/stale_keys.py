@@ -5,7 +5,8 @@ still has the slot's old keys, which would reappear if the slot ever migrated ba
 master that loses the slot and stays a master. The rules here are:
 
 * A master that loses slots to another shard deletes their keys at once. If it loses them to its own successor, it keeps
-  the keys, because it is about to replicate that node or to fail back.
+  the keys, because it is about to replicate that node or to fail back. If it still serves as a master after a node
+  timeout, it deletes them after all.
 * A replica leaves deletion to its master's stream, and deletes the keys itself only if it is promoted before that part
   of the stream arrives. A replica of a Redis master never does, because it is not told which slots are being imported.
 * nodes.conf lists these slots until they return, so a restart from an older snapshot deletes the keys again.
@@ -90,7 +91,7 @@ def delete_before_command(ctx: Context, slots: Iterable[int]) -> None:
 
 
 def has_deleted_keys_of(ctx: Context, master: Node) -> bool:
-    """Return whether this node has deleted keys of slots that ``master`` serves. Its copy is incomplete then."""
+    """Return whether this node has deleted keys of slots that ``master`` serves. Its data is then incomplete."""
     return bool(ctx.state.outdated_slots & ~ctx.state.recent_migrations.undeleted & master.slot_bits)
 
 
@@ -193,7 +194,7 @@ def _on_config(ctx: Context, sender: Node, header: Header) -> None:
 
 
 def _note_kind_of_master(ctx: Context, *, is_foreign: bool) -> None:
-    """Save whether the master is no Hashslot, because this replica can restart and be promoted without hearing it."""
+    """Save whether the master is not Hashslot, because this replica may restart and be promoted without hearing it."""
     if ctx.state.has_foreign_master != is_foreign:
         ctx.state.has_foreign_master = is_foreign
         ctx.todo(SAVE)

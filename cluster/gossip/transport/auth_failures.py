@@ -14,12 +14,12 @@ PEER_HAS_NONE: Final = "it proves no cluster-token. Redis, Valkey and Hashslot 0
 PEER_DEMANDS: Final = "it demands a cluster-token that this node lacks"
 LOG_PERIOD_MS: Final = 60_000
 LINES_MAX: Final = 10
-"""The most lines in one period. Each address gets one."""
+"""The maximum number of log lines per period, with at most one for each address."""
 RECENT_MS: Final = 2000
 
 
 class AuthFailures:
-    """The record of one node."""
+    """One node's authentication failures, with a rate limit for their log lines."""
 
     def __init__(self) -> None:
         self.count = 0

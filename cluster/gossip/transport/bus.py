@@ -227,7 +227,7 @@ class ClusterBus:
         return self.saver.synced_record == self._engine.state.durable_record
 
     def tokens_changed(self) -> None:
-        """Open all links anew, with the tokens of the settings. Raises ConfigError if that would lock out a node.
+        """Reopen all links with the configured tokens. Raises ConfigError if that would lock out a node.
 
         New links also show each peer which tokens this node has now, so that the peer can make the same check.
         """
@@ -359,7 +359,7 @@ class ClusterBus:
             self.around_input(self._read_batch)
 
     def _read_batch(self) -> bool:
-        """Read once from each link that has bytes or has ended. Return whether a publication has arrived."""
+        """Read once from each link that has bytes or has ended. Return whether a Pub/Sub message has arrived."""
         self._has_read_publication = False
         for fd, _events in self._poller.poll(0, LINKS_PER_BATCH):
             connection = self._polled.get(fd)
@@ -454,7 +454,7 @@ class ClusterBus:
             if decoder.begins_with(DEMANDING):
                 port = None if link.inbound or link.node is None else link.node.bus_port
                 self._bus_listener.refuse(link.peer_ip, port, PEER_DEMANDS)
-            elif not decoder.begins_with(MAGIC):  # The peer of another greeting connects again, without a token.
+            elif not decoder.begins_with(MAGIC):  # A peer whose token is optional reconnects without it.
                 self._actions.log(LogLevel.WARNING, str(error))
             return False
         return True

@@ -1,4 +1,4 @@
-"""The adapter's side of one link of the cluster bus (bus.py)."""
+"""The socket, send queue and decoder of one cluster bus link."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class Connection:
         self.fd = -1
         """The descriptor in the bus's poller; -1 while the socket is not read."""
         self.proving: socket.socket | None = None
-        """The socket of an outbound link during the handshake of the token."""
+        """The socket of an outbound link during the token handshake."""
         self.authenticator: MessageAuthenticator | None = None
         self.shared = [NO_TOKEN]
         """The tokens that both ends are known to admit."""

@@ -70,13 +70,13 @@ def advance(sock: socket.socket, handshake: Handshake) -> None:
 
 
 class PendingConnection:
-    """An accepted connection that is no link yet."""
+    """An accepted connection that has not been authenticated yet."""
 
     def __init__(self, sock: socket.socket, peer_ip: str, local_ip: str, handshake: Handshake | None) -> None:
         self.sock, self.peer_ip, self.local_ip, self.handshake = sock, peer_ip, local_ip, handshake
         self.scope = trio.CancelScope()
         self.is_read = False
-        """False during the handshake of TLS, and for a probe, whose bytes only the kernel has to confirm."""
+        """False during the TLS handshake, and for a probe, whose bytes need only TCP acknowledgements."""
 
 
 class BusListener:

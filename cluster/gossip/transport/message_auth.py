@@ -14,7 +14,7 @@ from typing import Final
 from cluster.errors import BusError
 
 RECORD_BYTES_MAX: Final = 64 * 1024
-"""The most content of one record."""
+"""The maximum payload of one record."""
 MAC_BYTES: Final = 32
 LENGTH: Final = Struct(">I")
 _SIGNED_HEAD: Final = Struct(">QI")

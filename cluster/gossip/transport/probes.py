@@ -28,13 +28,13 @@ from cluster.machine import MACHINE
 from cluster.settings import Settings
 
 BYTES_MAX: Final = 16_000
-"""The most bytes of one connection. After half of them, a new connection replaces it."""
+"""The maximum number of bytes sent on one connection. It is replaced after half of them."""
 BUS_HEAD: Final = FRAME_HEAD.pack(SIGNATURE, 16_384) + bytes(8)
 """The beginning of a packet with the protocol version 0, which no message has."""
 TLS_HEAD: Final = b"\x16\x03\x01\x40\x00"
 """The header of a handshake record with 16384 bytes."""
 ATTEMPT_MS: Final = 150
-"""The least time between two attempts to connect."""
+"""The minimum interval between two attempts to connect."""
 ATTEMPTS_MAX: Final = 3
 READ_PAUSE_SECONDS: Final = 2
 """The bus reads the probe of another node only so often. That spares an idle node most wake-ups."""
@@ -46,7 +46,7 @@ class Probe:
     """The probe of one address."""
 
     def __init__(self, ip: str, port: int, settings: Settings) -> None:
-        """``ip`` must be a number, so that no resolver blocks the node. Raises OSError."""
+        """``ip`` must be a numeric address, so that no resolver blocks the node. Raises OSError."""
         self._family, *_, self._address = MACHINE.network.getaddrinfo(host_bytes(ip), port)[0]
         self._settings = settings
         self._sock: socket.socket | None = None
@@ -56,7 +56,7 @@ class Probe:
         self._can_connect = True
 
     def look(self, now_ms: int) -> bool | None:
-        """Return whether the kernel has answered since the last look, or None without a finding. Then ask again."""
+        """Return whether the host has answered since the last call (None: inconclusive), and send the next probe."""
         has_answered = self._is_confirmed() | self._has_connected()
         if has_answered:
             self._answered_ms = now_ms
@@ -76,7 +76,7 @@ class Probe:
         if self._sock is None:
             return False
         if code := self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-            if code in _ANSWERS:  # Other errors can be passing ones. If not, a new connection replaces this one.
+            if code in _ANSWERS:  # Other errors may be transient. If not, a new connection replaces this one.
                 self._drop_connection()
             return code in _ANSWERS
         return not MACHINE.network.has_unconfirmed_bytes(self._sock)
@@ -133,7 +133,7 @@ class Probes:
         self._probes: dict[tuple[Node, str, int], Probe] = {}
 
     def look(self, nodes: Collection[Node], refused_ports: Collection[int], now_ms: int) -> None:
-        """Probe these nodes and no others, and write the findings into ``Node.kernel_answers``."""
+        """Probe these nodes and no others, and write the results into ``Node.kernel_answers``."""
         if not MACHINE.network.tells_confirmations:
             return
         former, self._probes = self._probes, {}

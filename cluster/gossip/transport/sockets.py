@@ -188,7 +188,7 @@ async def open_connection(host: str, port: int, source_ip: str, *, is_urgent: bo
     """Connect to the first address of ``host`` that answers, and return the non-blocking socket. Raises OSError.
 
     The connection comes from ``source_ip`` if that is not empty and the machine has the address, as in Redis.
-    ``is_urgent``: do not wait for TCP to repeat an unanswered request, because its pauses grow to many seconds.
+    ``is_urgent``: do not wait for TCP to retransmit an unanswered SYN, because its backoff grows to many seconds.
     """
     problem = OSError(errno.EADDRNOTAVAIL, os.strerror(errno.EADDRNOTAVAIL))
     infos = await trio.socket.getaddrinfo(host_bytes(host), port, type=socket.SOCK_STREAM)

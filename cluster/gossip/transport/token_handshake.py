@@ -1,4 +1,4 @@
-"""The handshake in which both ends of a link prove the cluster token, without sending it.
+"""Mutual challenge-response authentication of a bus link with the cluster token, which is never sent.
 
 1. The caller, which has connected, sends its greeting: MAGIC, whether it admits links without a token, and a fresh
    nonce.
@@ -11,7 +11,7 @@
 The listener sends nothing that depends on a token until the caller has proven that token. Every purpose and direction
 has its own label, so no proof can be reflected or used as a key.
 
-A server without a token closes the link after step 1, because a greeting is no packet of the bus.
+A server without a token closes the link after step 1, because a greeting is not a valid bus packet.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ GREETING_BYTES: Final = len(DEMAND)
 PROOFS_BYTES: Final = TOKENS_MAX * MAC_BYTES
 _NO_PROOF: Final = bytes(MAC_BYTES)
 HEAD_BYTES: Final = 16
-"""So many bytes tell a greeting from a packet and from a probe."""
+"""This many bytes distinguish a greeting from a packet and from a probe."""
 
 
 class Outcome(enum.Enum):

@@ -8,12 +8,12 @@ and a FrameDecoder raises nothing but BusError. All numbers are big-endian.
 See Redis 7.0.15: cluster.h (clusterMsg, clusterMsgData*, clusterMsgPingExt), clusterReadHandler and the checks at the
 head of clusterProcessPacket in cluster.c.
 
-Bad input has two kinds, as in Redis. If the stream cannot be cut into packets (wrong signature, impossible length), a
-BusError is raised and the link is closed. If one packet is wrong (length that does not fit its type, other version,
-unknown type), it is skipped and the link stays. A Discarded with a line for the log stands for it.
+There are two kinds of bad input, as in Redis. If the stream cannot be cut into packets (wrong signature, impossible
+length), a BusError is raised and the link is closed. If one packet is wrong (length that does not fit its type, other
+version, unknown type), it is skipped and the link stays. The decoder returns a Discarded with a log line instead.
 
-A packet without a user's data has at most MAX_SHORT_PACKET_BYTES. A greater length is impossible, too. It is refused
-before the packet takes memory.
+Only Pub/Sub and MODULE packets may exceed MAX_SHORT_PACKET_BYTES. Any other packet that claims a greater length raises
+BusError before it is buffered.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ MAX_PACKET_BYTES: Final = HEADER_BYTES + 2 * 512 * 1024 * 1024 + 64
 """The size of a PUBLISH with the longest channel and payload that a client can send. Redis has no limit here."""
 
 MAX_SHORT_PACKET_BYTES: Final = HEADER_BYTES + 0xFFFF * GOSSIP_ENTRY.size + 64 * 1024
-"""The size of a packet without a user's data: as many gossip entries as a packet can count, and extensions."""
+"""The size limit for packets without user data: 65,535 gossip entries, plus extensions."""
 
 _BAD_FRAME: Final = "Bad message length or signature received from Cluster bus."
 _LONG_TYPES: Final = frozenset({MessageType.PUBLISH, MessageType.PUBLISHSHARD, MessageType.MODULE})

@@ -68,8 +68,8 @@ class MessageFlags(enum.IntFlag):
     FORCEACK = 2  # Asks for a vote even though the master is up (manual failover).
     MEET_SAVED = 2  # The same bit in a PONG: the MEET need not be repeated (invitations.py). Not in Redis.
     EXT_DATA = 4  # The body may carry ping extensions. Nodes after Redis 7.0 answer it with their own.
-    WAITS_TO_STOP = 8  # From a node that serves on after SIGTERM (failover/shutdown_delay.py). Not in Redis.
-    CLAIMS_ROLE = 16  # From a replica that is about to even the zones (bootstrap/zones.py). Not in Redis.
+    WAITS_TO_STOP = 8  # From a node in its shutdown delay (failover/shutdown_delay.py). Not in Redis.
+    CLAIMS_ROLE = 16  # From a replica that will take over to balance the zones (bootstrap/zones.py). Not in Redis.
     # To a replica whose master has been unresponsive since all stopped (failover/cluster_shutdown.py). Not in Redis.
     VOUCHES = 32
     STOPPING = 64  # From a node that is shutting down. Redis neither sends nor reads this flag.
@@ -109,7 +109,7 @@ class Header:
     members: int = 0
     """The digest of the ids of all nodes that the sender knows (see pong_table.py). Redis leaves these bytes 0."""
     persistence_level: int = 0
-    """The number for what the sender's persistence can lose (persistence_levels.py).
+    """The sender's persistence level (persistence_levels.py).
 
     Redis leaves this and the next two fields 0.
     """
@@ -188,7 +188,7 @@ Body: TypeAlias = Gossip | Fail | Publish | Update | Module | Empty
 
 @attrs.frozen
 class Message:
-    """One packet of the bus, or a run of publications. ``header.type`` decides the class of ``body``."""
+    """One packet of the bus, or a run of Pub/Sub packets. ``header.type`` decides the class of ``body``."""
 
     header: Header
     body: Body

@@ -1,8 +1,8 @@
-"""The time of every node's last PONG, packed into one number, so that one message can bring all of them.
+"""The time of every node's last PONG, packed into one integer, so that one message can carry all of them.
 
 In a large cluster a node pings only those peers from which no node has had a PONG lately. In Redis's format a message
-has the times of a tenth of the nodes, with 104 bytes for each. Between nodes of this server it has all of them, with
-two bytes for each. See outgoing.send_ping.
+has the times of a tenth of the nodes, with 104 bytes for each. Between Hashslot nodes it has all of them, with two
+bytes for each. See outgoing.send_ping.
 
 Each node has a field of 16 bits, the first node by id the lowest. A time is counted in units of UNIT_MS from
 ``origin``, in Unix time. 0 means that there was no PONG since then. The highest bit of a field is 0. The origin follows
@@ -124,7 +124,7 @@ class PongTable:
         return PongTimes(self._origin, len(self.members.ids), self._times)
 
     def merge(self, theirs: PongTimes, unix_ms: int) -> None:
-        """Take over the later times from the table of a node with the same members."""
+        """Adopt the later times from the table of a node with the same members."""
         self._move_origin(unix_ms)
         ones = self.members.ones
         ahead = theirs.origin - self._origin
