@@ -90,9 +90,9 @@ def follow_up(ctx: Context, node: Node, link: Link, header: Header, gossip: Goss
     """
     meet = node.unconfirmed_meet
     assert meet is not None
-    place = _place_in_cluster(header, gossip)
-    may_be_reset = node.is_suspected or meet.place not in (None, place)
-    meet.place = place
+    role = _role_in_cluster(header, gossip)
+    may_be_reset = node.is_suspected or meet.role not in (None, role)
+    meet.role = role
     is_reverse_ping = not link.inbound and header.type is MessageType.PING  # Only known nodes get one.
     is_saved = MessageFlags.MEET_SAVED in header.mflags
     if is_saved or may_be_reset or is_reverse_ping or _has_added_me(ctx, meet, link, gossip):
@@ -105,7 +105,7 @@ def follow_up(ctx: Context, node: Node, link: Link, header: Header, gossip: Goss
         send_ping(ctx, link, MessageType.MEET)
 
 
-def _place_in_cluster(header: Header, gossip: Gossip) -> tuple[str | None, bytes] | None:
+def _role_in_cluster(header: Header, gossip: Gossip) -> tuple[str | None, bytes] | None:
     """Return the sender's master and slots, or None if it looks like a new or reset node."""
     return (header.master_id, header.slots) if header.master_id or gossip.entries or any(header.slots) else None
 

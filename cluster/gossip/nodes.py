@@ -128,7 +128,7 @@ class UnconfirmedMeet:
     """A MEET that a peer has answered, but may not have completed on its side (invitations.py)."""
 
     sent_ms: int
-    place: tuple[str | None, bytes] | None = None
+    role: tuple[str | None, bytes] | None = None
     """The peer's master and slots in its last message, if it was part of a cluster."""
     late_link: Link | None = None
     """A link from the peer that may belong to a handshake that has timed out."""

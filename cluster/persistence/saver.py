@@ -48,7 +48,7 @@ class SnapshotScheduler:
     """A function ``child_log(pid, level, text)`` that writes a child's line to the log (role C)."""
     memory_bytes: Callable[[], int]
     """Returns the memory in use, which the snapshot contains."""
-    place: Callable[[], SaveInfo | None]
+    save_info: Callable[[], SaveInfo | None]
     """Returns the current position in the replication stream, or None if no reader could use it."""
     functions: Callable[[], Sequence[bytes]] = tuple
     """Returns the sources of the function libraries, which are part of every snapshot."""
@@ -61,7 +61,7 @@ class SnapshotScheduler:
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
     """Returns the commands that create the search indexes, which are part of every snapshot."""
     offset: Callable[[], int] = int
-    """Returns the offset of the replication stream, also while ``place`` returns None."""
+    """Returns the offset of the replication stream, also while ``save_info`` returns None."""
     aof_stamp: Callable[[], str] = str
     """Returns the stamp by which a snapshot describes the append-only file beside it, or an empty string."""
 
@@ -117,8 +117,8 @@ class SnapshotScheduler:
             return ()
         return status.st_ino, status.st_size, status.st_mtime_ns
 
-    def options(self, place: SaveInfo | None, **changes: Any) -> SnapshotOptions:
-        """Return the options for a snapshot from the settings. ``place`` is its position in the replication stream."""
+    def options(self, save_info: SaveInfo | None, **changes: Any) -> SnapshotOptions:
+        """Return the options for a snapshot from the settings. ``save_info`` is its replication position."""
         settings = self.settings
         return attrs.evolve(
             SnapshotOptions(
@@ -128,13 +128,13 @@ class SnapshotScheduler:
                 incremental_fsync=settings.rdb_save_incremental_fsync,
                 key_save_delay_us=settings.rdb_key_save_delay,
                 used_memory_bytes=self.memory_bytes(),
-                place=place,
+                save_info=save_info,
                 saved_position=self.saved_position(),
                 repl_history=self.repl_history(),
                 ledger=self.ledger(),
                 indexes=self.indexes(),
                 written_offset=self.write_marker.for_snapshot(
-                    self.keyspace, self.offset(), has_place=place is not None
+                    self.keyspace, self.offset(), has_position=save_info is not None
                 ),
                 functions=self.functions(),
                 usage=saved_use(settings.maxmemory_policy),
@@ -144,12 +144,14 @@ class SnapshotScheduler:
 
     # Taking snapshots -------------------------------------------------------------------------------------------
 
-    def save(self, *, has_place: bool = True) -> bool:
+    def save(self, *, has_position: bool = True) -> bool:
         """Write a snapshot while clients wait (SAVE). On an error, log it and return False.
 
-        Without ``has_place``, the snapshot names no position in the replication stream or in a durable shard.
+        Without ``has_position``, the snapshot names no position in the replication stream or in a durable shard.
         """
-        options = self.options(self.place()) if has_place else self.options(None, saved_position="", repl_history="")
+        options = (
+            self.options(self.save_info()) if has_position else self.options(None, saved_position="", repl_history="")
+        )
         options = attrs.evolve(options, aof_stamp=self.aof_stamp())
         unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1
@@ -164,7 +166,7 @@ class SnapshotScheduler:
         self.last_bgsave_ok = True
         return True
 
-    def start_background_save(self, place: SaveInfo | None = None, family: Family | None = None) -> bool:
+    def start_background_save(self, save_info: SaveInfo | None = None, family: Family | None = None) -> bool:
         """Fork a child that writes a snapshot (BGSAVE). Return False if a child runs, or after a (logged) error."""
         if self.child is not None:
             return False
@@ -172,7 +174,7 @@ class SnapshotScheduler:
         now_unix_s = clock.system_unix_ms() // 1000
         self.dirty_before_bgsave = self.keyspace.dirty
         self.last_bgsave_try_unix_s = now_unix_s
-        options = self.options(place or self.place(), family=family, aof_stamp=self.aof_stamp())
+        options = self.options(save_info or self.save_info(), family=family, aof_stamp=self.aof_stamp())
         keyspace, directory, filename = self.keyspace, self.directory, self.settings.dbfilename
 
         def work(reporter: ChildReporter) -> bool:

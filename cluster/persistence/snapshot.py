@@ -77,7 +77,7 @@ class SnapshotOptions:
     """The pause after each key. A negative number means one microsecond after this many keys. For tests
     (rdb-key-save-delay)."""
     used_memory_bytes: int = 0
-    place: SaveInfo | None = None
+    save_info: SaveInfo | None = None
     """The position in the replication stream. None: the snapshot contains no such position."""
     saved_position: str = ""
     """The position in a durable shard."""
@@ -138,13 +138,13 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
     yield b"used-mem", b"%d" % options.used_memory_bytes
     if options.aof_stamp:
         yield AOF_FIELD, options.aof_stamp.encode()
-    place = options.place
-    if place is not None:
-        yield b"repl-stream-db", b"%d" % place.stream_database
-        yield b"repl-id", place.replid.encode()
-        yield b"repl-offset", b"%d" % place.offset
-        if place.open_slots:
-            yield place.open_slots_field, place.open_slots.encode()
+    save_info = options.save_info
+    if save_info is not None:
+        yield b"repl-stream-db", b"%d" % save_info.stream_database
+        yield b"repl-id", save_info.replid.encode()
+        yield b"repl-offset", b"%d" % save_info.offset
+        if save_info.open_slots:
+            yield save_info.open_slots_field, save_info.open_slots.encode()
     if options.saved_position:
         yield SAVED_POSITION_FIELD, options.saved_position.encode()
     if options.repl_history and options.include_keys:

@@ -41,13 +41,13 @@ class WriteMarker:
         text = aux.get(WRITTEN_FIELD) or aux.get(b"repl-offset", b"")
         self.loaded_offset = int(text) if text.isdigit() and len(text) <= _OFFSET_DIGITS_MAX else 0
 
-    def for_snapshot(self, keyspace: Keyspace, offset: int, *, has_place: bool) -> int | None:
+    def for_snapshot(self, keyspace: Keyspace, offset: int, *, has_position: bool) -> int | None:
         """Return the value of the field for a snapshot that begins now, or None if the snapshot needs no field.
 
-        ``has_place``: the snapshot names its offset in Redis's fields. Without them, a snapshot with keys gets the
+        ``has_position``: the snapshot names its offset in Redis's fields. Without them, a snapshot with keys gets the
         field too, because its keys can expire before the next start.
         """
         has_keys = any(map(len, keyspace.databases))
         self.is_set |= has_keys or keyspace.dirty > 0 or keyspace.was_flushed
-        is_needed = not has_keys or (offset > 0 and not has_place)
+        is_needed = not has_keys or (offset > 0 and not has_position)
         return offset if self.is_set and is_needed else None

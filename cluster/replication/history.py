@@ -21,7 +21,7 @@ import attrs
 
 ANCESTORS_MAX: Final = 32
 """The maximum number of ids that a data set remembers. Each failover and each restart of a master adds one."""
-_NO_PLACE: Final = "-"
+_NO_POSITION: Final = "-"
 _SPAN: Final = re.compile(r"([0-9a-f]{40}):(\d{1,19}):(\d{1,19})", re.ASCII)
 
 
@@ -60,7 +60,7 @@ class Relation(enum.Enum):
 class ReplicationHistory:
     """The replication history of one data set."""
 
-    place: Span | None = None
+    position: Span | None = None
     """The span that has all writes of the data set. None if no stream has counted its last writes."""
     ancestors: tuple[Span, ...] = ()
     """The spans that the data set contains, the latest first."""
@@ -70,16 +70,16 @@ class ReplicationHistory:
         return next((span for span in self.ancestors if span.replid == replid), None)
 
     def __str__(self) -> str:
-        return " ".join((str(self.place or _NO_PLACE), *map(str, self.ancestors))) if self.ancestors else ""
+        return " ".join((str(self.position or _NO_POSITION), *map(str, self.ancestors))) if self.ancestors else ""
 
 
 def parse_history(text: str) -> ReplicationHistory:
     """Parse the text form. Invalid text gives an empty history, which is unrelated to every other."""
     first, *others = text.split(" ", ANCESTORS_MAX + 1)[: ANCESTORS_MAX + 1]
-    place, ancestors = _parse_span(first), [span for word in others if (span := _parse_span(word)) is not None]
-    if len(ancestors) != len(others) or (place is None and first != _NO_PLACE):
+    position, ancestors = _parse_span(first), [span for word in others if (span := _parse_span(word)) is not None]
+    if len(ancestors) != len(others) or (position is None and first != _NO_POSITION):
         return ReplicationHistory()
-    return ReplicationHistory(place, tuple(ancestors))
+    return ReplicationHistory(position, tuple(ancestors))
 
 
 def _parse_span(word: str) -> Span | None:
@@ -96,12 +96,12 @@ def with_ancestor(latest: Span, earlier: Iterable[Span]) -> tuple[Span, ...]:
 
 def relate(own: ReplicationHistory, master: ReplicationHistory, master_replid: str) -> Relation:
     """Return the relation of a replica's data set to a snapshot of the history ``master_replid``."""
-    place = own.place
-    shared = None if place is None else master.span_of(place.replid)
-    if place is None or shared is None:
+    position = own.position
+    shared = None if position is None else master.span_of(position.replid)
+    if position is None or shared is None:
         return Relation.UNRELATED
     # A master that still uses this replication id has every byte that was sent under it.
-    end = place.offset if place.replid == master_replid else place.reach
+    end = position.offset if position.replid == master_replid else position.reach
     if end <= shared.offset:
         return Relation.PREFIX
-    return Relation.NEAR if place.offset <= shared.reach else Relation.AHEAD
+    return Relation.NEAR if position.offset <= shared.reach else Relation.AHEAD

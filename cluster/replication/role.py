@@ -151,7 +151,7 @@ class Role:
             state.cached_master = None
             state.shift_replication_id()  # The previous process may have sent further bytes under its id.
 
-    def _choose_place(self, now_ms: int) -> None:
+    def _choose_resume_point(self, now_ms: int) -> None:
         """Go to the resume point from which the master can probably continue. Only a durable shard leaves a choice."""
         state, resume_points = self.state, self.state.resume_points
         cached = state.cached_master
@@ -160,20 +160,20 @@ class Role:
         present = ResumePoint(cached.replid, cached.applied_offset, cached.database)
         latest = resume_points.later(state.master_repl_offset) or present
         goes_back = resume_points.master_is_restarted and state.required_replid not in (None, latest.replid)
-        place = state.last_write if goes_back else latest
-        if place != present:
-            self._move_to(place, state.last_write, latest, now_ms)
+        point = state.last_write if goes_back else latest
+        if point != present:
+            self._move_to(point, state.last_write, latest, now_ms)
 
-    def _move_to(self, place: ResumePoint, last_write: ResumePoint, latest: ResumePoint | None, now_ms: int) -> None:
+    def _move_to(self, point: ResumePoint, last_write: ResumePoint, latest: ResumePoint | None, now_ms: int) -> None:
         """Switch to another resume point of the current data set. The backlog is discarded."""
         state, feed = self.state, self.feed
         feed.disconnect_replicas()
         feed.free_backlog()
         state.clear_replication_id2()
-        state.replid = place.replid
-        state.master_repl_offset = feed.confirmed_offset = place.offset
-        state.resume_points.restore(last_write, place.offset, latest)
-        state.cache_master_using_myself(now_ms, place.database)
+        state.replid = point.replid
+        state.master_repl_offset = feed.confirmed_offset = point.offset
+        state.resume_points.restore(last_write, point.offset, latest)
+        state.cache_master_using_myself(now_ms, point.database)
         feed.create_backlog()
 
     def _cache_live_link(self, now_ms: int) -> None:
@@ -201,7 +201,7 @@ class Role:
             return  # It must keep its data. Its master would fork for each attempt, or count it for WAIT.
         if state.required_replid == "":
             return  # The durable shard's master is not known, and its answer would be refused.
-        self._choose_place(now_ms)
+        self._choose_resume_point(now_ms)
         self._log("notice", f"{doing} MASTER {state.master_host}:{state.master_port}{why}")
         state.link_last_io_ms = now_ms
         state.link = LinkState.CONNECTING

@@ -66,11 +66,11 @@ class Context:
 
     def describe(self, instance: Instance) -> str:
         """Return ``<type> <name> <ip> <port>`` and, unless it is a master, ``@ <master> <ip> <port>``."""
-        text = f"{type_name(instance)} {instance.name} {self._place(instance)}"
+        text = f"{type_name(instance)} {instance.name} {self._host_and_port(instance)}"
         master = master_of(instance)
-        return text if master is instance else f"{text} @ {master.name} {self._place(master)}"
+        return text if master is instance else f"{text} @ {master.name} {self._host_and_port(master)}"
 
-    def _place(self, instance: Instance) -> str:
+    def _host_and_port(self, instance: Instance) -> str:
         return f"{self.state.shown(instance.address)} {instance.address.port}"
 
     # Time ---------------------------------------------------------------------------------------------------

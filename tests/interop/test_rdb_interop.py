@@ -120,7 +120,7 @@ def assert_holds_the_strings(real: RealRedis) -> None:
         SnapshotOptions(),
         SnapshotOptions(compress=False),
         SnapshotOptions(checksum=False),
-        SnapshotOptions(place=Place(), used_memory_bytes=1 << 40, is_aof_base=True),
+        SnapshotOptions(save_info=Place(), used_memory_bytes=1 << 40, is_aof_base=True),
         SnapshotOptions(usage=lambda _database, _key: (1000, None)),
         SnapshotOptions(usage=lambda _database, _key: (None, 7)),
     ],

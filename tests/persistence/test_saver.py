@@ -92,7 +92,7 @@ def test_a_saved_file_comes_back_with_databases_and_expiries(tmp_path: Path) -> 
     put(keyspace, 3, b"grown", bytearray(b"x" * 100_000))
     place = Place("a" * 40, 4711, 3)
 
-    assert save_file(keyspace, str(tmp_path), "dump.rdb", SnapshotOptions(place=place), 1_700_000_000, print)
+    assert save_file(keyspace, str(tmp_path), "dump.rdb", SnapshotOptions(save_info=place), 1_700_000_000, print)
 
     loaded, parser, _lines = load(tmp_path / "dump.rdb")
     expected = content(keyspace)

@@ -68,14 +68,14 @@ class HistoryTracker:
         Its position is the earliest known one, because most nodes have that.
         """
         stream = self._stream
-        place, ancestors = self._loaded.place if self.is_as_loaded else None, stream.ancestors
+        position, ancestors = self._loaded.position if self.is_as_loaded else None, stream.ancestors
         if self._server.replication.feed.backlog is None:  # No stream counts the writes.
-            return ReplicationHistory(place, ancestors)
+            return ReplicationHistory(position, ancestors)
         replid, offset, _database = stream.last_write
         if replid == stream.replid and offset < stream.second_repl_offset:
             replid = stream.replid2
         latest = Span.exactly(stream.replid, stream.master_repl_offset)
-        return ReplicationHistory(place or Span.exactly(replid, offset), with_ancestor(latest, ancestors))
+        return ReplicationHistory(position or Span.exactly(replid, offset), with_ancestor(latest, ancestors))
 
     @property
     def is_replica_without_record(self) -> bool:
@@ -166,4 +166,4 @@ def after_growth(recorded: ReplicationHistory, grown_bytes: int) -> ReplicationH
     span = Span(latest.replid, latest.offset, max(latest.reach + grown_bytes + SLACK_BYTES, 0))
     if grown_bytes < 0:  # After a power cut or a truncation, the file may end in any of its histories.
         span, earlier = span._replace(offset=0), []
-    return ReplicationHistory(None if recorded.place is None else span, (span, *earlier))
+    return ReplicationHistory(None if recorded.position is None else span, (span, *earlier))

@@ -31,7 +31,7 @@ class Snapshots:
             log=server.log.at_level,
             child_log=server.log.of_child,
             memory_bytes=server.memory.used_bytes,
-            place=server.replication.engine.full_sync.save_info,
+            save_info=server.replication.engine.full_sync.save_info,
             functions=server.scripting.functions.sources,
             saved_position=lambda: server.shard.snapshot_saved_position(),  # noqa: PLW0108 - ``server.shard`` can be replaced.
             repl_history=lambda: str(server.erase_guard.history_tracker.present()),
@@ -67,7 +67,7 @@ class Snapshots:
         if self._server.settings.save and not self._server.loader.is_loading:  # A logged FLUSHALL is in the past.
             if self.disk_snapshot_is_running():
                 self.kill_child()  # Waits for the child's end, so that its file cannot replace the new one.
-            saver.save(has_place=False)  # The stream lacks the FLUSHALL, and a crash may keep it from the replicas.
+            saver.save(has_position=False)  # The stream lacks the FLUSHALL, and a crash may keep it from the replicas.
 
     # SAVE and BGSAVE ----------------------------------------------------------------------------------------
 
@@ -76,7 +76,7 @@ class Snapshots:
 
         The stream lacks the writes of a running transaction, so the snapshot then names no position in it.
         """
-        saved = self.saver.save(has_place=not is_in_transaction)
+        saved = self.saver.save(has_position=not is_in_transaction)
         self._server.conditions.refresh()
         return saved
 

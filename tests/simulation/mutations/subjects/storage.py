@@ -102,7 +102,7 @@ MUTATIONS = [
     Mutation(
         "flushall-snapshot-has-place",
         "cluster/node/persistence/snapshots.py",
-        "saver.save(has_place=False)",
+        "saver.save(has_position=False)",
         "saver.save()",
         "the empty snapshot of an uncommitted FLUSHALL continues the stream",
         "storage-stories",
@@ -306,7 +306,7 @@ MUTATIONS = [
     Mutation(
         "snapshot-offset-too-low",
         _SNAPSHOT,
-        'b"%d" % place.offset',
+        'b"%d" % save_info.offset',
         'b"0"',
         "a replica that starts from its snapshot runs writes twice",
         "storage-files",
