@@ -146,14 +146,16 @@ class SharingEngine:
             if not node.is_myself:
                 self._peer(node).heard_ms = node.data_received_ms
 
-    def _guests(self) -> Iterator[tuple[Link, Node, Peer]]:
+    def _invited_peers(self) -> Iterator[tuple[Link, Node, Peer]]:
         for node in self._state.nodes.values() if self._invites else ():
             if node.link is not None and not (node.in_handshake or _is_down(node) or self.shares(node)):
                 yield node.link, node, self._peer(node)
 
-    def awaits_guests(self, now_ms: int) -> bool:
+    def awaits_invited_peers(self, now_ms: int) -> bool:
         """Return whether the answer to a first invitation may still come."""
-        return any(now_ms - (peer.invited_ms or now_ms) < UNRESPONSIVE_PEER_MS for _link, _node, peer in self._guests())
+        return any(
+            now_ms - (peer.invited_ms or now_ms) < UNRESPONSIVE_PEER_MS for _link, _node, peer in self._invited_peers()
+        )
 
     def _peer(self, node: Node) -> Peer:
         return self.peers.get(node.node_id) or self.peers.setdefault(node.node_id, Peer())
@@ -179,30 +181,30 @@ class SharingEngine:
         """Begin to compare the records with all peers, because this node may have missed a change."""
         self.away_ms = now_ms
 
-    def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
+    def receive(self, node: Node, link: Link, message: SharingMessage) -> list[bytes]:
         """Process a message. Return the names whose records have changed."""
         records, peer = self.records, self._peer(node)
-        peer.is_shared, peer.key = bool(note.digest), note.key
-        peer.lines, peer.digest = note.lines, note.digest
-        news = {name: one for name, one in note.records.items() if records.lacks(name, one.version)}
+        peer.is_shared, peer.key = bool(message.digest), message.key
+        peer.lines, peer.digest = message.lines, message.digest
+        news = {name: one for name, one in message.records.items() if records.lacks(name, one.version)}
         records.put(news)
-        if not note.is_answer:
-            self._answers.append((link, note))
+        if not message.is_answer:
+            self._answers.append((link, message))
         elif peer.is_shared:
-            self._take_answer(node, peer, note)
+            self._take_answer(node, peer, message)
         return list(news)
 
-    def _take_answer(self, node: Node, peer: Peer, note: SharingMessage) -> None:
+    def _take_answer(self, node: Node, peer: Peer, message: SharingMessage) -> None:
         records = self.records
-        lacking = {} if note.versions is None else records.newer_than(note.versions)
-        wanted = tuple(name for name, version in (note.versions or {}).items() if records.lacks(name, version))
+        lacking = {} if message.versions is None else records.newer_than(message.versions)
+        wanted = tuple(name for name, version in (message.versions or {}).items() if records.lacks(name, version))
         if not lacking:
-            revision = note.revision if note.versions is None else records.revision
+            revision = message.revision if message.versions is None else records.revision
             peer.has_revision = max(peer.has_revision, revision)
-            if note.is_stored:
+            if message.is_stored:
                 peer.stored_revision = max(peer.stored_revision, revision)
         if not wanted:
-            peer.copied_ms = max(peer.copied_ms, note.asked_ms)
+            peer.copied_ms = max(peer.copied_ms, message.asked_ms)
         if lacking or wanted:
             self._offers[node.node_id] = (lacking, wanted)
 
@@ -233,16 +235,16 @@ class SharingEngine:
             self.away_ms = 0
         if not self.away_ms and not self.has_caught_up:
             self.has_caught_up = any(peer.copied_ms for peer in self.peers.values())
-        notes = [(link, self._answer(question)) for link, question in self._answers]
+        messages = [(link, self._answer(request)) for link, request in self._answers]
         for node, peer in self._sharing_peers():
             if node.link is not None and peer.heard_ms and self._is_due(node, peer, now_ms, is_tick=is_tick):
-                notes.append((node.link, self._question(node, peer, now_ms)))
-        for link, node, peer in self._guests():
+                messages.append((node.link, self._request(node, peer, now_ms)))
+        for link, node, peer in self._invited_peers():
             if peer.link is not link or now_ms - peer.asked_ms >= INVITE_MS:
                 peer.invited_ms = peer.invited_ms or now_ms
-                notes.append((link, self._question(node, peer, now_ms)))
+                messages.append((link, self._request(node, peer, now_ms)))
         self._answers, self._offers = [], {}
-        return notes
+        return messages
 
     def _is_due(self, node: Node, peer: Peer, now_ms: int, *, is_tick: bool) -> bool:
         if node.node_id in self._offers or peer.link is not node.link or peer.asked_ms < self.away_ms:
@@ -251,7 +253,7 @@ class SharingEngine:
         is_open = peer.stored_revision < revision or peer.copied_ms < peer.asked_ms
         return is_tick and is_open and (peer.asked_revision < revision or now_ms - peer.asked_ms >= RETRY_MS)
 
-    def _question(self, node: Node, peer: Peer, now_ms: int) -> SharingMessage:
+    def _request(self, node: Node, peer: Peer, now_ms: int) -> SharingMessage:
         if peer.link is not node.link:  # The peer may have started with other files or directives.
             peer.link, peer.is_shared, peer.has_revision, peer.stored_revision = node.link, True, 0, 0
         peer.asked_ms, peer.asked_revision = now_ms, self.records.revision
@@ -262,13 +264,13 @@ class SharingEngine:
             False, now_ms, self.records.revision, digest, self._key, False, records, wanted, None, self.lines
         )
 
-    def _answer(self, question: SharingMessage) -> SharingMessage:
+    def _answer(self, request: SharingMessage) -> SharingMessage:
         records = self.records
         return SharingMessage(
-            *(True, question.asked_ms, question.revision, records.digest, self._key),
+            *(True, request.asked_ms, request.revision, records.digest, self._key),
             is_stored=self.stored_revision == records.revision,
-            records={name: records.by_name[name] for name in question.wanted if name in records.by_name},
-            versions=None if question.digest == records.digest else records.versions(),
+            records={name: records.by_name[name] for name in request.wanted if name in records.by_name},
+            versions=None if request.digest == records.digest else records.versions(),
             lines=self.lines,
         )
 

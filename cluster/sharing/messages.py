@@ -38,12 +38,12 @@ class SharingMessage:
     """The names in the sender's configuration, each with whether its value is the record's. None: not reported."""
 
 
-def encode_message(note: SharingMessage) -> bytes:
+def encode_message(message: SharingMessage) -> bytes:
     """Return the payload of a message."""
-    versions = None if note.versions is None else [[_text(name), *one] for name, one in note.versions.items()]
-    head = [note.is_answer, note.asked_ms, note.revision, note.digest, note.key, note.is_stored]
-    lines = None if note.lines is None else [[_text(name), is_same] for name, is_same in note.lines.items()]
-    return json.dumps([head, _rows(note.records), list(map(_text, note.wanted)), versions, lines]).encode()
+    versions = None if message.versions is None else [[_text(name), *one] for name, one in message.versions.items()]
+    head = [message.is_answer, message.asked_ms, message.revision, message.digest, message.key, message.is_stored]
+    lines = None if message.lines is None else [[_text(name), is_same] for name, is_same in message.lines.items()]
+    return json.dumps([head, _rows(message.records), list(map(_text, message.wanted)), versions, lines]).encode()
 
 
 def decode_message(payload: bytes) -> SharingMessage:

@@ -85,8 +85,8 @@ class Records:
         """Store records, whatever their versions."""
         for name, record in records.items():
             if (old := self.by_name.get(name)) is not None:
-                self._digest ^= _mark(name, old)
-            self._digest ^= _mark(name, record)
+                self._digest ^= _record_hash(name, old)
+            self._digest ^= _record_hash(name, record)
             self.by_name[name] = record
         self.revision += bool(records)
 
@@ -133,5 +133,5 @@ class Records:
             raise LimitError(f"together they may take {TOTAL_BYTES_MAX} bytes")
 
 
-def _mark(name: bytes, record: Record) -> int:
+def _record_hash(name: bytes, record: Record) -> int:
     return int.from_bytes(sha256(repr((name, *record.version)).encode()).digest()[:16])

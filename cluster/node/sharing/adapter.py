@@ -205,7 +205,7 @@ class Sharing:
         def answer(now_ms: int) -> bytes | None:
             if members and not engine.is_stored_by_majority(revision, members):
                 return error(_NOT_COMMITTED) if now_ms >= end_ms else None
-            is_known = engine.has_spread(revision) and not engine.awaits_guests(now_ms)
+            is_known = engine.has_spread(revision) and not engine.awaits_invited_peers(now_ms)
             return reply if now_ms >= end_ms or is_known else None
 
         self._block(client, answer)
