@@ -300,11 +300,11 @@ def is_master_unconfirmed(ctx: Context) -> bool:
     ):
         return False
     has_answered = master.link is not None and master.answered_link_created_ms == master.link.created_ms
-    call = master.inbound_link
-    if call is not None and ctx.settings.cluster_members and call.peer_ip != master.ip:
-        call = None  # An inbound link from another IP does not confirm the known address.
-    has_called = call is not None and master.data_received_ms >= master.ping_sent_ms
-    return not has_answered and not has_called
+    inbound = master.inbound_link
+    if inbound is not None and ctx.settings.cluster_members and inbound.peer_ip != master.ip:
+        inbound = None  # An inbound link from another IP does not confirm the known address.
+    has_connected = inbound is not None and master.data_received_ms >= master.ping_sent_ms
+    return not has_answered and not has_connected
 
 
 def _set_address(ctx: Context, node: Node, ip: str, port: int, plain_port: int, bus_port: int) -> None:

@@ -40,14 +40,14 @@ def describe(ctx: Context, cause: Cause, voter_ids: Iterable[str], loss: Loss, t
     """Describe the promotion that begins now. ``cause`` applies unless the failover is manual."""
     manual, master = ctx.state.manual, ctx.state.myself.master
     voters = tuple(sorted(voter_ids))
-    is_ordered = manual.can_start or not voters  # Only TAKEOVER needs no votes.
-    trigger = manual.trigger if is_ordered else Trigger(cause)
+    is_manual = manual.can_start or not voters  # Only TAKEOVER needs no votes.
+    trigger = manual.trigger if is_manual else Trigger(cause)
     has_whole_stream = manual.can_start and manual.master_offset >= 0 and trigger.cause is not Cause.EMPTY_MASTER
     if trigger.cause is Cause.RESTORE:
         loss = Loss.SINCE_BACKUP
     elif has_whole_stream and loss is not Loss.INCOMPLETE_COPY:
         loss = Loss.NONE
-    began_ms = 0 if master is None else _outage_began_ms(ctx, master, trigger.cause, is_ordered=is_ordered)
+    began_ms = 0 if master is None else _outage_began_ms(ctx, master, trigger.cause, is_manual=is_manual)
     outage_ms = ctx.now_ms - began_ms if began_ms > 0 else None
     former_id = "" if master is None else master.node_id
     return Promotion(ctx.now_ms, trigger, former_id, voters, outage_ms, loss, term)
@@ -59,7 +59,7 @@ def keep(ctx: Context, promotion: Promotion) -> None:
     state.promotions = (*state.promotions[1 - KEPT :], promotion._replace(epoch=state.myself.config_epoch))
 
 
-def _outage_began_ms(ctx: Context, master: Node, cause: Cause, *, is_ordered: bool) -> int:
+def _outage_began_ms(ctx: Context, master: Node, cause: Cause, *, is_manual: bool) -> int:
     """Return the earliest time at which ``master`` can have stopped serving; 0 or less if that is not known."""
     manual = ctx.state.manual
     if not master.data_received_ms:
@@ -70,7 +70,7 @@ def _outage_began_ms(ctx: Context, master: Node, cause: Cause, *, is_ordered: bo
         return ctx.local_node.master_link_lost_ms() if ctx.local_node.has_synchronised() else 0
     if manual.can_start and manual.master_offset >= 0:
         return manual.began_ms
-    if is_ordered and not master.is_suspected:
+    if is_manual and not master.is_suspected:
         return ctx.now_ms  # It serves until it hears of its successor.
     streamed_ms = ctx.now_ms - ctx.local_node.master_link_age_ms(ctx.now_ms)
     is_unresponsive = ctx.age_ms(master.data_received_ms) >= ctx.node_timeout_ms

@@ -47,18 +47,18 @@ def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None
     """Return the payload of ``value`` for DUMP and MIGRATE. ``family`` selects the layout of expiring hash fields."""
     if type(value) is bytes and len(value) < COMPRESS_MIN_BYTES:
         # Most values are short texts, and resharding sends very many of them.
-        return _sealed(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))
+        return _with_checksum(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))
     compress_up_to = COMPRESS_MAX_BYTES if settings.rdbcompression else 0
     if type(value) is PackedValue and len(value) <= COMPRESS_MAX_BYTES:
         ((entry, _count, _key, _value),) = rdb_runs({b"": value}, {}, MOST_BYTES, compress_up_to, ENCODERS, settings)
-        return _sealed(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.
+        return _with_checksum(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.
     family = family or settings.compat_mode.family
     code, pieces = encode_value(value, settings, compress_up_to=compress_up_to, family=family)
     version = VERSION_WITH_EXPIRING_FIELDS[family].to_bytes(2, "little") if has_times(value) else _VERSION
-    return _sealed(b"".join((bytes((code,)), *pieces, version)))
+    return _with_checksum(b"".join((bytes((code,)), *pieces, version)))
 
 
-def _sealed(body: bytes) -> bytes:
+def _with_checksum(body: bytes) -> bytes:
     return body + checksum(body).to_bytes(8, "little")
 
 

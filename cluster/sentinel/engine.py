@@ -91,7 +91,7 @@ class SentinelEngine:
         master = connection.link.owners[0]
         if is_refused and isinstance(master, Master) and not master.flags & Flag.S_DOWN and not self.ctx.is_tilted:
             if health.has_crashed(master):
-                self._judge(master)
+                self._check_health(master)
             elif master.link.has_hung_up:
                 links.ask_replicas(self.ctx, master)  # They know whether the master is gone.
         return self.ctx.take()
@@ -217,9 +217,9 @@ class SentinelEngine:
                 return
             for master in self.state.masters.values():
                 failover.abort_if_outdated(ctx, master)
-        self._judge(instance)
+        self._check_health(instance)
 
-    def _judge(self, instance: Instance) -> None:
+    def _check_health(self, instance: Instance) -> None:
         """Decide whether an instance is down, and what follows for a master."""
         health.check_subjectively_down(self.ctx, instance)
         if isinstance(instance, Master):

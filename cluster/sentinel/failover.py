@@ -148,10 +148,10 @@ def _stand_again_after_split_votes(ctx: Context, master: Master) -> None:
         health.ask_others(ctx, master, at_once=True)
 
 
-def select_replica(ctx: Context, master: Master, *, is_ordered: bool) -> Replica | None:
+def select_replica(ctx: Context, master: Master, *, is_manual: bool) -> Replica | None:
     """Return the replica to promote: the lowest priority number, then the most data, then the smallest run id.
 
-    Replicas without data are left out as long as data may come back. ``is_ordered``: an operator requests the failover.
+    Replicas without data are left out as long as data may come back. ``is_manual``: an operator requests the failover.
     A replica that missed a command comes last, and replaces only a master that is down.
     """
     good = [replica for replica in master.replicas.values() if _is_good(ctx, master, replica)]
@@ -159,9 +159,9 @@ def select_replica(ctx: Context, master: Master, *, is_ordered: bool) -> Replica
         good = [replica for replica in good if not replica.has_missed_command]
     if master.is_yielding:
         good = [replica for replica in good if not replica.source_link_is_up]  # The others have resynced empty.
-    if not is_ordered:
+    if not is_manual:
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
-    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_ordered=is_ordered)):
+    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):
         good = [replica for replica in good if not replica.is_without_data]
     return min(good, key=_preference, default=None)
 
@@ -174,9 +174,9 @@ def _is_data_lost(master: Master) -> bool:
     return all(replica.is_down or replica.is_without_data for replica in master.replicas.values())
 
 
-def _is_master_gone(ctx: Context, master: Master, *, is_ordered: bool) -> bool:
+def _is_master_gone(ctx: Context, master: Master, *, is_manual: bool) -> bool:
     """Return whether to give up the master's data: at once in a manual failover, else after ``failover-timeout``."""
-    if is_ordered:
+    if is_manual:
         return bool(master.flags & Flag.S_DOWN) or master.link.lost_ms is not None
     return bool(master.flags & Flag.S_DOWN) and ctx.age_ms(master.s_down_since_ms) >= master.failover_timeout_ms
 
@@ -222,14 +222,14 @@ def _follows_itself(ctx: Context, master: Master) -> bool:
 
 
 def _select(ctx: Context, master: Master) -> None:
-    is_ordered = bool(master.flags & Flag.FORCE_FAILOVER)
-    if not is_ordered and not master.flags & Flag.S_DOWN:
+    is_manual = bool(master.flags & Flag.FORCE_FAILOVER)
+    if not is_manual and not master.flags & Flag.S_DOWN:
         _abort(ctx, master, "no-good-slave")  # The master came back while no replica could be promoted.
         return
     is_news_on_its_way = any(each.info_is_pending and not each.is_down for each in master.replicas.values())
     if is_news_on_its_way and ctx.age_ms(master.failover_state_ms) < NEWS_WAIT_MS:
         return
-    replica = select_replica(ctx, master, is_ordered=is_ordered)
+    replica = select_replica(ctx, master, is_manual=is_manual)
     can_wait = ctx.age_ms(master.failover_state_ms) < NEWS_PERIODS * ctx.state.timings.ping_period
     if replica is None:
         # The last INFO of a replica that is up may be too old, because the period was ten seconds. It is a second now.
@@ -238,11 +238,11 @@ def _select(ctx: Context, master: Master) -> None:
                 ctx.log(Level.WARNING, "The master is a replica of its own replica. Turning it into a master again.")
                 links.send_replicaof(ctx, master, None)
             _abort(ctx, master, "no-good-slave")
-            if master.flags & Flag.S_DOWN and not _is_master_gone(ctx, master, is_ordered=False):
+            if master.flags & Flag.S_DOWN and not _is_master_gone(ctx, master, is_manual=False):
                 # Try again as soon as the master counts as gone.
                 master.failover_start_ms = (master.s_down_since_ms or 0) - master.failover_timeout_ms
         return
-    if can_wait and not is_ordered and ctx.age_ms(replica.source_link_up_ms) < ctx.age_ms(master.s_down_since_ms):
+    if can_wait and not is_manual and ctx.age_ms(replica.source_link_up_ms) < ctx.age_ms(master.s_down_since_ms):
         return  # The master is back for this replica. It will soon answer to this Sentinel too.
     if replica.is_without_data:
         ctx.log(Level.WARNING, f"The master is gone, and no replica has data. Promoting {replica.name} without data")

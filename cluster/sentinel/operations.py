@@ -92,7 +92,7 @@ class Operations:
         ctx, master = self._ctx, self.master(name)
         if master.flags & Flag.FAILOVER_IN_PROGRESS:
             raise CommandError(b"INPROG Failover already in progress")
-        if failover.select_replica(ctx, master, is_ordered=True) is None:
+        if failover.select_replica(ctx, master, is_manual=True) is None:
             raise CommandError(b"NOGOODSLAVE No suitable replica to promote")
         if is_coordinated and (master.is_down or master.link.is_disconnected):
             raise CommandError(b"NOGOODMASTER The master cannot be reached, so it cannot hand over")

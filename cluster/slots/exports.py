@@ -37,7 +37,7 @@ CONNECT_MS: Final = 5000
 PAUSE_MS: Final = 5000
 """The longest pause of writes before the grant. Then the attempt is given up."""
 GRANT_MS: Final = 10_000
-COPIES_MAX: Final = 10
+ATTEMPTS_MAX: Final = 10
 """The maximum number of attempts, each with a new snapshot, that one master makes for a migration."""
 UNSENT_BYTES_MAX: Final = 65536
 """Writes are paused only when no more than this waits for the socket, unless a setting allows more."""
@@ -161,8 +161,8 @@ class Export(Job):
         self.is_over = True
 
     def _try_again(self, cause: str) -> None:
-        if self.copies >= COPIES_MAX:
-            self._fail(f"Gave up after {COPIES_MAX} attempts. {cause}")
+        if self.copies >= ATTEMPTS_MAX:
+            self._fail(f"Gave up after {ATTEMPTS_MAX} attempts. {cause}")
             return
         self.close_link(cause)
         self._name_new_attempt()

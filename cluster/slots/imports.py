@@ -64,7 +64,7 @@ class Import(Job):
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
         self._is_granted = self._has_probed = False
-        self._guesses = GrantInference(ctx, entry)
+        self._inference = GrantInference(ctx, entry)
         self._check_save: Callable[[], bool] | None = None
         self._source_needs_done = bool(entry.peer.node_id) if link is None else link.is_extended
         if link is not None:
@@ -206,19 +206,19 @@ class Import(Job):
             self._enter(State.IN_DOUBT)
 
     def _in_doubt(self) -> None:
-        if self._guesses.look():
+        if self._inference.look():
             self._entered()
         if not self.entry.slots & ~self._ctx.owners.mine():
             self._enter(State.CLAIMED)
         elif self.failure:
             self._discard(self.failure)
-        elif self._is_granted or self._guesses.has_former_master_taken():
+        elif self._is_granted or self._inference.has_former_master_taken():
             self._claim_late()
-        elif self._guesses.is_source_down():
+        elif self._inference.is_source_down():
             self._entered()
-        elif self._guesses.has_source_kept(self._age_ms()):
+        elif self._inference.has_source_kept(self._age_ms()):
             self._discard("The source has kept the slots")
-        elif self._guesses.has_source_given(self._age_ms()):
+        elif self._inference.has_source_given(self._age_ms()):
             self._claim()
 
     def _claim_late(self) -> None:

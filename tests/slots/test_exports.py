@@ -7,7 +7,7 @@ import pytest
 from cluster.errors import CommandError
 from cluster.shard_rules import ORDINARY
 from cluster.slots import migration_effects as wire
-from cluster.slots.exports import COPIES_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_MAX
+from cluster.slots.exports import ATTEMPTS_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_MAX
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import FLUSHED, Master
 from cluster.slots.migration_effects import Restrict
@@ -106,11 +106,11 @@ def test_a_long_pause_ends_the_attempt_and_the_next_one_has_another_name() -> No
 
 def test_the_source_gives_up_after_some_copies() -> None:
     bench = source()
-    for _ in range(COPIES_MAX):
+    for _ in range(ATTEMPTS_MAX):
         assert bench.phase is Phase.EXPORTING
         bench.lose_link()
         bench.accept()
-    assert bench.stream[-1].message == f"Gave up after {COPIES_MAX} attempts. The connection was lost"
+    assert bench.stream[-1].message == f"Gave up after {ATTEMPTS_MAX} attempts. The connection was lost"
 
 
 @pytest.mark.parametrize(("reply", "phase"), [(b"-LOADING", Phase.EXPORTING), (b"-OOM no room", Phase.FAILED)])

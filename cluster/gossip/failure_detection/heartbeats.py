@@ -57,7 +57,7 @@ YOUNG_PENDING_MAX: Final = 4
 """That extra ping is skipped while more nodes than this are watched, since their PONGs bring the same gossip."""
 
 _URGENT: Final = int(NodeFlags.HANDSHAKE | NodeFlags.PFAIL)
-_NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
+_NEVER_SUSPECTED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
 
 class Heartbeats:
@@ -82,7 +82,7 @@ class Heartbeats:
         """Do the work that is due. Return whether a node has become PFAIL, here or earlier in this tick."""
         ctx, state = self.ctx, self.ctx.state
         state.pfail_nodes = 0
-        nodes = self._nodes_to_see_to()
+        nodes = self._nodes_to_check()
         for node in nodes:
             attempt(ctx.report_exception, self._tend_links, node)
         self._ping_in_turn()
@@ -175,7 +175,7 @@ class Heartbeats:
     def _wants_news(self) -> bool:
         return self._has_young_view() and len(self.ctx.state.watched) <= YOUNG_PENDING_MAX
 
-    def _nodes_to_see_to(self) -> list[Node]:
+    def _nodes_to_check(self) -> list[Node]:
         """Return the nodes that this tick must check."""
         ctx, state = self.ctx, self.ctx.state
         if ctx.settings.cluster_link_sendbuf_limit or state.manual.end_ms:
@@ -311,7 +311,7 @@ class Heartbeats:
         Return True if it has just become PFAIL.
         """
         ctx, state = self.ctx, self.ctx.state
-        if int.__and__(node.flags, _NOT_JUDGED):
+        if int.__and__(node.flags, _NEVER_SUSPECTED):
             return False
         if node.ping_sent_ms:
             # Only a PONG clears a suspicion. After a power failure, a peer may use just the other link.

@@ -498,13 +498,13 @@ class ClusterBus:
 
     # -- links come up --------------------------------------------------------------------------------------------
 
-    def _admit(self, arrival: PendingConnection) -> None:
+    def _admit(self, pending: PendingConnection) -> None:
         if self._nursery is None:  # The node is shutting down.
-            arrival.sock.close()
+            pending.sock.close()
             return
-        link = self._engine.link_accepted(arrival.peer_ip, arrival.local_ip, clock.monotonic_ms())
-        connection = self._connections[link.link_id] = Connection(link, arrival.sock)
-        self._start_reading(connection, connection.adopt(arrival.handshake))
+        link = self._engine.link_accepted(pending.peer_ip, pending.local_ip, clock.monotonic_ms())
+        connection = self._connections[link.link_id] = Connection(link, pending.sock)
+        self._start_reading(connection, connection.adopt(pending.handshake))
 
     async def _connect(self, connection: Connection, host: str, port: int) -> None:
         link = connection.link

@@ -35,8 +35,8 @@ class Connection:
         "shared",
         "sock",
         "taken_bytes",
-        "unsealed",
         "unsent",
+        "unsigned",
         "waits_for_room",
     )
 
@@ -58,7 +58,7 @@ class Connection:
         """Packets queued since the last write."""
         self.chunks_bytes = 0
         """Their total size. Adding it up in each flush would take quadratic time while the peer does not read."""
-        self.unsealed = _NOTHING
+        self.unsigned = _NOTHING
         """Bytes that did not fit into the last record. They are sent before ``chunks``."""
         self.unsent = _NOTHING
         """Bytes that the kernel did not take. They are sent first."""
@@ -91,7 +91,7 @@ class Connection:
 
     def refill(self) -> bool:
         """Move the next queued bytes into the empty ``unsent``. Return False if there are none."""
-        data = self.unsealed
+        data = self.unsigned
         if not data:
             if not self.chunks:
                 return False
@@ -102,17 +102,17 @@ class Connection:
             self.unsent = data
         else:  # One record at a time, so that a large message does not hold up the node.
             self.unsent = memoryview(self.authenticator.wrap(data[:RECORD_BYTES_MAX]))
-            self.unsealed = data[RECORD_BYTES_MAX:] or _NOTHING
+            self.unsigned = data[RECORD_BYTES_MAX:] or _NOTHING
         return True
 
     def drop_queue(self) -> None:
-        self.unsent = self.unsealed = _NOTHING
+        self.unsent = self.unsigned = _NOTHING
         self.chunks.clear()
         self.chunks_bytes = 0
 
     def note_buffer(self) -> None:
         """Update the size of the send buffer, for CLUSTER LINKS and cluster-link-sendbuf-limit."""
         link = self.link
-        link.send_buffer_bytes = len(self.unsent) + len(self.unsealed) + self.chunks_bytes
+        link.send_buffer_bytes = len(self.unsent) + len(self.unsigned) + self.chunks_bytes
         link.send_buffer_allocated_bytes = link.send_buffer_bytes
         link.has_write_handler = self.waits_for_room or bool(self.chunks)

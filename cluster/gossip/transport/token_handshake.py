@@ -77,7 +77,7 @@ class Handshake:
                 return b""
             answer = self._greeted(self._take(GREETING_BYTES))
         if len(self.rest) >= PROOFS_BYTES:
-            answer += self._check_timeouts([self._take(MAC_BYTES) for _ in range(TOKENS_MAX)])
+            answer += self._verify_proofs([self._take(MAC_BYTES) for _ in range(TOKENS_MAX)])
         return answer
 
     def _take(self, count: int) -> bytes:
@@ -92,7 +92,7 @@ class Handshake:
             return self.greeting
         return b"".join(self._derive(token, b"proof of caller") for token in self._tokens).ljust(PROOFS_BYTES, b"\0")
 
-    def _check_timeouts(self, proofs: list[bytes]) -> bytes:
+    def _verify_proofs(self, proofs: list[bytes]) -> bytes:
         label = b"proof of listener" if self._is_caller else b"proof of caller"
         fitting = [self._token_of(proof, label) for proof in proofs]
         proven = [token for token in fitting if token]

@@ -153,7 +153,7 @@ MUTATIONS = [
     Mutation(
         "move-leaves-slots-with-former-master",
         _IMPORTS,
-        "self._guesses.has_former_master_taken()",
+        "self._inference.has_former_master_taken()",
         "False",
         "a target that was replaced during its claim stays a second master of its shard",
         test="tests/slots/test_import_steps.py::test_a_successor_claims_the_slots_that_its_former_master_has_taken",

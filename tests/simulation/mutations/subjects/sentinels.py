@@ -89,7 +89,7 @@ MUTATIONS = [
     Mutation(
         "sentinel-leaves-a-cache-alone",
         "cluster/sentinel/failover.py",
-        "    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_ordered=is_ordered)):",
+        "    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):",
         "    if True:",
         "a cache stays without a master after its replicas have come back empty",
         "sentinel-lost-cache",
@@ -97,7 +97,7 @@ MUTATIONS = [
     Mutation(
         "sentinel-promotes-an-empty-replica",
         "cluster/sentinel/failover.py",
-        "    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_ordered=is_ordered)):",
+        "    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):",
         "    if False:",
         "an empty replica replaces a master that returns with its data",
         "sentinel-empty-replicas",
