@@ -88,13 +88,14 @@ class BootstrapEngine:
         """On a spare that joins: the end of the time in which it stays ready."""
         self._refuses_replicas = False
         self._logged, self._logged_ms = "", ctx.now_ms
+        self._removed_ms: int | None = None
+        """The time of the start, for as long as this node may be a removed one that comes back."""
         if ctx.state.members_record:
+            self._removed_ms = ctx.now_ms
             try:
                 self._remember(parse_record(ctx.state.members_record))
             except ValueError as damage:
                 raise ConfigError(f"{CORRUPTED} (members: {damage})") from damage
-        self._removed_ms = ctx.now_ms if ctx.state.members_record else None
-        """The time of the start, for as long as this node may be a removed one that comes back."""
         self._answer_ping = ctx.handlers[MessageType.PING]
         ctx.handlers[MessageType.PING] = self._on_ping
 
