@@ -19,21 +19,17 @@ from cluster.settings import Settings
 from tests.support.pages import REPOSITORY, cells, title_of, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "directives.md"
-HEADER = "| directive | value | default | CONFIG SET | effect | meaning |\n|---|---|---|---|---|---|"
+HEADER = "| directive | value | default | CONFIG SET | meaning |\n|---|---|---|---|---|"
 
 # These directives work only in files. They are fields of Settings, but not rows of the table.
 FILE_ONLY = {
-    "user": ("name and rules", "works"),
-    "rename_command": ("old and new name", "works"),
-    "loadmodule": ("path and arguments", "remembered"),
+    "user": ("name and rules", Effect.WORKS),
+    "rename_command": ("old and new name", Effect.WORKS),
+    "loadmodule": ("path and arguments", Effect.REMEMBERED),
 }
 
 
-TITLES = {
-    "Accepted and remembered": Effect.REMEMBERED,
-    "Refused": Effect.REFUSED,
-}
-"""The headings of the lists after the tables."""
+EFFECT_PREFIXES = {Effect.WORKS: "", Effect.REMEMBERED: "**ignored:** ", Effect.REFUSED: "**refused:** "}
 
 
 def fields_by_heading() -> Iterator[tuple[str, list[tuple[str, str]]]]:
@@ -60,15 +56,16 @@ def row_text(row: Directive, meaning: str) -> str:
     may_set = "no" if row.flags & Flag.IMMUTABLE else "protected" if row.flags & Flag.PROTECTED else "yes"
     alias = f"<br>`{row.alias}`" if row.alias else ""
     alias += "".join(f"<br>`{later.decode()}`" for later, (name, _) in LATER_NAMES.items() if name == row.name.encode())
+    meaning = meaning.removesuffix(f": {row.kind.label}")  # The value column has the choices.
     known = [compat_mode for compat_mode in COMPAT_MODES if compat_mode in row.known]
     if len(known) < len(COMPAT_MODES):
         meaning += f" ({', '.join(known)})"
     meaning = re.sub(r"[\w-]+\.md", lambda name: f"[{title_of(DOCUMENT.with_name(name[0]))}]({name[0]})", meaning)
-    return cells(f"`{row.name}`{alias}", row.kind.label, default, may_set, row.effect.value, meaning)
+    return cells(f"`{row.name}`{alias}", row.kind.label, default, may_set, EFFECT_PREFIXES[row.effect] + meaning)
 
 
 def generated() -> str:
-    """Return the headings and tables, and the lists of directives without an effect."""
+    """Return the headings and tables."""
     rows = {row.attribute: row for row in TABLE}
     parts = []
     for heading, fields in fields_by_heading():
@@ -78,19 +75,17 @@ def generated() -> str:
                 lines.append(row_text(rows[field], meaning))
             else:
                 value, file_effect = FILE_ONLY[field]
-                lines.append(cells(f"`{field.replace('_', '-')}`", value, "none", "no", file_effect, meaning))
+                lines.append(
+                    cells(f"`{field.replace('_', '-')}`", value, "none", "no", EFFECT_PREFIXES[file_effect] + meaning)
+                )
         parts.append("\n".join(lines))
-    for title, effect in TITLES.items():
-        names = ", ".join(f"`{row.name}`" for row in TABLE if row.effect is effect)
-        parts.append(f"## {title}\n\n{textwrap.fill(names, 120, break_long_words=False, break_on_hyphens=False)}")
     return "\n\n".join(parts)
 
 
 def own_directives() -> str:
-    """Return the table of the directives that no real server knows."""
-    meanings = {field: meaning for _, fields in fields_by_heading() for field, meaning in fields}
-    rows = [row_text(row, meanings[row.attribute]) for row in TABLE if row.flags & Flag.OWN]
-    return "\n".join([HEADER, *rows])
+    """Return the names of the directives that no real server knows."""
+    names = ", ".join(f"`{row.name}`" for row in TABLE if row.flags & Flag.OWN)
+    return textwrap.fill(names, 120, break_long_words=False, break_on_hyphens=False)
 
 
 def updated(document: str) -> str:
