@@ -36,7 +36,7 @@ REPLY_TIMEOUT_S = 15.0
 KEEPALIVE_INTERVAL_S = 15  # As in redis-cli. It reveals a dead peer while a long command runs.
 IDLE_MS = 500  # No node closes a connection as idle before that: ``timeout`` counts in seconds.
 _WHO_IS_THERE = (b"INFO", b"server")
-_SEND_BYTES = 1 << 20  # The time limit applies to each piece, so that a large value passes a slow network.
+_SEND_BYTES = 1 << 20  # The timeout applies to each chunk, so that a large value gets through a slow network.
 _PIPELINE = 128  # More commands at once would let the node's other clients wait.
 
 Argument: TypeAlias = str | bytes | int
@@ -139,7 +139,7 @@ class Connection:
     def _before_sending(
         self, commands: Sequence[tuple[bytes, ...]], credentials: Credentials
     ) -> Sequence[tuple[bytes, ...]]:
-        """Connect again if needed. Return the commands, the first time with a question for the node's run id."""
+        """Reconnect if needed. Return the commands, adding a request for the node's run id the first time."""
         is_idle = self._sent_count == self._received_count and monotonic_ms() - self._sent_at_ms >= IDLE_MS
         if is_idle and self._state.is_repeatable and self._is_closed_by_node():
             with contextlib.suppress(AdminError):  # The request then fails on the closed connection.
@@ -151,7 +151,7 @@ class Connection:
         self._sent_count += len(commands)
         if self._has_asked_run_id or not self._state.is_repeatable:
             return commands
-        # The question comes last, so that the caller gets the error with which a node refuses a connection.
+        # That request comes last, so that the caller gets the error with which a node refuses a connection.
         self._has_asked_run_id, self._run_id_after = True, self._sent_count
         return [*commands, _WHO_IS_THERE]
 

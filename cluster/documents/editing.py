@@ -37,13 +37,13 @@ class Edit:
         return self._holder[0] in ({}, [])
 
     def vacancy(self) -> Match | None:
-        """Return the place for a new member, if the path has no matches. Raises CommandError."""
+        """Return the location for a new member, if the path has no matches. Raises CommandError."""
         return self._path.vacancy(self._holder, self.work)
 
     def reserve(self, match: Match, tree: Any, size: int) -> None:
         """Check that the document has room for ``tree`` at this place. Raises CommandError."""
         if self._reserved:
-            self.work.spend(size // 8)  # The request has paid only for the first copy.
+            self.work.spend(size // 8)  # The size of the request accounts only for the first copy.
         self._reserved += size
         if self._document.size + self._reserved > DOCUMENT_BYTES_MAX and self.work.is_limited:
             raise CommandError(TOO_LARGE)
@@ -100,7 +100,7 @@ class Edit:
                 self.remove(target, {name})
 
     def outermost(self, matches: list[Match]) -> list[Match]:
-        """Return each place once, and none that lies within another. Raises CommandError."""
+        """Return the matches without duplicates, and without those nested in another match. Raises CommandError."""
         places = {(id(match.container), match.key): match for match in matches}
 
         def is_inside(match: Match) -> bool:

@@ -42,7 +42,7 @@ class Token(NamedTuple):
 
 
 def tokens_of(path: str) -> list[Token]:
-    """Split a path behind its ``$``. Raises CommandError."""
+    """Tokenize the part of a path after its ``$``. Raises CommandError."""
     tokens: list[Token] = []
     position, depth = 1, 0
     while position < len(path):
@@ -84,10 +84,11 @@ def _is_single(tokens: list[Token], start: int) -> bool:
 
 
 def translate(path: str, tokens: list[Token]) -> str:
-    """Return the path for the library. Raises CommandError.
+    """Translate a path for the JSONPath library, with instrumentation that counts work.
 
-    Each segment that can select several values begins with a filter that selects nothing, and pays for each child as if
-    all parts of the path looked at it. Comparisons become calls, which count too, and keep true apart from 1.
+    Each segment that can select several values begins with a filter that selects nothing, and charges for each child as
+    if every part of the path visited it. Comparisons become function calls, which are counted too and distinguish true
+    from 1. Raises CommandError.
     """
     texts = ["$", *(token.text for token in tokens), ""]
     parts = sum(map(texts.count, _PARTS))

@@ -28,7 +28,7 @@ _NUMBERS: Final = (int, float)
 
 
 class Match(NamedTuple):
-    """A place in a tree. The root stands in a list of its own, so it can be replaced like any other value."""
+    """A location in a JSON tree. The root is wrapped in a list, so it can be replaced like any other value."""
 
     container: Any
     key: Any
@@ -37,7 +37,7 @@ class Match(NamedTuple):
 
     @property
     def value(self) -> Any:
-        """The present value at this place."""
+        """The current value at this location."""
         return self.container[self.key]
 
 
@@ -77,7 +77,7 @@ class Path:
         return [node.value for node in self._nodes(root, work or Work())]
 
     def matches(self, holder: list[Any], work: Work) -> list[Match]:
-        """Return the selected places of the tree ``holder[0]``."""
+        """Return the selected locations in the tree ``holder[0]``."""
         if self.is_static:
             return _follow(self._keys, holder, work)
         places = {id(holder[0]): Match(holder, 0, 0, None)}  # Those of the containers, by their identity.
@@ -92,7 +92,7 @@ class Path:
         return [place_of(node) for node in self._nodes(holder[0], work)]
 
     def vacancy(self, holder: list[Any], work: Work) -> Match | None:
-        """Return the place of the new member that the path names, or None if there is no object for it."""
+        """Return the location of the new member that the path names, or None if it has no parent object."""
         if not self.is_static:
             raise CommandError(b"ERR wrong static path")
         if type(name := self._keys[-1]) is not str:

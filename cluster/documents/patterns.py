@@ -41,7 +41,7 @@ def is_found(pattern: str, text: str, work: Work) -> bool:
 
 
 def _checked_size(pattern: str) -> int:
-    """Return at least the length that an expression has with its repetitions written out. Raises CommandError."""
+    """Return an upper bound on the length of a regex with its repetitions expanded. Raises CommandError."""
     if len(pattern) <= PATTERN_LENGTH_MAX and pattern.count("(") <= GROUPS_MAX:
         if _EXTENSION.search(pattern):
             raise CommandError(b"ERR unsupported regular expression: it has a backreference, lookaround or extension")

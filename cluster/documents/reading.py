@@ -53,7 +53,7 @@ def parse_index(text: bytes) -> int:
 
 
 def no_path(path: Path, alternative: bytes = b"") -> CommandError:
-    """Create the refusal of a path without a fitting match."""
+    """Create the error for a path without a suitable match."""
     return CommandError(b"ERR Path '%b' does not exist%b" % (path.text, alternative))
 
 

@@ -95,7 +95,7 @@ def _within_64_bits(tree: Any) -> Any:
 
 
 def depth_of(tree: Any) -> int:
-    """Return the number of containers around the innermost place of a tree."""
+    """Return the maximum nesting depth of a tree."""
     depth, level = 0, [tree]
     while level := [value for value in level if type(value) is dict or type(value) is list]:
         level = [child for value in level for child in (value.values() if type(value) is dict else value)]

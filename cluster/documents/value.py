@@ -42,7 +42,7 @@ class JsonValue:
 
     @property
     def stays_open(self) -> bool:
-        """True if ``tree`` keeps its result."""
+        """True if ``tree`` caches its result."""
         return OPEN_BYTES_MIN <= self.size <= OPEN_BYTES_MAX
 
     def tree(self) -> Any:
@@ -54,7 +54,7 @@ class JsonValue:
         return tree
 
     def tree_changed(self, tree: Any, growth: int) -> None:
-        """Accept the changed tree of an open document, whose text is ``growth`` bytes longer."""
+        """Accept a change to the cached tree, which makes the text ``growth`` bytes longer."""
         self._text = None
         self.size += growth
         if self.stays_open:
@@ -92,7 +92,7 @@ def document_from(text: bytes) -> JsonValue:
 
 
 class _OpenDocuments:
-    """The trees of the open documents, each with its size. The document that was used last is at the end."""
+    """The LRU cache of parsed trees, each with its size. The most recently used document is last."""
 
     def __init__(self) -> None:
         self.trees: OrderedDict[JsonValue, tuple[Any, int]] = OrderedDict()

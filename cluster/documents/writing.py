@@ -112,7 +112,7 @@ def json_set(client: Session, argv: list[bytes]) -> bytes:
         parsed = parsed[0], dump(parsed[0])
     old = checked(client.db.claim(argv[1]))
     if client.is_master_link and path.is_root and old is not None and old.size == len(b"{}"):
-        condition = b""  # A master of Redis 8 has deleted the key with its last member, and has not said so.
+        condition = b""  # A Redis 8 master deletes the key with its last member, without propagating the deletion.
     return _store(client, argv[1], old, _assign(old, path, parsed, _work(client), condition=condition), b"json.set")
 
 
@@ -159,7 +159,7 @@ def json_del(client: Session, argv: list[bytes]) -> bytes:
         groups.setdefault(id(match.container), (match.container, set()))[1].add(match.key)
     for container, keys in groups.values():
         edit.remove(container, keys)
-    # An emptied root ends its key, and the stream says so. Older masters and files go on using the key.
+    # Emptying the root deletes the key, and that is propagated. Older masters and files keep using the key.
     if matches and edit.is_root_empty and not client.is_master_link:
         edit.commit()
         client.db.changed(key)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 from typing import Any
 
-os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # The import would start threads, and a node forks.
+# The import would start threads, which is unsafe because a node forks.
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 import numpy as np
 
 __all__ = ["Array", "np"]

@@ -44,7 +44,7 @@ class Batch:
 
     @np.errstate(all="ignore")
     def joined(self, one: Array, other: Array) -> Array:
-        """Return the scores of a union."""
+        """Combine scores as a union does."""
         total: Array = self._join(one, other)
         return total
 

@@ -117,7 +117,7 @@ class Catalog:
         return follower
 
     def queried(self, name: bytes, database: Database) -> Follower:
-        """Do the same as :meth:`follower`, with the refusal that a query gets."""
+        """Like :meth:`follower`, but with the error that a query gets."""
         return self.follower(name, database, b"%b: no such index" % name[:128])
 
     def _named(self, name: bytes) -> Follower | None:
@@ -270,7 +270,10 @@ class Catalog:
         return indexes + [[b"FT.ALIASADD", alias, name] for alias, name in self.aliases.items()]
 
     def replace(self, commands: Iterable[Sequence[bytes]]) -> None:
-        """Have the indexes and aliases of such commands. Equal and extended indexes stay. Logs what it must skip."""
+        """Replace all indexes and aliases by those that these commands define.
+
+        Unchanged and extended indexes are kept. Skipped definitions are logged.
+        """
         commands = [command for command in commands if len(command) > 2]
         wanted = {command[1]: tuple(command[1:]) for command in commands if command[0] == b"FT.CREATE"}
         aliases = {command[1]: command[2] for command in commands if command[0] == b"FT.ALIASADD"}
@@ -368,7 +371,7 @@ class Catalog:
             self._server.timers.call_at(clock.monotonic_ms() + 1, self._run_slice)
 
     def _run_slice(self) -> None:
-        """Free a dropped index, or else build the next one in turn. So a small index never waits for a large one."""
+        """Free a dropped index, or else build indexes round-robin, so that a small one never waits for a large one."""
         self._has_timer, self._borrowed_us, self._borrowed_cost = False, 0, 0
         try:
             if self._dropped:
@@ -412,7 +415,7 @@ class Catalog:
         return count == len(keys) < added + most
 
     def drop_with_documents(self, follower: Follower, admits: Callable[[bytes], bool] | None) -> None:
-        """Drop an index and delete its documents in one piece. The index goes first, so they cost it no work."""
+        """Drop an index and delete its documents without yielding. The index goes first, to avoid updating it."""
         keys = dict.fromkeys(key for key in follower.covered_keys() if admits is None or admits(key))
         self.drop(follower.definition.name)
         for key in keys:

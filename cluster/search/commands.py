@@ -162,7 +162,7 @@ def _readable_names(client: Session, argv: list[bytes]) -> list[bytes]:
 
 
 def ft__definitions(client: Session, argv: list[bytes]) -> bytes:
-    """List all definitions or none, because the CLI would take a part for the whole."""
+    """List all definitions or none, because the CLI would mistake a partial list for a complete one."""
     catalog = catalog_of(client.server)
     if len(_readable_names(client, argv)) < len(catalog.followers):
         raise CommandError(b"NOPERM this user has no permissions to access the keys of all indexes")

@@ -26,7 +26,7 @@ _FIXED: Final = {
 
 
 def with_defaults(argv: list[bytes], settings: Settings) -> list[bytes]:
-    """Return a query with this node's defaults. Its own options follow, and win. So all shards read it alike."""
+    """Prepend this node's defaults to a query's own options, which override them, so that all shards agree."""
     defaults = []
     if settings.search_default_dialect != 1:
         defaults += [b"DIALECT", b"%d" % settings.search_default_dialect]

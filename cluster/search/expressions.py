@@ -54,7 +54,7 @@ def compile_expression(text: bytes, params: Mapping[bytes, bytes] = MappingProxy
 
 
 class _Parser:
-    """A parser by precedence, which looks one token ahead."""
+    """A precedence-climbing parser with one token of lookahead."""
 
     def __init__(self, text: bytes, params: Mapping[bytes, bytes]) -> None:
         self._text, self._params = text, params
@@ -145,7 +145,7 @@ class _Parser:
 
 
 class MissingProperty(CommandError):
-    """The refusal of an expression that reads a property which the row lacks."""
+    """The error for an expression that reads a property which the row lacks."""
 
 
 def _property(name: bytes) -> Evaluate:

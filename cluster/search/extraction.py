@@ -98,7 +98,7 @@ def _json_values(field: Field, found: list[Any]) -> list[Any]:
 
 
 class Extractor:
-    """The rules of one definition."""
+    """Extracts documents from keys according to one index definition."""
 
     def __init__(self, definition: Definition) -> None:
         """Raises CommandError if a path or the filter is malformed."""

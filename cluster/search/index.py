@@ -280,7 +280,7 @@ class Index:
 
 
 def _digest(field: Field, values: Sequence[Any] | None, language: str) -> bytes:
-    """Return bytes that change with all that an index takes from a field."""
+    """Return a digest of everything that an index takes from a field."""
     if not (field.is_indexed or field.is_sortable) or (values is None and not field.indexes_missing):
         return _NO_DIGEST
     content: Any = values, field.kind is Kind.TEXT and field.is_stemmed and language
@@ -289,7 +289,10 @@ def _digest(field: Field, values: Sequence[Any] | None, language: str) -> bytes:
 
 
 def _size_of(field: Field, values: Sequence[Any]) -> int:
-    """Measure the work of indexing a field in bytes of text. Each tag, number, place or vector adds a fixed amount."""
+    """Estimate the cost of indexing a field in bytes of text.
+
+    Each tag, number, geo point or vector adds a fixed amount.
+    """
     if not field.is_indexed:
         return 0
     texts = values if field.kind in (Kind.TEXT, Kind.TAG) else ()

@@ -129,7 +129,7 @@ class LongQueries:
         return server.scripting.is_busy, server.loader.is_loading, server.conditions.refuses_data, query.ground()
 
     def cancel(self, query: LongQuery) -> None:
-        """Forget a query, and give its place to the next one."""
+        """Cancel a query, and admit the next waiting one."""
         query.work.close()
         self.waiting.pop(query, None)
         if query in self.paused:

@@ -291,7 +291,7 @@ class Range(Clause):
 
 
 class Circle(Clause):
-    """The documents with a place in a circle."""
+    """The documents with a geo point within a radius."""
 
     def __init__(self, name: bytes, shape: geohash.Shape, search: Search) -> None:
         super().__init__(search)

@@ -54,7 +54,7 @@ def merge(parts: list[Part], nearest: int | None) -> tuple[int, list[Entry]]:
 
 
 def row_bytes(row: Row) -> int:
-    """Return about the memory of a row."""
+    """Estimate the memory of a row."""
     return ROW_BYTES + sum(map(len, row)) + sum(map(size_of, row.values()))
 
 

@@ -43,7 +43,7 @@ def watched(work: Work[Result], after_pause: Callable[[], None]) -> Work[Result]
 
 
 def in_batches(items: Iterable[Item], take: Callable[[list[Item]], object], budget: Budget) -> Work[None]:
-    """Hand the items to a function, in lists that are not empty."""
+    """Pass the items to a function in non-empty batches."""
     rest = iter(items)
     while batch := list(islice(rest, BATCH)):
         take(batch)

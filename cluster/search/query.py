@@ -477,7 +477,7 @@ class _Parser:
             plans.append(_words(fields, tags))
         return _union(plans)
 
-    # Numbers, places and vectors
+    # Numbers, geo points and vectors
 
     def _predicate(self) -> Plan:
         """Parse a comparison or ``ismissing``."""
@@ -540,7 +540,8 @@ class _Parser:
         if radius <= 0:
             raise CommandError(b"Invalid GeoFilter radius")
         field = self._field(name, Kind.GEO)
-        shape = Shape(*on_the_map(longitude, latitude), 1.0, min(radius * unit_m, 1e8))  # That is more than the earth.
+        # This radius covers the whole earth.
+        shape = Shape(*on_the_map(longitude, latitude), 1.0, min(radius * unit_m, 1e8))
         return nothing if field is None else partial(matching.Circle, field.name, shape)
 
     def _vector(self, name: bytes, word: bytes) -> tuple[bytes, bytes]:

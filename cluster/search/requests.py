@@ -122,7 +122,7 @@ class Request(abc.ABC):
     def run(
         self, index: Index, database: Database, admits: Admits, budget: Budget, *, is_alone: bool = False
     ) -> Work[Part]:
-        """Return the part of one shard. ``is_alone`` promises that there is no other part, which saves work."""
+        """Return one shard's partial result. ``is_alone`` means that there is no other shard, which saves work."""
         budget.timeout_ms = self.timeout_ms
         self.walk = walk = Walk((yield from paced(index.search(self._query, admits, budget.check), budget)), budget)
         if budget.spend():
@@ -196,7 +196,8 @@ def encode_results(
         return encoder.map_header(len(values)) + b"".join(b"+%b\r\n%b" % pair for pair in values.items())
 
     is_flat, count = encoder.version == 2, 0
-    joined: list[bytes] = []  # One string for each piece. To join and free all values at the end takes too long.
+    # One string per batch: joining and freeing all values at the end would block for too long.
+    joined: list[bytes] = []
     encoded = [integer(total)] if is_flat else []
     for item in items:
         if is_flat:

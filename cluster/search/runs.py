@@ -55,7 +55,10 @@ class Search:
         return [document for document in documents if document.is_current and document.number <= last_id]
 
     def pieces(self, items: Iterable[_Item]) -> Iterator[list[_Item]]:
-        """Cut items into pieces for about PIECE_STEPS steps. The steps for one piece decide the size of the next."""
+        """Split items into batches of about PIECE_STEPS steps.
+
+        The cost of one batch determines the size of the next.
+        """
         listed, start, size = list(items), 0, 2 * _PIECE_MIN
         while start < len(listed):
             before = self._steps
@@ -64,7 +67,7 @@ class Search:
             size = max(_PIECE_MIN, min(4 * size, PIECE_MAX, size * PIECE_STEPS // (self._steps - before + 1)))
 
     def selected(self, documents: Documents, select: Callable[[Documents], Documents]) -> Work[list[Document]]:
-        """Select among documents piece by piece."""
+        """Filter documents batch by batch."""
         found: list[Document] = []
         for piece in self.pieces(documents):
             found += select(piece)

@@ -99,7 +99,7 @@ class Field:
 
 @attrs.frozen
 class Definition:
-    """All that FT.CREATE and FT.ALTER have said about an index."""
+    """An index definition, from FT.CREATE and FT.ALTER."""
 
     name: bytes
     fields: tuple[Field, ...]
@@ -128,7 +128,7 @@ def _error(text: bytes, *words: bytes) -> CommandError:
 
 
 class Words:
-    """The words that are still to parse."""
+    """The arguments that remain to be parsed."""
 
     def __init__(self, words: list[bytes]) -> None:
         self._rest = words[::-1]

@@ -163,7 +163,7 @@ class Tags(SortedTerms):
 
 
 class Numbers:
-    """The sorted values of a numeric field, or the geohashes of a field with places."""
+    """The sorted values of a numeric field, or the geohashes of a GEO field."""
 
     def __init__(self) -> None:
         self._sorted = SortedList()
@@ -203,12 +203,12 @@ class Numbers:
 
 
 def geohash_of(longitude: float, latitude: float) -> float:
-    """Return the number for a place. Raises CommandError."""
+    """Return the geohash of a point. Raises CommandError."""
     if not (abs(longitude) <= geohash.LONGITUDE_MAX and abs(latitude) <= geohash.LATITUDE_MAX):
         raise CommandError(b"Invalid geo coordinates: %f, %f" % (longitude, latitude))
     return float(geohash.score_of(*on_the_map(longitude, latitude)))
 
 
 def on_the_map(longitude: float, latitude: float) -> tuple[float, float]:
-    """Move a place off the eastern and the northern edge, which lie in no square of the geohash."""
+    """Move a point off the eastern and northern edges of the map, which lie in no geohash cell."""
     return min(longitude, geohash.LONGITUDE_MAX - 1e-9), min(latitude, geohash.LATITUDE_MAX - 1e-9)

@@ -66,7 +66,7 @@ class _Posting(_Block):
         return _POSTING_BYTES + len(term) + (_STRING_BYTES + len(self.stem) if self.stem else 0)
 
     def find(self, row: int) -> tuple[_Block, int] | None:
-        """Return the array that has a row, and the place in that array."""
+        """Return the array that contains a row, and the position in that array."""
         low = row << FREQUENCY_BITS
         high = low + FREQUENCY_MAX
         block: _Block = self

@@ -68,12 +68,12 @@ def sort_by(items: list[Item], value_of: Callable[[Item], Value], descends: bool
 
 
 def identity_of(value: Value) -> Hashable:
-    """Return a key for sets and dicts, under which equal values meet."""
+    """Return a hashable key that is equal for equal values."""
     return value if isinstance(value, bytes) else order_of(value)
 
 
 def size_of(value: Value) -> int:
-    """Return about the bytes that a value takes in a row."""
+    """Estimate the bytes that a value takes in a row."""
     if isinstance(value, list):
         return VALUE_BYTES + sum(map(size_of, value))
     return VALUE_BYTES + len(value) if isinstance(value, bytes) else VALUE_BYTES

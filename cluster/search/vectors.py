@@ -119,7 +119,7 @@ class Vectors:
         return distances
 
     def _pieces(self, place: int, among: Documents | None) -> Iterator[tuple[slice | list[int], list[Document]]]:
-        """Yield rows with their owners. The structure may change between two pieces."""
+        """Yield batches of rows with their documents. The structure may change between two batches."""
         step = max(1, min(_PIECE_ROWS, _PIECE_BYTES // self._size_bytes))
         if among is None:
             start = len(self)
@@ -133,7 +133,7 @@ class Vectors:
             yield rows, [self._owners[row] for row in rows]
 
     def nearest(self, query: Array, place: int, among: Documents | None) -> Work[Iterator[tuple[Document, float]]]:
-        """Return documents with their distances, the nearest first. ``place`` is that of the field in the schema."""
+        """Return documents with their distances, nearest first. ``place`` is the field's position in the schema."""
         owners: list[Document] = []
         distances = [np.empty(0, self._type)]
         for rows, documents in self._pieces(place, among):

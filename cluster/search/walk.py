@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Walk:
-    """The way of one query through its hits."""
+    """The iteration of one query over its hits."""
 
     def __init__(self, hits: Hits, budget: Budget) -> None:
         self.hits = hits

@@ -172,7 +172,7 @@ def wildcard(text: str) -> Pattern:
             pieces.append("")
         else:
             pieces[-1] += "." if part == "?" else re.escape(part[-1])
-    # A piece between two stars takes its first occurrence for good, so the match never goes back.
+    # A segment between two stars commits to its first occurrence, so matching never backtracks.
     middle = "".join(f"(?>.*?{piece})" for piece in pieces[1:-1])
     expression = pieces[0] + middle + (".*" + pieces[-1] if len(pieces) > 1 else "")
     return Pattern(prefix, re.compile(expression, re.DOTALL).fullmatch, 1 + len(text) // 16)

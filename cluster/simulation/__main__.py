@@ -176,7 +176,7 @@ def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
     lines: deque[str] = deque(maxlen=LAST_LINES)
     is_page, recordings = str(options.trace).lower().endswith(".html"), list[Recording]()
     outcome, failure = None, ""
-    with _tracer(options.trace, lines) as on_trace:  # It also shows early that a page cannot be written.
+    with _tracer(options.trace, lines) as on_trace:  # Fails early if the trace file cannot be written.
         try:
             if is_page:
                 outcome = tell(story, lines.append, lambda world: recordings.append(Recording(world)))

@@ -21,7 +21,7 @@ def why_not_converged(world: World) -> str:
 
 
 def why_machines_not_converged(world: World) -> str:
-    """Return the same, whatever steps go on in the background."""
+    """Like :func:`why_not_converged`, but ignore steps that run in the background."""
     machines = [machine for machine in world.machines if machine not in world.away]
     for machine in machines:
         if not machine.is_ready or machine.is_stopped or machine.is_loading or machine.is_stopping:
@@ -39,15 +39,13 @@ def why_machines_not_converged(world: World) -> str:
 
 
 def lag(world: World) -> str:
-    """Return a replica that is not at its master's place in the stream, or nothing."""
+    """Describe a replica that is not at its master's replication offset, if there is one."""
     replicas = [node for node in world.servers if node not in world.away and node.master not in world.away]
     return next((f"{node} lags" for node in replicas if place_of(node) != place_of(node.master)), "")
 
 
 def pending_deletion(world: World) -> str:
-    """Return a master that still has to delete a key in a slot that it has lost (gossip/ownership/stale_keys.py), or
-    nothing.
-    """
+    """Describe a master that has yet to delete keys of a lost slot (gossip/ownership/stale_keys.py), if any."""
     for node in world.present:
         if node.in_cluster and node.state.myself.slot_count:
             for item in world.clients.items:

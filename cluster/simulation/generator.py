@@ -53,7 +53,7 @@ _COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
 
 
 class GeneratorOptions(NamedTuple):
-    """The options of the command that shape a drawn script."""
+    """The command-line options that shape a generated script."""
 
     compat_mode: str = REDIS_7_0
     episodes: int = 2
@@ -90,7 +90,10 @@ class _Draw:
         return self.choose(table, fitting or self.candidates(table))
 
     def in_turn(self, table: Mapping[str, _Row], place: float) -> str:
-        """Return the row at a place from 0 to 1. Weights make up for rare needs too, so only their roots count here."""
+        """Return the row at a position from 0 to 1.
+
+        Weights also compensate for rarely met requirements, so only their roots count here.
+        """
         names = self.candidates(table)
         ends = list(itertools.accumulate(math.sqrt(table[name].weight or 1) for name in names))
         return names[bisect.bisect_left(ends, place * ends[-1])]
@@ -163,7 +166,10 @@ class _Draw:
         return []
 
     def _fit_together(self, names: list[str], rows: list[Operation | Fault]) -> bool:
-        """Return whether the setup and the other rows meet the needs of each row. So a row can forbid its double."""
+        """Return whether the setup and the other rows meet each row's requirements.
+
+        A row can thus exclude a second occurrence of itself.
+        """
         words = [[name, *row.gives.split()] for name, row in zip(names, rows, strict=True)]
         return all(
             is_met(row.needs, self.given.union(*words[:place], *words[place + 1 :])) for place, row in enumerate(rows)
@@ -212,7 +218,7 @@ def draw(
     generator_options: GeneratorOptions,
     faults_at_once: Sequence[int] = FAULTS_AT_ONCE,
 ) -> tuple[str, ...]:
-    """Return the steps of a seed."""
+    """Generate the steps for a seed."""
     choices = _Draw(seed, only)
     choices.given.add(generator_options.compat_mode)
     operation, fault = (

@@ -217,7 +217,7 @@ def read_steps(path: Path) -> tuple[str, ...]:
 
 
 def proofread(steps: Sequence[str]) -> None:
-    """Raise StoryError for the first mistake that shows without a run."""
+    """Validate a script without running it. Raises StoryError for the first mistake."""
     earlier: set[str] = set()
     given: set[str] = set()
     for step in steps:

@@ -218,7 +218,7 @@ class World:
         self.look_at_waits()
 
     def look_at_waits(self) -> None:
-        """Plan the actions of :meth:`when` whose conditions are true."""
+        """Schedule the actions of :meth:`when` whose conditions are true."""
         for end, condition in self._waits.items():
             if condition():
                 self.scheduler.after(0, end)
@@ -226,7 +226,7 @@ class World:
     # -- faults and their end ---------------------------------------------------------------------------
 
     def partition(self, side: Iterable[Node], *, one_way: bool = False) -> None:
-        """Cut ``side`` off from all other servers and Sentinels. With ``one_way`` it can still receive."""
+        """Partition ``side`` from all other servers and Sentinels. With ``one_way`` it can still receive."""
         for one, other in self.pairs_across(list(side)):
             self.network.cut |= {(one, other)} if one_way else {(one, other), (other, one)}
         if self.recording is not None:
@@ -274,7 +274,7 @@ class World:
         return self.run_while(lambda: convergence.why_not_converged(self), limit_ms=limit_ms)
 
     def check(self) -> None:
-        """Require a converged world that shows every item to its client. All loss windows close then."""
+        """Wait for convergence, and let each client read its item. That closes all loss windows."""
         self.converge()
         self.checker.converged()
         with self.clients.resting():

@@ -112,7 +112,7 @@ def _doubt_about_data(state: MasterState) -> str:
 
 
 def _check_masters(by_id: Mapping[str, MasterState]) -> None:
-    """Refuse if a master knows an owner of slots that was not paused, such as the successor of a cut-off master."""
+    """Refuse if a master knows a slot owner that was not paused, such as the successor of a partitioned master."""
     for state in by_id.values():
         for row in state.rows:
             if row.slot_ranges and row.node_id not in by_id:

@@ -223,7 +223,7 @@ def check_position(state: MasterState, replid: str, offset: int, *, has_started_
         raise InconsistentState(f"{state.address} has offered an earlier snapshot, which it makes for a replica")
     if not has_started_in_pause:
         raise TooSlow(f"{state.address} has not begun its snapshot within the pause")
-    # In a pause, Hashslot's stream still grows by marks and by the deletions of a MIGRATE that the target has run.
+    # During a pause, Hashslot's stream still grows by log markers and by the deletions of a completed MIGRATE.
     if counts_writes and not (is_hashslot(info) and replid == info.get("master_replid")):
         raise InconsistentState(f"the replication stream of {state.address} has grown in spite of the pause")
 

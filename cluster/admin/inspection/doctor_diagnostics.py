@@ -61,7 +61,7 @@ class Diagnostics:
     categories: Mapping[str, frozenset[str]] = attrs.field(factory=dict)  # Only the oldest server is asked for them.
     refusals: Mapping[str, str] = attrs.field(factory=dict)  # Such as "users" → the node's error.
     wanted_replicas: int = 0  # Its cluster-replicas, if it has cluster-members.
-    certificate_left_s: int | None = None  # The time until the first of its certificates ends; None: it shows none.
+    certificate_left_s: int | None = None  # The time until its first certificate expires; None if it reports none.
 
     def text(self, field: str) -> str:
         """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
@@ -74,7 +74,7 @@ class Diagnostics:
 
 
 def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
-    """Ask every node for its facts. A node that fails is reported and left out."""
+    """Collect the diagnostics of every node. A node that fails is reported and skipped."""
     facts: list[Diagnostics] = []
     with context.console.progress("Asking the nodes", len(view.nodes)) as bar:
         for index, node in enumerate(view.nodes):
@@ -132,7 +132,7 @@ def _wanted_replicas(link: Link) -> int:
 
 
 def _certificate_left_s(link: Link, info: str) -> int | None:
-    """Read the ends in the INFO of Valkey and Hashslot, and in the handshake, where Redis shows its only one."""
+    """Read certificate expiry times from INFO (Valkey, Hashslot) and from the TLS handshake (all that Redis offers)."""
     left = [int(text) for text in re.findall(r"^tls_\w+_expires_in_seconds:(-?[1-9]\d*)", info, re.MULTILINE)]
     der = link.certificate() if isinstance(link, Connection) else None
     ends = [end_unix_s(der or b""), *map(int, re.findall(r"^hashslot_certificate_end:(\d+)", info, re.MULTILINE))]

@@ -75,7 +75,7 @@ def _located(event: Event, event_report: EventReport) -> Event:
 
 
 def _changes_of_nodes(seen: list[_Seen]) -> Iterator[Event]:
-    """Yield the first report of each change. A change is over when its opposite follows, or a witness repeats it."""
+    """Yield the first report of each change. A change ends when it is reversed, or the same node reports it again."""
     witnesses: dict[tuple[str, Kind], set[str]] = {}
     for event, witness_id in seen:
         key = event.node.node_id, event.kind
@@ -87,7 +87,11 @@ def _changes_of_nodes(seen: list[_Seen]) -> Iterator[Event]:
 
 
 def _views_by_failover(seen: list[_Seen]) -> list[list[_Seen]]:
-    """Group the views. A late witness names a greater epoch, so a view belongs to its master's latest failover."""
+    """Group the nodes' reports by failover.
+
+    A node that learns of a failover late reports a greater epoch, so each report is assigned to its master's latest
+    failover.
+    """
     groups: list[list[_Seen]] = []
     reigns: dict[str, list[_Seen]] = {}
     for one in sorted(seen, key=lambda one: (one.event.epoch, not one.event.is_account, one.event.at_ms)):
@@ -130,7 +134,7 @@ def _from_witnesses(views: list[_Seen]) -> Event:
 
 
 def _moves(seen: list[_Seen]) -> Iterator[Event]:
-    """Yield the moves of slots. A node that was away sees moves that never happened, such as two as one."""
+    """Yield the slot migrations. A node that was down may report false ones, such as A to C for A to B to C."""
     since_ms = {one.witness_id: one.event.at_ms for one in reversed(seen)}
     reports: defaultdict[tuple[str, str], defaultdict[str, list[Event]]] = defaultdict(lambda: defaultdict(list))
     for event, witness_id in seen:

@@ -18,7 +18,7 @@ _SHARE_OF_FREE_SPACE: Final = 4
 
 
 class Version(NamedTuple):
-    """The facts that change when a file is written to."""
+    """The metadata that changes when a file is written to."""
 
     size: int
     changed_ns: int

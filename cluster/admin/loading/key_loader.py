@@ -70,7 +70,10 @@ class ReadAhead(Generic[T]):
         self._error: AdminError | None = None
 
     def fetch(self) -> None:
-        """Make the next item. A failure waits for the item's turn, so that the work on the present item ends first."""
+        """Prefetch the next item.
+
+        An error is deferred until that item is requested, so the current one finishes first.
+        """
         if not self._ready and self._error is None:
             try:
                 self._ready += itertools.islice(self._items, 1)
@@ -259,7 +262,7 @@ class KeyLoader:
         return [states.get(reply, Presence.NOT_COMPARED) for reply in replies]
 
     def _write_in_pieces(self, entry: Entry) -> None:
-        """Build a value with one command after the other. A lost connection may repeat one, so begin again then."""
+        """Build a value with several commands. Start over after a lost connection, which may have repeated one."""
         key, router = entry.key, self.router
         last = (b"PERSIST", key) if entry.expire_ms is None else (b"PEXPIREAT", key, b"%d" % entry.expire_ms)
         while True:

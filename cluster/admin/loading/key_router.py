@@ -276,7 +276,7 @@ class KeyRouter:
         return again, cause
 
     def _next_node(self) -> Address:
-        """Return the nodes in turn, because a node that is cut off never hears of its successor."""
+        """Return the nodes round-robin, because a partitioned node never learns of its successor."""
         nodes = self.nodes or [self.contact]
         return nodes[next(self._turns) % len(nodes)]
 

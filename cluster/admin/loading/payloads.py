@@ -86,7 +86,7 @@ class CannotHold(Exception):
 
 
 class Shape(NamedTuple):
-    """The facts about a value that decide on its memory."""
+    """The properties of a value that determine its memory use."""
 
     kind: str  # A key of the tables in restore_capacity.py.
     text_bytes: int  # Of all elements, without compression.

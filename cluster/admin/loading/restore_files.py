@@ -111,7 +111,7 @@ class Files:
                 self.held.hold(path)
 
     def make_private(self) -> str:
-        """Copy the RDB files, or return the cause against that. Raises Unreadable if one has changed."""
+        """Make private copies of the RDB files, or return why that fails. Raises Unreadable if one has changed."""
         cause = self.held.make_private([file.path for file in self.files])
         for file in self.files:
             with _reading(file.path):
@@ -250,7 +250,7 @@ class Files:
                 may_hide = is_first and file.is_kept and not self.takes_hidden_keys
                 for portion in parser.portions(stream):
                     on_progress(done + parser.offset)
-                    if may_hide:  # The ledger stands before the first key.
+                    if may_hide:  # The migration ledger precedes the first key.
                         self._ignore_copies(file, parser.aux.get(LEDGER_FIELD, b""))
                         may_hide = False
                     ranks = file.ranks

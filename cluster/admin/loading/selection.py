@@ -65,7 +65,7 @@ def parse_slots(text: str) -> frozenset[int]:
 
 
 def scan(router: KeyRouter, address: Address, database: int, *options: bytes) -> Iterator[list[bytes]]:
-    """Yield the keys of one database of a node, in portions."""
+    """Yield the keys of one database of a node, in batches."""
     cursor = b"0"
     count = BATCH_KEYS - 24  # SCAN can return a few keys more, which would need a batch of their own.
     while True:
@@ -79,7 +79,7 @@ def scan(router: KeyRouter, address: Address, database: int, *options: bytes) ->
 
 
 def selected_keys(router: KeyRouter, selection: Selection) -> Iterator[tuple[Address, int, list[bytes]]]:
-    """Yield the target's keys in the selection, in portions, each with its master and database."""
+    """Yield the target's keys in the selection, in batches, each with its master and database."""
     options = (b"MATCH", *selection.patterns) if len(selection.patterns) == 1 else ()
     for address in router.masters:
         for database in key_counts(call_text(router.link(address), "INFO", "keyspace")):

@@ -113,7 +113,7 @@ def _wait_for_sync(context: Context, node: ClusterNode) -> bool:
 
 
 def _why_no_copy(node: ClusterNode, master: ClusterNode) -> str:
-    """Return the end of a sentence about a replica that gets no data; nothing if its copy only takes long."""
+    """Return a sentence ending that explains why a replica gets no data; nothing if its full sync is merely slow."""
     info = read_info(node.link, "replication")
     # A replica that is online is another one: the nodes of several machines often have the same port.
     waiting = [text for text in read_info(master.link, "replication").values() if ",state=online" not in text]

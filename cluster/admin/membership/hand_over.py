@@ -51,7 +51,7 @@ from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_m
 from cluster.admin.slots.migration_checks import require_known_types
 
 _POLL_MS = 100
-# A copy may take hours. A replica that neither copies nor follows for so long has a reason, which is in its log.
+# A full sync may take hours. If a replica neither syncs nor replicates for this long, its log has the reason.
 _IDLE_REPLICA_MS = 30_000
 _SYNC_TIMEOUT_MS = 24 * 3600 * 1000
 _FAILED_SYNCS_MAX = 3
@@ -276,7 +276,7 @@ class HandOver:
 
     def _switch_shard(self, shard: ShardHandOver) -> None:
         master, new_nodes = self.node(shard.master_id), self._new_replicas(shard)
-        self.wait_for_sync(master, new_nodes)  # A command may have failed while other shards were copied.
+        self.wait_for_sync(master, new_nodes)  # A command may have failed while other shards were syncing.
         if shard.successor_id is not None:
             successor = self.node(shard.successor_id)
             self.promote(successor, master)
@@ -305,7 +305,8 @@ class HandOver:
                 for node, watch in zip(replicas, watches, strict=True):
                     info = read_info(node.link)
                     done += watch.is_in_sync(info, now_ms)
-                    if watch.has_given_up or info.get("master_sync_in_progress") != "1":  # A new copy may succeed.
+                    # Another full sync may succeed.
+                    if watch.has_given_up or info.get("master_sync_in_progress") != "1":
                         _require_no_failure(node, info)
                     if watch.has_given_up:
                         raise CannotSync(

@@ -80,10 +80,7 @@ def _spare_sole_writes(view: ClusterView, node_id: str) -> None:
 
 
 def _report_untold(context: Context, rows: list[NodeRow]) -> None:
-    """Name the unresponsive nodes.
-
-    One that the cluster has given up is no omission: it may be the next to be removed.
-    """
+    """Report the unresponsive nodes. One already marked as failed is not an error: it may be removed next."""
     reason = "it does not answer, and still knows the removed node. Repeat this command when it is back"
     given_up = []
     for row in rows:

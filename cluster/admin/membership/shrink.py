@@ -98,10 +98,10 @@ def _is_alone(node: ClusterNode) -> bool:
 
 
 def _complete_view(context: Context, contact: Address) -> ClusterView:
-    """Load the cluster through the node that knows the most others. Raises Refused if a node is silent.
+    """Load the cluster through the node that knows the most others.
 
-    After an interrupted run, only some nodes may know a leaving one. The contact may also be the name of a load
-    balancer, so the view must have each node's own address.
+    Raises Refused if a node is unresponsive. After an interrupted run, only some nodes may know a leaving one. The
+    contact may also be the name of a load balancer, so the view must have each node's own address.
     """
     view = load_view(context, contact)
     if _is_alone(view.contact):
@@ -188,7 +188,7 @@ class _Shrinking:
             self._forget(node)
         if plan.transfers:
             carry_out(self._context, self._view, _slots_to_move(self._view, plan), moving)
-        # The replicas of an ending shard go first, or they would lose their master when that joins another shard.
+        # The replicas of a dissolved shard go first, or they would lose their master when it joins another shard.
         for node in [node for node in self._leaving if node.is_replica and node.master_id not in plan.shards]:
             self._remove(node)
         for node_id, shard_id in plan.moves:

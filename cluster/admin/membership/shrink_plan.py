@@ -20,7 +20,7 @@ from cluster.placement import MINIMUM_MASTERS, NewNode, choose_master
 
 @attrs.frozen
 class Seat:
-    """A node with its present place in the cluster."""
+    """A node with its current assignment in the cluster."""
 
     node_id: str
     shard_id: str  # The id of its master, or its own.
@@ -87,7 +87,7 @@ def _remaining_masters(seats: Sequence[Seat], count: int) -> list[Seat]:
 
 
 def _fill(kept: Sequence[Seat], staying: Sequence[Seat], size: int) -> _Shards:
-    """Give the nodes of the ending shards to the others. Then let large shards give replicas to those that lack one."""
+    """Distribute the nodes of dissolved shards. Then move replicas from large shards to those that lack one."""
     shards = {master.node_id: [seat for seat in staying if seat.shard_id == master.node_id] for master in kept}
     lists = list(shards.values())
 
@@ -131,10 +131,10 @@ def _spread(shards: _Shards, seats: Sequence[Seat], size: int) -> None:
 
 
 def _moves_in_order(shards: _Shards, seats: Sequence[Seat], size: int) -> list[tuple[str, str]] | None:
-    """Order the moves so that a replica leaves a remaining shard only while that has a spare copy. None: impossible."""
+    """Order the moves so that a remaining shard only gives up a spare replica. Return None if that is impossible."""
     copies = Counter(seat.shard_id for seat in seats)
     waiting = [(seat, shard_id) for shard_id, shard in shards.items() for seat in shard if seat.shard_id != shard_id]
-    waiting.sort(key=lambda move: move[0].is_master)  # The master of an ending shard goes after its replicas.
+    waiting.sort(key=lambda move: move[0].is_master)  # The master of a dissolved shard goes after its replicas.
     moves = []
     while waiting:
         free = (move for move in waiting if move[0].shard_id not in shards or copies[move[0].shard_id] > size)

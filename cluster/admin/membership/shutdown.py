@@ -55,13 +55,13 @@ class _Stop:
 
     node: ClusterNode
     report: Report
-    state: str = "running"  # Or "down", or "unknown" between the order and the proof.
+    state: str = "running"  # Or "down", or "unknown" between SHUTDOWN and its confirmation.
     reason: str = ""
     is_paused: bool = False
 
 
 def shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, allow_unsaved: bool = False) -> bool:
-    """Run the command ``shutdown``. ``wait_ms`` limits each wait for obstacles that usually pass."""
+    """Run the command ``shutdown``. ``wait_ms`` limits each wait for a transient obstacle."""
     with interrupted_by_signals():
         return _shut_down(context, view, accept, wait_ms, allow_unsaved)
 
@@ -112,7 +112,7 @@ def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, 
 
 def _report(view: ClusterView, node: ClusterNode) -> Report:
     link = node.link
-    link.send("SHUTDOWN", "NO-SUCH-OPTION")  # A node that would obey the command complains of its syntax.
+    link.send("SHUTDOWN", "NO-SUCH-OPTION")  # A node that permits the command replies with a syntax error.
     answer = str(link.receive())
     return Report(
         node.address,
@@ -143,7 +143,10 @@ def _wait_until_ready(context: Context, view: ClusterView, nodes: Sequence[Clust
 
 
 def _reports_in_pause(context: Context, view: ClusterView, nodes: Sequence[ClusterNode]) -> list[Report]:
-    """Return the reports after a short wait for obstacles that pass. The last writes can have begun a rewrite."""
+    """Return the reports after a short wait for transient obstacles.
+
+    The last writes may have started an AOF rewrite.
+    """
     reports: list[Report] = []
 
     def is_decided() -> bool:
@@ -288,7 +291,7 @@ def _offset(node: ClusterNode, field: str) -> int:
 
 def _stop_all(context: Context, stops: Sequence[_Stop]) -> None:
     context.console.info(">>> Saving and stopping all nodes")
-    # The replicas get their order first, so that none of them sees its master leave.
+    # The replicas get SHUTDOWN first, so that none of them sees its master leave.
     for stop in sorted(stops, key=lambda stop: not stop.report.myself.is_replica):
         stop.state, stop.reason = "unknown", "it has the order to stop"
         with contextlib.suppress(ConnectionLost):
@@ -349,7 +352,7 @@ def _show_plan(context: Context, reports: Sequence[Report]) -> None:
 
 
 def _show_outcome(context: Context, stops: Sequence[_Stop]) -> None:
-    """Say which nodes are down, unless that is all of them or none has got the order."""
+    """Report which nodes are down, unless all are or none was sent SHUTDOWN."""
     console = context.console
     console.result({"nodes": [_as_json(stop) for stop in stops]})
     if any(stop.reason for stop in stops):

@@ -126,9 +126,9 @@ def has_stopped(fact: Diagnostics) -> bool:
 
 
 def has_lost_master(replica: Diagnostics, facts: Sequence[Diagnostics]) -> bool:
-    """Return whether the master of a durable replica is silent, and no node that answers has any of its slots.
+    """Return whether a durable replica's master is unresponsive, and no reachable node owns any of its slots.
 
-    With such a node, the shard may have gone on without this replica, and a takeover would oust that node.
+    If one does, the shard may have continued without this replica, and a takeover would depose that node.
     """
     masters = [row for row in replica.rows if row.node_id == replica.node.master_id]
     slots = {slot for row in masters if {"fail", "fail?"} & set(row.flags) for slot in row.slots}

@@ -205,7 +205,7 @@ def _text_files_in(directory: str) -> list[str]:
 
 
 def _review(context: Context, servers: Servers, content: LostWritesFile, streams: contextlib.ExitStack) -> Review:
-    """Find the state of each key and the doubt about each group. ``streams`` closes the masters' streams."""
+    """Find each key's state, and any reason not to write a group back. ``streams`` closes the masters' streams."""
     review = Review(content, _states(servers, content.keys), [])
     if doubt := doubt_about_file(content):
         writes = [command for _, command in content.commands if command[0].upper() not in (b"MULTI", b"EXEC")]
@@ -315,9 +315,9 @@ def _counted(writes: int) -> str:
 
 
 def _write_back(console: Console, path: str, review: Review) -> bool:
-    """Write back the groups without a doubt, and return whether all writes are back.
+    """Write back the groups that are safe, and return whether all writes are back.
 
-    A group that is left out after all gets a doubt.
+    If a group has to be skipped after all, the reason is recorded.
     """
     digests = {(key.database, key.name): key.digest for key in review.content.keys}
     ended: dict[Successor, str] = {}

@@ -40,7 +40,7 @@ _OTHER_HISTORY: Final = "the file is from another set, or a failover, restart or
 
 
 class Unproven(AdminError):
-    """The lack of a proof that keys are unchanged. The text is the reason."""
+    """Raised when keys cannot be proven unchanged. The message is the reason."""
 
 
 class Successor:

@@ -66,11 +66,11 @@ def _failed_saves(node: ClusterNode) -> list[str]:
 
 
 class Cancelled(AdminError):
-    """A move that has ended at the user's request. Its slots have stayed."""
+    """A migration that the user has cancelled. Its slots remain at the source."""
 
 
 class OutcomeUnknown(AdminError):
-    """A move whose end the CLI has not seen. The nodes may go on with it."""
+    """A migration whose end the CLI has not seen. The nodes may continue it."""
 
 
 @attrs.define(eq=False)
@@ -92,7 +92,7 @@ class Shard:
 
 @attrs.define
 class AtomicMigration:
-    """The move of some slots between two shards."""
+    """The atomic migration of some slots between two shards."""
 
     context: Context
     view: ClusterView
@@ -283,7 +283,10 @@ class AtomicMigration:
         return bool(masters)
 
     def _witnesses(self, shard: Shard, answering: list[ClusterNode]) -> list[ClusterNode]:
-        """Return a few nodes to ask for the addresses of a shard's silent members. Each silent one costs a timeout."""
+        """Return a few nodes to ask for the addresses of unresponsive members.
+
+        Each unresponsive node costs a timeout.
+        """
         other = self.source if shard is self.target else self.target
         outsiders = [node for node in self.view.nodes if node not in (*shard.members, *other.members)]
         return answering[:1] or [other.master, *outsiders[:1]]
@@ -335,7 +338,7 @@ class AtomicMigration:
 
 
 def wait_for_agreement(context: Context, nodes: Iterable[ClusterNode], moves: Sequence[AtomicMigration]) -> None:
-    """Wait until the nodes name the new owners after these moves."""
+    """Wait until the nodes report the new owners after these migrations."""
     waiting = list(nodes) if moves else []
     targets = {member.node_id for move in moves for member in move.target.members}
 

@@ -99,7 +99,7 @@ def _checked_repairs(
 
 
 def _require_place(node: ClusterNode) -> None:
-    """Raise Refused for an empty node that looks for its place. With slots, it would never enter its cluster."""
+    """Raise Refused for an empty node that awaits its bootstrap assignment. With slots, it would never join."""
     fields = info_fields(call_text(node.link, "CLUSTER", "INFO"))
     if fields.get("cluster_members_state") == "empty":
         raise Refused(
@@ -123,7 +123,10 @@ def _refusal(obstacles: Sequence[Obstacle]) -> Refused:
 
 
 def _declined_slots(context: Context, uncovered: Sequence[Repair]) -> set[int]:
-    """Ask for consent to each kind of cover. As in redis-cli, --yes is no answer, because they decide about data."""
+    """Ask for consent to each way of covering slots.
+
+    As in redis-cli, --yes does not apply, because data is at stake.
+    """
     console = context.console
     if uncovered:
         console.info(">>> Fixing slots coverage...")
@@ -188,7 +191,7 @@ class _Fixer:
                 self._settle_keys(repair)
 
     def _settle_owner(self, repair: Repair) -> None:
-        # The rivals come first: a master deletes the keys of a slot that it loses to a greater epoch.
+        # The other claimants come first: a master deletes the keys of a slot that it loses to a greater epoch.
         slot, owner = repair.slot, self._node(repair.owner)
         for node in repair.rivals:
             disown_slot(self._node(node), slot)

@@ -15,7 +15,7 @@ from cluster.admin.slots.fix_plan import Node
 
 
 def read_evidence(view: ClusterView, slots: Collection[int]) -> list[Node]:
-    """Return the facts about all nodes that any node knows, with the keys of ``slots``."""
+    """Return the state of every node that any node knows, with the keys of ``slots``."""
     tables = {node: read_nodes(node.link) for node in view.nodes}
     keys = {node: count_keys(node, sorted(slots)) for node in view.masters}
     in_use = {index for by_slot in keys.values() for counts in by_slot.values() for index in counts}

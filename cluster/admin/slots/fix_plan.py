@@ -20,7 +20,7 @@ _TRY_AGAIN = "Run fix again when the nodes have heard of each other. If that doe
 
 @attrs.frozen(eq=False)
 class Node:
-    """The facts about one node. Of a node that does not answer, only the first five are known."""
+    """The state of one node. For an unresponsive node, only the first five fields are known."""
 
     node_id: str
     address: str

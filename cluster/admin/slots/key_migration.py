@@ -80,7 +80,7 @@ class MigrationOptions:
 
 @attrs.define
 class KeyMigrator:
-    """The mover of slots within one cluster."""
+    """Migrates slots key by key within one cluster."""
 
     context: Context
     view: ClusterView

@@ -254,7 +254,7 @@ def _move_key_by_key(mover: KeyMigrator, route: Route, bar: ProgressBar, stop: S
             if len(slots) == 1:
                 mover.move(slots[0], source, target)
             elif mover.move_together(slots, source, target) is None:
-                continue  # A node takes only one slot at a time, and the mover knows that now.
+                continue  # A node accepts only one slot at a time, which the migrator now knows.
         except AdminError as error:
             error.hint = _what_next(mover.view, slots)
             raise

@@ -136,9 +136,10 @@ def _plan_by_count(
 
 
 def rest_of_plan(slots_of: Mapping[str, Set[int]], count: int, jobs: Sequence[Job]) -> tuple[SlotMove, ...] | None:
-    """Return the moves that an interrupted run of the same command has left, or None if there was no such run.
+    """Return the moves left by an interrupted run of the same command, or None if there was no such run.
 
-    ``jobs`` are those to the target. They are taken back on paper; the plan for that state must begin with them.
+    ``jobs`` are the migrations to the target. The plan is recomputed as if they had not happened, and must then begin
+    with them.
     """
     ordered = sorted(jobs, key=lambda job: (job.is_open, job.created_s, job.state == "success"))
     latest = list({job.source_id: job for job in ordered if job.source_id in slots_of}.values())
@@ -365,7 +366,7 @@ class _Work:
                 else:
                     counts = mover.move_together(slots, source, target)
                     if counts is None:
-                        continue  # A node takes only one slot at a time, and the mover knows that now.
+                        continue  # A node accepts only one slot at a time, which the migrator now knows.
                     self._report(route, counts)
             except AdminError as error:
                 error.hint = "\n".join(filter(None, (error.hint, _what_next(view, self.plan, self.done, slots))))

@@ -54,7 +54,7 @@ class Transfers:
     """The finished moves of which some nodes may not have heard."""
 
     def route(self, source_id: str, target_id: str, slots: Sequence[int]) -> Route:
-        """Choose the way for some slots, and change nothing. Raises Refused if the slots cannot move."""
+        """Choose atomic or key-by-key migration, and change nothing. Raises Refused if the slots cannot move."""
         route = Route(self._shard(source_id), self._shard(target_id), slots)
         source, target = route.source.master, route.target.master
         require_port_unused(self.view, source)
@@ -121,9 +121,9 @@ class Transfers:
         return AtomicMigration(self.context, self.view, route.source, route.target, set(route.slots))
 
     def migrate_atomically(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> bool:
-        """Bring the functions to the target, and move the slots as a whole. Return False if they must go key by key.
+        """Copy the functions to the target, and migrate the slots atomically.
 
-        The bar counts slots, of which ``done`` have moved earlier.
+        Return False if they must go key by key. The progress bar counts slots, of which ``done`` have moved earlier.
         """
         self._bring_functions(route.source.master, route.target.master)
         if not route.is_whole:
@@ -154,7 +154,7 @@ class Transfers:
         self._moved.clear()
 
     def finish(self, jobs: Iterable[Job]) -> None:
-        """Follow open jobs to their ends."""
+        """Wait for open migration jobs to finish."""
         console = self.context.console
         for job in jobs:
             if self.view.by_id(job.target_id) is None:
@@ -188,10 +188,7 @@ class Transfers:
 
 
 def _loses_writes(source: ClusterNode) -> bool:
-    """Return whether the source leaves MSETEX out of an atomic slot migration.
-
-    Valkey has that command and this fault from 9.1.
-    """
+    """Return whether the source omits MSETEX from an atomic slot migration, a bug of Valkey since 9.1."""
     info = read_info(source.link, "server")
     return is_valkey(info) and release(info) >= (9, 1)
 

@@ -43,7 +43,7 @@ class Monitored:
 
 @attrs.frozen
 class Answer:
-    """The replies of one server to all questions of a round."""
+    """The replies of one server in one polling round."""
 
     info: Mapping[str, str]  # Empty if the server refused the login.
     at_ms: int  # Unix time.

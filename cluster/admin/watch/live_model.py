@@ -345,7 +345,7 @@ class LiveModel:
         )
 
     def _requests_per_s(self, address: Address, answer: Answer) -> int:
-        """Return the requests per second since the last round, without the questions of this program."""
+        """Return the requests per second since the last round, excluding this program's own."""
         earlier = self._earlier.get(address)
         if earlier is None or not earlier.info or answer.at_ms <= earlier.at_ms:
             return 0

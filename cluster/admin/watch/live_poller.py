@@ -34,7 +34,7 @@ async def watch(model: LiveModel, poller: Poller) -> AsyncIterator[Report]:
     try:
         while True:
             started_s = time.monotonic()
-            for _ in range(2):  # A server that was just discovered is asked at once, or it would appear as silent.
+            for _ in range(2):  # Poll a newly discovered server at once, or it would appear unresponsive.
                 asked = model.addresses()
                 model.update(await poller.ask(asked, _ROUND_S), time.time_ns() // 1_000_000)
                 if set(model.addresses()) <= set(asked):
@@ -103,7 +103,7 @@ class Poller:
         return await self._ask_once(address)
 
     async def _ask_once(self, address: Address) -> Answer:
-        """Ask one server the questions for its mode. Any exception means that it does not answer as a server."""
+        """Poll one server with the commands for its mode. Any exception means that it does not answer as a server."""
         login = None
         if address not in self._streams:
             self._streams[address] = await self._connect(address)

@@ -35,7 +35,7 @@ _CURVES = {  # By field of Totals: the title, and the format of a value.
 
 
 class Panel(Static):
-    """A text that is drawn again when its room changes."""
+    """A text panel that is redrawn when it is resized."""
 
     def on_resize(self) -> None:
         assert isinstance(self.app, LiveView)

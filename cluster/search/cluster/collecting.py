@@ -60,14 +60,14 @@ Finish = Callable[[list[bytes]], bytes | None]
 
 
 def collect(client: Session, question: Question, finish: Finish) -> None:
-    """Block a client until the parts cover all slots. Raises CommandError."""
+    """Block a client until the partial results cover all slots. Raises CommandError."""
     if not may_block(client):
         raise CommandError(_IN_TRANSACTION)
     _Collection(client, question, finish).begin()
 
 
 class _Collection:
-    """The parts of one request."""
+    """The partial results of one request."""
 
     def __init__(self, client: Session, question: Question, finish: Finish) -> None:
         assert client.server.cluster is not None
@@ -121,7 +121,7 @@ class _Collection:
         question = msgspec.structs.replace(
             self._question, slots=to_bitmap(slots), followed=to_bitmap(followed), skipped=frozenset(self._skipped)
         )
-        if node.is_myself:  # The other questions leave first.
+        if node.is_myself:  # The requests to the other shards are sent first.
             timer = server.timers.call_at(clock.monotonic_ms(), lambda: self._answer_here(node, question, take))
             self._awaited[node] = timer.cancel
             server.reactor.let_tasks_run()
@@ -182,7 +182,7 @@ class _Collection:
             self._end_round()
 
     def _renew_time(self) -> None:
-        """Begin the time limit anew. A build or a deletion takes as long as it makes progress."""
+        """Restart the timeout. A build or a deletion may continue as long as it makes progress."""
         self._timer.cancel()
         self._latest_ms = clock.monotonic_ms() + COLLECT_MS_MAX
         self._timer = self._server.timers.call_at(clock.monotonic_ms() + COLLECT_MS, self._check_time)

@@ -18,7 +18,7 @@ _DECODED_AT_ONCE_BYTES: Final = 64 * 1024
 
 
 class Question(msgspec.Struct, frozen=True):
-    """The request for a master's part."""
+    """The request for a master's partial result."""
 
     argv: list[bytes]
     """The command, the name of the index, the query, and its options."""
@@ -38,7 +38,7 @@ class Question(msgspec.Struct, frozen=True):
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """A master's part, and the keys that it covers."""
+    """A master's partial result, and the keys that it covers."""
 
     part: bytes | None = None
     complete: bytes = b""
@@ -60,7 +60,7 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 def encode_part(part: Part, budget: Budget) -> Work[bytes]:
-    """Return a part as MessagePack."""
+    """Encode a partial result as MessagePack."""
     encode = msgspec.msgpack.encode
     if len(part.entries) <= BATCH:
         return encode(part)
@@ -68,7 +68,7 @@ def encode_part(part: Part, budget: Budget) -> Work[bytes]:
 
 
 def decode_part(data: bytes, budget: Budget) -> Work[Part]:
-    """Return the part in such bytes."""
+    """Decode a partial result from MessagePack."""
     if len(data) <= _DECODED_AT_ONCE_BYTES:
         return msgspec.msgpack.decode(data, type=Part)
     outline = msgspec.msgpack.decode(data, type=_Outline)
@@ -77,7 +77,7 @@ def decode_part(data: bytes, budget: Budget) -> Work[Part]:
 
 
 class _Outline(msgspec.Struct, array_like=True):
-    """A part whose entries are not decoded yet."""
+    """A partial result whose entries are not decoded yet."""
 
     total: int
     entries: list[msgspec.Raw]

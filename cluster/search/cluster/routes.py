@@ -32,7 +32,7 @@ def _is_replayed(client: Session) -> bool:
 
 
 def needs_other_shards(client: Session) -> bool:
-    """Return False if this node has all documents, or a copy of them that the client has asked for with READONLY."""
+    """Return False if this node has all documents, as a master or as a replica for a READONLY client."""
     server, state = client.server, client.server.cluster
     if state is None or client.is_plain or _is_replayed(client):
         return False
@@ -58,12 +58,12 @@ def on_all_nodes(handler: Handler) -> Handler:
 
 
 def ground_of(client: Session, argv: list[bytes], definition: Definition) -> object:
-    """Return the facts on which a client's long query depends: its index, and the permission for that."""
+    """Return the preconditions of a client's long query: its index, and the permission to read it."""
     return catalog_of(client.server).index_of(definition.name), may_use(client, argv, definition.prefixes)
 
 
 def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
-    """Block a client until the parts of all shards make its reply. Raises CommandError."""
+    """Block a client until the partial results of all shards are merged into its reply. Raises CommandError."""
     if request.needs_all_scores:
         raise CommandError(b"SCORER BM25STD.NORM is not supported in a cluster with several shards")
     definition = request.definition

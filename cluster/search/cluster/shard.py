@@ -53,7 +53,7 @@ PURGED_AT_ONCE: Final = 1000
 
 
 def command_for(question: Question) -> bytes:
-    """Return the command that carries a question."""
+    """Return the command that carries a shard request."""
     return PURGE if question.argv[0] == PURGE else b"FT._PART"
 
 
@@ -63,7 +63,7 @@ def checksum_of(definition: Definition) -> bytes:
 
 
 def is_about(question: Question, follower: Follower) -> bool:
-    """Return whether a question means this index, as it is or as it was before an FT.ALTER."""
+    """Return whether a shard request refers to this index, as it is or as it was before an FT.ALTER."""
     return question.checksum in map(checksum_of, (follower.definition, *follower.earlier))
 
 
@@ -78,7 +78,7 @@ def usable_slots(server: Server) -> int:
 
 
 def _served(server: Server, question: Question) -> int:
-    """Return the slots of a question for which this node can answer now."""
+    """Return the requested slots that this node can serve now."""
     state = server.cluster
     assert state is not None
     importing = sum(1 << slot for slot in state.importing) & to_bits(question.followed)
@@ -199,7 +199,7 @@ _PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], byte
 
 
 def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
-    """Handle FT._PART and FT._PURGE, whose argument is a question."""
+    """Handle FT._PART and FT._PURGE, whose argument is an encoded ``Question``."""
     server = client.server
     if server.cluster is None:
         raise CommandError(b"ERR This instance has cluster support disabled")

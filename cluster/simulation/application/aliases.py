@@ -23,7 +23,7 @@ _KEEP_THE_REAL: Final = frozenset(
 
 
 class Aliases:
-    """The known places of all replaced functions."""
+    """The known references to all patched functions."""
 
     def __init__(self) -> None:
         self._replacements: dict[object, object] = {}
@@ -33,20 +33,20 @@ class Aliases:
         """Each searched module, with the number of its globals and its places."""
 
     def add(self, real: object, replacement: object) -> None:
-        """Note a function whose aliases follow it."""
+        """Register a function whose aliases are patched along with it."""
         self._replacements[_key(real)], self._reals[_key(replacement)] = replacement, real
         self._kinds.add(type(replacement))
 
     def forget_resume_points(self) -> None:
-        """Search all modules again at the next exchange."""
+        """Drop the cached references, so that the next patch searches all modules again."""
         self._modules.clear()
 
     def replace(self) -> None:
-        """Let all aliases name the replacements."""
+        """Point all aliases at the replacements."""
         self._exchange(self._replacements)
 
     def restore(self) -> None:
-        """Let all aliases name the real functions, also those of modules that the run has imported."""
+        """Point all aliases back at the real functions, including those in modules imported during the run."""
         self._exchange(self._reals)
 
     def _exchange(self, others: dict[object, object]) -> None:
@@ -82,7 +82,8 @@ class Aliases:
     def _in_class(self, kind: type) -> Iterator[_Place]:
         for name, value in list(vars(kind).items()):
             if self._is_alias(value):
-                if type(value) is not FunctionType:  # That one is a method here, and its replacement would be none.
+                # The original binds as a method here, and its replacement would not.
+                if type(value) is not FunctionType:
                     yield functools.partial(vars(kind).get, name), functools.partial(type.__setattr__, kind, name)
             elif type(value) is FunctionType:
                 yield from self._in_function(value)

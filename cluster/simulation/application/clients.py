@@ -66,7 +66,7 @@ class Shared:
         """The attributes of all users but the present one."""
 
     def turn_to(self, process: ApplicationProcess | None) -> None:
-        """Put the attributes of a process into the object."""
+        """Swap the attributes of a process into the object."""
         thing = self.reference()
         self.states[self.user], self.user = _state_of(thing), process
         if process is not None and process not in self.states:
@@ -86,7 +86,7 @@ def executors_of(process: ApplicationProcess) -> list[ThreadPoolExecutor]:
 
 
 def restore(run: Run) -> None:
-    """Give each object the attributes of its maker, and drop all others."""
+    """Restore each object to its state in the process that created it, and drop the other states."""
     all_shared, run.clients = list((run.clients or {}).values()), None
     for shared in all_shared:
         if shared.user is not shared.maker and shared.reference() is not None:

@@ -82,7 +82,7 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 class RealSockets:
-    """A watch for internet sockets that code in C opens during a run. It misses one that lives between two looks."""
+    """Detects internet sockets that C code opens during a run. It misses one opened and closed between two polls."""
 
     def __init__(self, run: Run) -> None:
         self._run = run

@@ -19,7 +19,7 @@ _CLOSES_MAX: Final = 20
 
 
 class _Numbered:
-    """A future whose place in a set follows from the seed, and not from its address."""
+    """A future whose order in a set depends on the seed, not on its memory address."""
 
     number: int
 

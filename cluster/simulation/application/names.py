@@ -112,7 +112,7 @@ class Replacer:
 
 
 def _find(path: str) -> tuple[Any, str, Any] | None:
-    """Return the module or class, the name and the present value of a place. None: the place does not exist."""
+    """Return the owner (module or class), name and current value of a patch target, or None if it is missing."""
     module, _, dotted = path.partition(":")
     class_name, _, name = dotted.rpartition(".")
     owner: Any = sys.modules.get(module)

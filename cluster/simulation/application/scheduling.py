@@ -73,7 +73,7 @@ class ApplicationThread(BaseThread):
         """False while other threads could not run meanwhile."""
 
     def die(self) -> NoReturn:
-        """Leave the code of a process that has ended."""
+        """Unwind the stack of a thread whose process has ended."""
         raise Killed
 
     def attend(self) -> None:
@@ -85,7 +85,7 @@ class ApplicationThread(BaseThread):
             process.call_handlers()
 
     def count_call(self) -> None:
-        """Count a call of the system, and let time pass after many. The steps are a hundredth of the busy time."""
+        """Count a system call, and advance virtual time after many, in steps of a hundredth of the busy time."""
         now_ms = self._scheduler.now_ms
         if now_ms != self._calls_ms:
             self._calls, self._calls_ms = 0, now_ms
@@ -122,7 +122,7 @@ class ApplicationThread(BaseThread):
         return True
 
     def refuse(self, deed: str) -> NoReturn:
-        """End the run, because this thread does something that the simulator does not have."""
+        """Fail the run, because this thread does something that the simulator does not support."""
         if not self.process.is_alive:
             self.die()
         refusal = CannotSimulate(
@@ -226,7 +226,7 @@ class SpawnedThread(ApplicationThread):
             self._take_turn()
 
     def unwind(self) -> None:
-        """Give the thread its last turn, at the end of the run."""
+        """Run the thread one last time at the end of the run, so that its stack unwinds."""
         self._take_turn()
         if not self.has_ended:
             executors._threads_queues.pop(self.outer, None)  # type: ignore[attr-defined]  # Joined at the exit.
@@ -240,7 +240,7 @@ class SpawnedThread(ApplicationThread):
         try:
             self._await_end_of_turn()
         except BaseException:
-            if acquire(self._end_of_turn, True, LOOK_S):  # After Ctrl-C, the turn ends as usual.
+            if acquire(self._end_of_turn, True, LOOK_S):  # After Ctrl-C, the thread still runs until it yields.
                 self.is_active = False
                 self._bury_if_ended()
             else:
@@ -261,7 +261,7 @@ class SpawnedThread(ApplicationThread):
                 raise refusal
 
     def _abandon(self) -> None:
-        """Kill the process of a thread that keeps its turn. The thread stays active, so it gets no other turn."""
+        """Kill the process of a thread that never yields. The thread stays active, so it is not scheduled again."""
         self._is_abandoned = True
         self.process.end()
         if self.has_ended:
@@ -272,7 +272,8 @@ class SpawnedThread(ApplicationThread):
 
     def _bury_if_ended(self) -> None:
         if self.has_ended:
-            really(threading.Thread.join, self.outer)  # The finalizers of its thread-local values belong to its turn.
+            # Finalize its thread-local values while it is still the running thread.
+            really(threading.Thread.join, self.outer)
             del _THREADS[self.ident], self.run.threads[id(self.outer)]
             self.process.threads.remove(self)
             self.end.notify()

@@ -92,7 +92,10 @@ def _at_exit(
     *words: object,
     **options: object,
 ) -> object:
-    """Note a function for the exit of the instance. An import, and Python's own modules, mean the real exit."""
+    """Register an exit handler of the instance.
+
+    Handlers registered during an import or by the standard library belong to the real process.
+    """
     frame = sys._getframe(3)
     if frame.f_code.co_name == "<module>" or frame.f_globals["__name__"].partition(".")[0] in sys.stdlib_module_names:
         return real(call, *words, **options)

@@ -34,7 +34,7 @@ _ORDERS: Final = ("Manual failover user request accepted", "Forced failover user
 
 
 def _on_disk(node: Node, variable: str) -> int:
-    """Return the value of ``currentEpoch`` or ``lastVoteEpoch`` that surely outlasts a power cut."""
+    """Return the value of ``currentEpoch`` or ``lastVoteEpoch`` that is sure to survive a power failure."""
     found = re.search(rf" {variable} (\d+)", node.synced_nodes_conf())
     return int(found[1]) if found else 0
 
@@ -158,7 +158,7 @@ class Elections(Rule):
         if not _is_ordered(request):
             self.world.checker.failures.check_winner(node)
             if node.saves_nothing and not node.key_count:
-                return  # A cache that has lost all its copies goes on without data.
+                return  # A cache shard in which every node has lost its data continues empty.
             if self._lacks_data(node):
                 fail(f"{node} is elected without the data of its shard")
             self._check_age(node)

@@ -21,7 +21,7 @@ _HOLE: Final = re.compile(r"The append only file (?P<name>\S+) is damaged: .*got
 
 
 class Exits(Rule):
-    """The checker of exits. As a service manager does, it starts a process again that has ended for a reason."""
+    """Checks process exits. Like a service manager, it restarts a process that had a valid reason to exit."""
 
     def ended(self, node: Node) -> None:
         if node.process.exit_code in (0, -signal.SIGKILL):
@@ -33,7 +33,10 @@ class Exits(Rule):
         self.world.scheduler.after(RESTART_MS, lambda: None if node in self.world.away else node.start_when_down())
 
     def _removes_snapshot(self, node: Node, output: str) -> bool:
-        """Delete a snapshot that was damaged on its way. As in Redis, it gets its name before it is loaded."""
+        """Delete a snapshot that was corrupted in transit.
+
+        As in Redis, it is renamed into place before it is loaded.
+        """
         is_damaged = node.ip in self.world.bus.got_damaged_snapshot and "RDB CRC error" in output
         if is_damaged:
             node.disk.write(node.server.saving.path(), None)

@@ -26,7 +26,7 @@ _FAST_CLOCK: Final = 1.1
 
 
 class Failures(Rule):
-    """The checker of suspicions, and of the marks FAIL that follow from them."""
+    """Checks PFAIL flags, and the FAIL flags that follow from them."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

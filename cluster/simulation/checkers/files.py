@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 NO_PROMISE: Final = -1
-"""The floor of a file whose content the state history lacks."""
+"""The lower bound for a file whose content is not in the state history."""
 _SAVES: Final = ("Background saving started", "DB saved on disk")
 _FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
 _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
@@ -48,7 +48,7 @@ _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
 
 
 class Copy(NamedTuple):
-    """An operator's copy of a server's data files, with their floors."""
+    """An operator's copy of a server's data files, with their lower bounds."""
 
     files: dict[str, bytes]
     written: int
@@ -74,7 +74,7 @@ class LogFloors:
         self._unsynced: deque[tuple[int, int]] = deque()
         """The written states, as pairs of a file position and an index into the state history."""
         self._ends: list[tuple[str, int, int]] = []
-        """The last file and its size at each page that the latest process has written."""
+        """The last AOF file and its size, for each state that the latest process has written."""
         self._syncing_ms = 0
         """The last time at which a sync was seen running. With ``everysec``, writes wait for its end."""
 
@@ -112,7 +112,7 @@ class LogFloors:
             self.promise(page, is_synced=False)
 
     def before_start(self, edited: set[str]) -> None:
-        """Lower the floors for files that an operator has edited. He may have cut the end off the last one."""
+        """Reduce the lower bounds for files that an operator has edited, for example by truncating the last one."""
         if edited:
             sizes = {path: len(self._node.disk.read(path) or b"") for path in edited if len(edited) == 1}
             kept = [page for path, size, page in self._ends if 0 < size <= sizes.get(path, 0)]
@@ -134,14 +134,14 @@ class SnapshotFloor:
         self._node, self._state_history = node, state_history
         self.page = 0
         self.last_write = NO_PROMISE
-        """The page of the latest write that this process has acknowledged."""
+        """The state index of the latest write that this process has acknowledged."""
         self._begun: dict[int, int] = {}
-        """The page of each snapshot of this process, by its number."""
+        """The state index of each snapshot of this process, by snapshot number."""
         self._received: set[Inode] = set()
         """The files that have arrived from a master since the last complete load of one."""
         self._loads_file = False
         self._saving: tuple[object, int] = None, 0
-        """The last child that was seen, and the page that it saves."""
+        """The last child that was seen, and the index of the state that it saves."""
 
     def promise(self, page: int) -> None:
         self.page = max(self.page, page)
@@ -189,7 +189,10 @@ class SnapshotFloor:
             self.page = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._state_history.last_page
 
     def floor_at_start(self) -> int:
-        """Return the floor. A master's file that the server has not loaded has a state that the state history lacks."""
+        """Return the lower bound.
+
+        A snapshot that was received but not loaded has none: its state is not in the history.
+        """
         is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
         return NO_PROMISE if is_masters else self.page
 
@@ -204,7 +207,7 @@ class SnapshotFloor:
 
 
 class Files(Rule):
-    """The state histories and the floors of all servers."""
+    """The state histories and the lower bounds of all servers."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -215,7 +218,7 @@ class Files(Rule):
         """Whether each server has had a manifest before its latest start."""
         self._copies: dict[Node, Copy] = {}
         self._confirmable: dict[Item, int | None] = {}
-        """The page of each item's latest acknowledged write."""
+        """The state index of each item's latest acknowledged write."""
 
     def __getitem__(self, node: Node) -> StateHistory:
         if node not in self._state_histories:
@@ -243,7 +246,7 @@ class Files(Rule):
                 snapshot.page = copy.snapshot
 
     def _keeps_its_promise(self, copy: Copy, node: Node) -> bool:
-        """Return whether the operator has put back exactly this copy, and no slot has moved since he made it."""
+        """Return whether exactly this copy was restored, and no slot has migrated since it was made."""
         return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
     def copied(self, node: Node) -> None:
@@ -259,12 +262,12 @@ class Files(Rule):
             return
         loads_log = node.settings.appendonly and self._manifests[node]
         floor = log.written if loads_log else snapshot.floor_at_start()
-        # If the last process had no more than its files have promised, the start opens no window.
+        # If the files guarantee everything that the last process had, the restart opens no loss window.
         state_history.is_whole &= floor != NO_PROMISE and state_history.is_unchanged_since(floor)
         state_history.loaded(like=state_history.states[self._check_start(node, floor)])
 
     def _check_start(self, node: Node, floor: int) -> int:
-        """Check the data with which a server starts, and return its page, or 0 if that is unknown."""
+        """Check the data with which a server starts, and return its state index, or 0 if that is unknown."""
         state_history, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
         if floor == NO_PROMISE:
             for item, value in values.items():

@@ -85,7 +85,7 @@ class Indexes(Rule):
         elif self.world.checker.files.shows_data(node) and (lost := self._settled.difference(_indexes_of(node))):
             if has_later_write(node, self._counts):
                 self.world.fail(f"{node} has lost the index {min(lost)}, although it has later writes")
-            if node.is_master:  # Its replicas will copy it.
+            if node.is_master:  # Its replicas will sync from it.
                 self._settled -= lost
 
     def ended(self, node: Node) -> None:

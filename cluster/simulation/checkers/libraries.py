@@ -29,7 +29,7 @@ _CHANGE: Final = re.compile(rb"FUNCTION\r\n\$\d+\r\n(LOAD|RESTORE|DELETE|FLUSH)"
 
 
 class Settled(NamedTuple):
-    """The promise for one library."""
+    """The guaranteed state of one library."""
 
     codes: list[bytes | None]
     """The settled code, and those that clients have sent since. None: the library is deleted."""
@@ -76,7 +76,7 @@ class Libraries(Rule):
                 if node in settled.holders and self._has_later_write(node, settled):
                     self._fail(node, name, "although it has later writes")
                 settled.holders.discard(node)
-                if node.is_master:  # Its replicas will copy it.
+                if node.is_master:  # Its replicas will sync from it.
                     del self._settled[name]
 
     def _has_later_write(self, node: Node, settled: Settled) -> bool:

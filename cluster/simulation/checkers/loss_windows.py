@@ -100,7 +100,7 @@ AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     "failover": lambda change: change.has_complete_data and not change.was_agreed,
     # The master has started without its last writes, and yields to a replica.
     "yield": _is_yield,
-    # A cache has lost all its copies.
+    # Every node of a shard without persistence has lost its data.
     "lost cache": _is_lost_cache,
     # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
     "last resort": lambda change: change.checker.sentinels.choices.get(change.successor) == "last resort",
@@ -122,7 +122,7 @@ AT_START: Final[dict[str, Callable[[InvariantChecker, Node], bool]]] = {
 
 
 def window_of_succession(change: Succession) -> str | None:
-    """Return the window that a new master opens, or None if it must have every write."""
+    """Return the loss window that a new master opens, or None if it must have every write."""
     return next((name for name, applies in AT_SUCCESSION.items() if applies(change)), None)
 
 
@@ -149,5 +149,5 @@ def window_of_move(checker: InvariantChecker, slot: int, former: Node, successor
 
 
 def window_of_start(checker: InvariantChecker, node: Node) -> str | None:
-    """Return the window that the start of a master opens, or None if it must have every write."""
+    """Return the loss window that a master's restart opens, or None if it must have every write."""
     return next((name for name, applies in AT_START.items() if applies(checker, node)), None)

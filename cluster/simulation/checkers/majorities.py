@@ -57,13 +57,16 @@ class Majorities(Rule):
     # -- mode changes -----------------------------------------------------------------------------------
 
     def ordered(self, node: Node, mode: str) -> None:
-        """Note that an operator sends a mode to this node. Earlier promises of its shard end."""
+        """Record a request to change ``durable-writes`` on this node. It ends the shard's earlier guarantees."""
         self._open_orders.append((node, mode))
         for other in self.world.shard_of(node):
             self._promises.pop(other, None)
 
     def answered(self, node: Node, mode: str, *, is_ok: bool) -> None:
-        """Check the reply to a mode. Before an OK, all replicas that the master knows have stored the mode."""
+        """Check the reply to a mode change.
+
+        Before an OK, all replicas that the master knows must have stored the mode.
+        """
         self._open_orders.remove((node, mode))
         if not is_ok or mode == "no":
             return

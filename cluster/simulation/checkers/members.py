@@ -23,7 +23,7 @@ _TAKES_SLOTS: Final = "has lost its disk, and no replica has a copy"
 
 
 class Members(Rule):
-    """The checker of the nodes that have a list."""
+    """Checks the nodes that have ``cluster-members``."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -33,7 +33,7 @@ _OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
 
 @attrs.define
 class Arrival:
-    """One attempt at its target."""
+    """One migration attempt, as its target sees it."""
 
     target: Node
     libraries: dict[bytes, bytes]
@@ -147,7 +147,7 @@ class Migrations(Rule):
             self._compare_libraries(source, arrival)
 
     def _compare_items(self, source: Node, target: Node, entry: Entry) -> None:
-        """Compare the copies. Expiries and evictions during the switch do not reach the target."""
+        """Compare source and target. Expiries and evictions during the switch do not reach the target."""
         unix_ms = max(source.unix_ns(), target.unix_ns()) // 1_000_000
 
         def alive(value: Value) -> Value:
@@ -207,7 +207,7 @@ class Migrations(Rule):
 
 
 def _works_for(replica: Node, master: Node) -> bool:
-    """Return whether a replica is in sync, and its master has a link to it and no suspicion."""
+    """Return whether a replica is in sync, and its master is connected to it and does not suspect it."""
     if not replica.is_ready or replica.master is not master or not replica.replication.state.link_up:
         return False
     peer = master.state.nodes.get(replica.node_id)

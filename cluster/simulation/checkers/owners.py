@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Claim(NamedTuple):
-    """The role of a server at the last look. It stays after the end of the process."""
+    """The role of a server when it was last inspected. It is kept after the process ends."""
 
     version: object = None
     slots: frozenset[int] = frozenset()
@@ -32,7 +32,7 @@ class Claim(NamedTuple):
 
 
 class Owner(NamedTuple):
-    """The rightful master of a slot, and the time since which it is that."""
+    """The rightful master of a slot, and the time at which it took over."""
 
     node: Node
     since_ms: int
@@ -137,7 +137,7 @@ class Owners(Rule):
             self._note_claim(node, version)
 
     def _note_claim(self, node: Node, version: object) -> None:
-        """Note a change of a node's role or slots, and let the slots pass that it wins or gives up."""
+        """Record a change of a node's role or slots, and reassign the slots that it wins or gives up."""
         before = self._claims[node]
         is_promoted = node.is_master and not before.is_master
         rank = node.state.myself.config_epoch if node.in_cluster else self.world.now_ms if is_promoted else before.rank
@@ -179,7 +179,7 @@ class Owners(Rule):
             self._pass(slot, max(rivals, key=lambda node: self._claims[node].rank))
 
     def _pass(self, slot: int, successor: Node) -> None:
-        """Make a node the owner of a slot, and open the window that the change allows, if any."""
+        """Make a node the owner of a slot, and open the loss window that the change allows, if any."""
         checker, former = self.world.checker, self.of[slot].node if slot in self.of else None
         self.of[slot] = Owner(successor, self.world.now_ms)
         if former is None:

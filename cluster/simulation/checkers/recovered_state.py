@@ -21,18 +21,18 @@ if TYPE_CHECKING:
 
 @attrs.define
 class Member:
-    """The facts about one member, at the last look."""
+    """The state of one member when it was last inspected."""
 
     memory: LogIntegrity = LogIntegrity.INTACT
     page: int = 0
     promised_until_ms: int = 0
     """Each acknowledgement extends the member's promise to vote for no other master."""
     acknowledged_page: int = 0
-    """The last page of its state history that surely precedes an acknowledgement."""
+    """The index of the last state in its history that is known to precede an acknowledgement."""
 
 
 class RecoveredState(Rule):
-    """The checker of the members' starts."""
+    """Checks the data with which members of durable shards restart."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

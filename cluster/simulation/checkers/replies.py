@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class Window(NamedTuple):
-    """An open window, with the value that it leaves and the version of that value."""
+    """An open loss window, with the value that the item may fall back to and that value's version."""
 
     name: str
     value: Value
@@ -60,7 +60,7 @@ class Record:
     """
 
     def window_of(self, line: Line) -> Window | None:
-        """Return the window of a line, unless it goes back behind a committed value."""
+        """Return the loss window of a branch, unless it would roll back a committed value."""
         return line.window if line.window and line.window.version >= self.committed else None
 
 
@@ -92,7 +92,7 @@ class Replies(Rule):
         self._unix_ms_max = 0
 
     def _line(self, item: Item, node: Node) -> Line:
-        """Return the node's side line, or else the line of the rightful master."""
+        """Return the node's divergent branch, or else the branch of the rightful master."""
         record = self._records[item]
         return record.sides.get(node, record.main)
 
@@ -111,7 +111,7 @@ class Replies(Rule):
     # -- reads ------------------------------------------------------------------------------------------
 
     def read(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
-        """Check the value that a master has shown to the item's client."""
+        """Check the value that a master has returned to the item's client."""
         line = self._line(item, node)
         if value not in self._as_seen(line.values, node, sent_ms):
             window = self._records[item].window_of(line)
@@ -123,7 +123,7 @@ class Replies(Rule):
         self._report_commit(item, node, value, sent_ms)
 
     def shown(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
-        """Check the value that any node has shown to another client, perhaps during a write."""
+        """Check the value that any node has returned to another client, possibly during a write."""
         if value not in with_absence(item.history):
             self.world.fail(f"{node} shows {item} as {short(value)}, which no client has written")
         line = self._line(item, node)
@@ -147,7 +147,7 @@ class Replies(Rule):
         self._unix_ms_max = max([self._unix_ms_max, *(node.unix_ns() // 1_000_000 for node in self.world.nodes)])
 
     def _confirm(self, item: Item, node: Node, value: Value) -> None:
-        """Make a value the only one of its line, and close the window."""
+        """Make a value the only possible one on its branch, and close the loss window."""
         record, line = self._records[item], self._line(item, node)
         line.values, line.window = [value], None
         item.note(value)
@@ -155,7 +155,7 @@ class Replies(Rule):
             record.committed = len(item.history) - 1
 
     def _commits(self, item: Item, node: Node) -> bool:
-        """Return whether a reply of this node promises that the value stays."""
+        """Return whether a reply from this node guarantees that the value is durable."""
         return _waits_for_majority(item, node) and self._records[item].before_takeover is None
 
     def _report_commit(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
@@ -204,7 +204,7 @@ class Replies(Rule):
     # -- operators --------------------------------------------------------------------------------------
 
     def expect(self, item: Item, values: list[Value]) -> None:
-        """Expect one of these values and no other, because an operator replaces the item. Its client must rest."""
+        """Expect only these values, because an operator replaces the item. Its client must be idle."""
         self._records[item] = Record(Line(list(values)))
         for value in values:
             item.note(value)
@@ -215,25 +215,25 @@ class Replies(Rule):
         for value in values:
             item.note(value)
 
-    # -- windows and side lines -------------------------------------------------------------------------
+    # -- loss windows and divergent branches ------------------------------------------------------------
 
     def open_window(self, item: Item, name: str, value: Value, version: int) -> None:
         """Let the rightful master show an older value, unless a later one is committed."""
         self._records[item].main.window = Window(name, value, version)
 
     def leave_side_line(self, item: Item, node: Node) -> None:
-        """Let a master that was replaced go on with what it has."""
+        """Fork a divergent branch for a replaced master, starting from the currently possible values."""
         record = self._records[item]
         if not self._commits(item, node):
             record.sides.setdefault(node, Line(self.possible(item)))
 
     def begin_side_line(self, item: Item, node: Node) -> None:
-        """Let a master that is not the rightful one begin with what it has."""
+        """Start a divergent branch for a stale master, from the value in its memory."""
         if not self._commits(item, node):
             self._records[item].sides[node] = Line([item.value_on(node)])
 
     def adopt_side_line(self, item: Item, node: Node, window: str) -> None:
-        """Make the side line of a node the main line."""
+        """Make a node's divergent branch the main branch."""
         record = self._records[item]
         if (line := record.sides.pop(node, None)) is not None:
             self.lost[window] += line.values != record.main.values
@@ -256,7 +256,7 @@ class Replies(Rule):
         return item.history[self._records[item].before_takeover or 0]
 
     def on_log(self, node: Node, text: str) -> None:
-        """End the promises of a shard in which a node takes over."""
+        """End the durability guarantee of a shard in which a node takes over."""
         if text.startswith(TAKEOVERS):
             self.had_takeover = True
             for item in self.items_of_shard(node):
@@ -293,6 +293,6 @@ def _proves_last_write(item: Item, line: Line, value: Value) -> bool:
 
 
 def _waits_for_majority(item: Item, node: Node) -> bool:
-    """Return whether this node gives the item's client the promise of durable writes."""
+    """Return whether this node guarantees durable writes to the item's client."""
     mode = node.shard.shard_config.mode if node.is_durable else "no"
     return mode == "yes" or (mode == "on-request" and item.asks_for_durability)

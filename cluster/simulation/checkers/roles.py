@@ -28,7 +28,7 @@ _MIGRATES: Final = "Migrating to orphaned master"
 
 @attrs.define(eq=False)
 class Role:
-    """The facts about one server."""
+    """The recorded role of one server."""
 
     shard: object = attrs.field(factory=object)
     """A token that a replica takes over from its master."""
@@ -72,7 +72,7 @@ class Roles(Rule):
         return self.world.now_ms - self[node].planned_ms <= ORDER_MS and not self.is_forced(node)
 
     def started(self, node: Node) -> None:
-        # An empty node with a list returns to the shard of its former self.
+        # An empty node with cluster-members rejoins the shard of the node that it replaces.
         is_alone = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
         has_keys = node.key_count > 0
         self._roles[node] = Role(object() if is_alone else self[node].shard, node.is_master or has_keys, has_keys)

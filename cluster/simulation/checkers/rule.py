@@ -60,7 +60,7 @@ class Rule:
         """Called when a master acknowledges a write."""
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
-        """Called when a member of a durable shard shows or acknowledges a value, to a client that has its promise."""
+        """Called when a member of a durable shard returns or acknowledges a value under the durability guarantee."""
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         """Called with the reply to the WAIT or WAITAOF that follows a write."""

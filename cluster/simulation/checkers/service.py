@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Service(Rule):
-    """The checker of the writes that a master accepts although it is cut off or replaced."""
+    """Checks the writes that a master accepts while it is partitioned or already replaced."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -69,7 +69,7 @@ class Service(Rule):
     def _check_time(self, node: Node, warned_for_ms: int) -> None:
         timeout_ms = node.settings.cluster_node_timeout
         late_ms = max(self.world.bus.late_ms.values(), default=0)
-        # A master does not notice that it has stood still for less than a node timeout.
+        # A master does not notice a pause shorter than the node timeout.
         unnoticed_ms = timeout_ms if node.resumed_ms > self._warned_ms[node] else 0
         if warned_for_ms > timeout_ms * 3 // 2 + self.world.checker.reach.news_ms + late_ms + unnoticed_ms:
             self.world.fail(f"{node} accepts a write {warned_for_ms} ms after it was cut off or replaced")

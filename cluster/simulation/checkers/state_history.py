@@ -42,7 +42,7 @@ def has_later_write(node: Node, counts: Versions) -> bool:
 
 
 class StateHistory:
-    """The states of one server. The index of a state is its *page*."""
+    """The successive states of one server's data."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -64,7 +64,7 @@ class StateHistory:
 
     @property
     def values(self) -> dict[Item, Value]:
-        """The values in memory, at the last look."""
+        """The values in memory when they were last read."""
         return self.states[-1].values
 
     # -- writing ----------------------------------------------------------------------------------------
@@ -107,7 +107,7 @@ class StateHistory:
     # -- reading ----------------------------------------------------------------------------------------
 
     def page_of_write(self, item: Item, sent_ms: int) -> int | None:
-        """Return the page at which the latest write has changed an item, or None if the item shows no such change."""
+        """Return the index of the state in which the latest write changed an item, or None if it changed nothing."""
         self.read_memory()
         page, value = self.last_page, self.values.get(item)
         while not self.states[page].is_loaded and self.states[page - 1].values.get(item) == value:
@@ -116,12 +116,12 @@ class StateHistory:
         return page if value == item.history[-1] and not state.is_loaded and state.at_ms >= sent_ms else None
 
     def has_expired_at(self, item: Item, page: int) -> bool:
-        """Return whether the item vanishes at this page, and its expiry time has passed."""
+        """Return whether the item disappears in this state, and its expiry time has passed."""
         before, unix_ms = self.states[page - 1].values.get(item), self._node.unix_ns() // 1_000_000
         return item not in self.states[page].values and type(before) is Expiring and before.unix_ms <= unix_ms
 
     def page_of_arrival(self, versions: Versions) -> int:
-        """Return the page from which the present data set has had these versions, or later ones."""
+        """Return the index of the state since which the current data set has had these versions, or later ones."""
         self.read_memory()
         since = {item: with_absence(item.history[version:]) for item, version in versions.items()}
         page = self.last_page
@@ -135,9 +135,9 @@ class StateHistory:
         return all(state.values == self.values for state in self.states[page:])
 
     def find_loaded(self, pages: range) -> int | None:
-        """Return the first of these pages that has the data which a start has loaded, or has it on the way.
+        """Return the first of these indexes whose state, or the transition to it, matches the loaded data.
 
-        A start deletes the items of other shards, and may drop expired ones.
+        At startup a node deletes the items of other shards, and may drop expired ones.
         """
         node, libraries = self._node, libraries_of(self._node)
         values = {item: item.value_on(node) for item in node.world.clients.items if _is_own(node, item.slot)}

@@ -70,7 +70,10 @@ def _log_files(node: Node) -> list[Inode]:
 
 
 def _is_synced(node: Node, path: str, size_bytes: int | None = None) -> bool:
-    """Return whether a power cut leaves so many bytes of a file, or all. The disk may still have an end that is cut."""
+    """Return whether this many bytes of a file, or all, survive a power failure.
+
+    The disk may still hold a truncated tail.
+    """
     file, synced = node.disk.inode_at(path), node.disk.read(path, is_synced=True)
     if file is None or synced is None:
         return False
@@ -88,7 +91,7 @@ class End(NamedTuple):
 
 @attrs.define
 class Watch:
-    """The checker's notes on one process."""
+    """The checker's state for one process."""
 
     has_old_hole: bool = False
     checked: object = None
@@ -138,7 +141,7 @@ class Syncs(Rule):
         elif facts != watch.checked or (watch.unsynced and aof.has_synced(watch.unsynced[0].position)):
             self._check_log(node, watch.unsynced)
         has_new_snapshot = watch.snapshot != saver.file_on_disk
-        # A later save, or the master's copy, may have replaced the file, and has promised nothing yet.
+        # A later save or a full sync may have replaced the file, and guarantees nothing yet.
         may_be_replaced = saver.file_on_disk != saver.files_begun or node.replication.state.transfer is not None
         if has_new_snapshot and not may_be_replaced:
             self._check_snapshot(node)
@@ -161,7 +164,7 @@ class Syncs(Rule):
                 self.world.fail(f"the manifest of {node} names {path}, which is missing")
 
     def _check_log(self, node: Node, unsynced: deque[End]) -> None:
-        """Note the present end of the file. Fail unless the disk has the last end that the server takes for synced."""
+        """Record the current end of the AOF. Fail unless all that the server considers synced is on disk."""
         aof, paths = node.server.aof, log_paths(node)
         file = node.process.files.file(aof.descriptor).inode
         self._check_names(node)
@@ -192,7 +195,7 @@ class Syncs(Rule):
             self.world.fail(f"{node} takes its snapshot for saved, but a power cut can lose it")
 
     def _check_time(self, node: Node, watch: Watch) -> None:
-        """Fail if a write waits too long for its sync. Each hindrance lets the time begin again."""
+        """Fail if a write waits too long for its fsync. Anything that hinders the fsync restarts the timer."""
         aof, now_ms = node.server.aof, self.world.now_ms
         must_sync = aof.state is AofState.ON and promises_syncs(node)
         is_hindered = watch.was_busy or node.resumed_ms > watch.position_ms or not aof.last_write_ok
@@ -204,7 +207,7 @@ class Syncs(Rule):
     # -- the replies ------------------------------------------------------------------------------------
 
     def _replies_now(self, node: Node) -> bool:
-        """Return whether the reply leaves the server at this moment, in the pass that has written the file."""
+        """Return whether the reply is sent now, in the event-loop iteration that has written the file."""
         return node.process.running is not None and not node.is_durable and self._keeps_log(node)
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:

@@ -23,7 +23,7 @@ _JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|l
 
 
 class Member(NamedTuple):
-    """The state of a member after its last pass. A line of its log comes only after the change that it reports."""
+    """A member's state after its last event-loop iteration. A log line only follows the change that it reports."""
 
     shard_config: ShardConfig
     has_data: bool

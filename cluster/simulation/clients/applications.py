@@ -37,7 +37,7 @@ class Applications:
 
     @property
     def pause_ms_max(self) -> int:
-        """The longest pause between two turns of a client, at present."""
+        """The current maximum pause between two operations of a client."""
         is_hurried = self._world.now_ms < self._hurry_until_ms
         return min(self._short_pause_ms_max, self.usual_pause_ms_max) if is_hurried else self.usual_pause_ms_max
 

@@ -68,7 +68,7 @@ class Client:
         self._wander()
 
     def wake(self, pause_ms: int = 0) -> None:
-        """Begin the next turn after this pause instead of the planned one, unless a turn is under way."""
+        """Reschedule the next operation to start after this pause, unless one is in progress."""
         self._plans += 1
         plan = self._plans
 

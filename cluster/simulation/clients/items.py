@@ -47,7 +47,7 @@ class About(int):
 
 @attrs.frozen(eq=False)
 class Unknown:  # noqa: PLW1641 - No set holds such a value.
-    """The same for any other value, or part of a value, that the server chooses. It equals each that passes a test."""
+    """A value, or part of one, that the server chooses. It compares equal to any value that passes a predicate."""
 
     test: Callable[[Value], bool] = attrs.field(repr=False)
 

@@ -28,7 +28,7 @@ _MANY_SHARE: Final = 0.1
 
 
 class Turn(NamedTuple):
-    """The facts from which a workload makes its next write."""
+    """The inputs from which a workload generates its next write."""
 
     key: bytes
     value: Value

@@ -70,7 +70,7 @@ class Bus:
                     end.late_ms = self._world.rng.randint(0, late_ms_max)
 
     def repair(self) -> None:
-        """End all delays, doubles and damages."""
+        """Stop delaying, duplicating and corrupting messages."""
         self.duplicated_percent, self.late_ms = 0, {}
         self.damages_snapshot_to.clear()
         if self.uneven_ms:

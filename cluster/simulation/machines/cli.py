@@ -102,7 +102,7 @@ class Cli(Host):
         return text in "\n".join(self.lines)
 
     def beside(self, machine: Host | None = None) -> Cli:
-        """Return a second tool that works with the files of this machine, or of another one."""
+        """Return a second CLI that works with the files of this machine, or of another one."""
         second = Cli(self.world, f"{(machine or self).name}+")
         second.disk = (machine or self).disk
         return second

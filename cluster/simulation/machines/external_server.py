@@ -20,7 +20,7 @@ _PLAIN: Final[Configuration] = {
 
 
 class ExternalServer(Node):
-    """A running server that saves nothing. No step names it, and no rule hears of it."""
+    """A running server without persistence, invisible to script steps and checkers."""
 
     def __init__(self, world: World, *, in_cluster: bool = False, snapshot: bytes | None = None) -> None:
         number = len(world.network.hosts)

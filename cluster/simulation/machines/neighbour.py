@@ -11,9 +11,10 @@ _NOWHERE: Final = "10.9.255.255"
 
 
 class Neighbour(Node):
-    """A running node at the entry of ``twin``. No step names it, and no rule hears of it.
+    """A node of another deployment, with the same ``cluster-members`` entry as ``twin``.
 
-    The name of ``stale`` leads it to that node of the world. Its other names lead nowhere.
+    Script steps and checkers do not see it. For this node, the host name of ``stale`` resolves to that node of the
+    simulated cluster, and the other names lead to no node.
     """
 
     def __init__(self, twin: Node, stale: Node) -> None:

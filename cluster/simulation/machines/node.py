@@ -92,7 +92,7 @@ class Node(Host):
 
     @property
     def checker(self) -> Rule:
-        """The checker that hears of this machine."""
+        """The checker that receives this machine's events."""
         return self.world.checker
 
     # -- the process ----------------------------------------------------------------------------------
@@ -224,14 +224,14 @@ class Node(Host):
     # -- the disk -------------------------------------------------------------------------------------
 
     def repair_disk(self) -> None:
-        """End a failure of the disk, its lack of room and its slowness."""
+        """Clear all disk faults: errors, lack of space and latency."""
         if self.has_bad_disk:
             self._save_again()
         self.disk.is_failing, self.disk.free_bytes, self.disk.sync_ms = False, None, 0
         self.failing_calls.planned.clear()
 
     def _save_again(self) -> None:
-        """Order BGSAVE soon if the last one has failed. As in Redis, MISCONF lasts until a snapshot succeeds."""
+        """Send BGSAVE soon if the last one has failed. As in Redis, MISCONF lasts until a snapshot succeeds."""
 
         def look() -> None:
             is_sound = not self.disk.is_failing and self.disk.free_bytes is None
@@ -308,7 +308,7 @@ class Node(Host):
         return sum(map(len, self.server.keyspace.databases))
 
     def claims(self, slot: int) -> bool:
-        """Return whether this node takes itself for the master of a slot."""
+        """Return whether this node considers itself the master of a slot."""
         return self.is_master and (not self.in_cluster or self.state.owners[slot] is self.state.myself)
 
     def serves(self, slot: int) -> bool:
@@ -352,7 +352,7 @@ class Node(Host):
 
     @property
     def is_durable(self) -> bool:
-        """True if the latest process takes its shard for durable."""
+        """True if the latest process considers its shard durable."""
         return self.in_cluster and self.shard.is_active
 
     @property

@@ -139,9 +139,9 @@ def take_advice(world: World, _nodes: list[Node]) -> None:
 
 
 def call_operator(world: World, _nodes: list[Node]) -> None:
-    """Let the next wait for a converged world begin with that advice.
+    """Follow that advice at the start of the next wait for convergence.
 
-    A disruptive fault can take this step in the background.
+    A disruptive fault can run this step in the background.
     """
     world.remedy = lambda: repair(world)
 

@@ -103,7 +103,7 @@ class Backup(Job):
         return "backup", self.contact(), self._directory, *self._options
 
     def watch(self) -> None:
-        """Note each moment. If a node forks between two of them, its snapshot can have values of both."""
+        """Record each state of the data. If a node forks between two states, its snapshot can have values of both."""
         if (changes := changes_in(self.world)) != self._changes:
             children = {(node, pid) for node in self.world.nodes if node.is_running for pid in node.process.children}
             has_forked = bool(children - self._children)
@@ -114,14 +114,14 @@ class Backup(Job):
             self._moments.append(moment)
 
     def _present_values(self, item: Item) -> list[Value]:
-        """Return the item's value on its rightful master, and on others that take themselves for that."""
+        """Return the item's value on its rightful master, and on other nodes that claim its slot."""
         world, files = self.world, self.world.checker.files
         holders = [owner_of(world, item.slot), *importers_of(world, item.slot)]
         whole = joined(item, [files[node].values.get(item) for node in holders])
         return [whole, *(files[node].values.get(item) for node in world.nodes if node.claims(item.slot))]
 
     def has_succeeded(self) -> bool:
-        """Count a backup that has only spared fuller ones."""
+        """Also accept a run whose only complaint is that it retained older backups with more keys."""
         return self.cli.status == 0 or (self.cli.status == 1 and self.cli.has_printed("The new backup is saved"))
 
     def ended(self, *, has_succeeded: bool) -> None:
@@ -239,7 +239,7 @@ def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all")
 
 
 def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:
-    """Let a restore stand still after it has printed a text, while cron runs ``backup --keep 1`` on its machine."""
+    """Pause a restore after it has printed a text, while cron runs ``backup --keep 1`` on its machine."""
     cli = world.cli
     yield Wait(PATIENCE_MS, lambda: cli.is_running and cli.has_printed("Keys: ") and cli.has_printed(text))
     if cli.is_running and cli.has_printed("Keys: ") and cli.last_backup is not None:

@@ -152,7 +152,7 @@ class Writer:
             node.process.run_now()
 
     def write_at_source(self, source: Node, request: bytes, *, creates: bool) -> Content:
-        """Change the value or only the expiry time of a key on a server beside the world. Return the new values."""
+        """Change the value or only the expiry time of a key on an external server. Return the new values."""
         world, rng = self._world, self._world.rng
         items = [new_key(world, slot) for slot in world.slots[:1] if creates and source.serves(slot)]
         commands = [_setting(world, item)[0] for item in items]

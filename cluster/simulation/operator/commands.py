@@ -24,7 +24,7 @@ def cli(world: World, _nodes: list[Node], *words: int | str) -> Iterator[Wait]:
 
 
 def colleague(world: World, _nodes: list[Node], *words: int | str) -> Iterator[Wait]:
-    """Do the same as a second operator, so that an operation can use the CLI meanwhile."""
+    """Run a command as a second operator, so that an operation can use the CLI concurrently."""
     return _run(world.cli.beside(), words)
 
 

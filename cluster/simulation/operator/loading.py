@@ -63,7 +63,7 @@ def content_of(world: World, servers: Iterable[Node]) -> Content:
 
 
 def changes_in(world: World) -> object:
-    """Return something cheap that differs after each change of an item or of an owner."""
+    """Return a cheap fingerprint that changes whenever an item or a slot owner does."""
     return [world.checker.files[node].versions for node in world.nodes], dict(world.checker.owners.of)
 
 

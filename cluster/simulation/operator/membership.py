@@ -34,9 +34,9 @@ def _knowers(nodes: list[Node], node_id: str) -> list[Node]:
 
 
 class Change(Job):
-    """A job with *guests*: nodes that join or leave.
+    """A job in which nodes (``guests``) join or leave.
 
-    A failed run leaves them halfway, and no converged world needs them.
+    A failed run can leave them halfway, so convergence does not depend on them.
     """
 
     def __init__(self, world: World, *guests: Node) -> None:
@@ -56,12 +56,12 @@ class Change(Job):
             self.world.run(POLL_MS)
 
     def _is_joining(self, node: Node) -> bool:
-        """Return whether a guest has met the cluster, and has yet to hear of some slots. ``check`` fails meanwhile."""
+        """Return whether a joining node has met the cluster but lacks some slot owners. ``check`` fails meanwhile."""
         is_up = node in self.world.present and node.is_ready and len(node.state.nodes) > 1
         return is_up and bool(_knowers(self.world.present, node.node_id)) and None in node.state.owners
 
     def _sort_guests(self) -> None:
-        """Count the guests without slots as away, for as long as the cluster recovers."""
+        """Treat joining and leaving nodes without slots as absent while the cluster recovers."""
         world = self.world
         halfway = [node for node in self._guests if self._is_recovering and node in world.nodes]
         world.away[:] = [node for node in world.away if node not in self._guests]
@@ -140,7 +140,7 @@ class Removal(Change):
 
 
 class DelNode(Removal):
-    """``del-node``, as the page "Remove a node" has it."""
+    """``del-node``, following the manual's procedure."""
 
     def __init__(self, world: World, old: Node, options: Words) -> None:
         super().__init__(world, old)
@@ -190,7 +190,7 @@ class HandOver(Removal):
 
 
 class Shrink(Change):
-    """``shrink`` for members of the list, as the page "Shrink a cluster" has it."""
+    """``shrink`` for nodes of ``cluster-members``, following the manual's procedure."""
 
     def __init__(self, world: World, leaving: list[Node]) -> None:
         super().__init__(world, *leaving)
@@ -226,7 +226,7 @@ def shrink(world: World, nodes: list[Node]) -> None:
 
 
 def _renew_lists(world: World) -> None:
-    """Give each node the list of the present machines, in its file and at once."""
+    """Set each node's ``cluster-members`` to the current machines, at run time and in its file."""
     entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
     for node in world.nodes:
         node.directives["cluster_members"] = entries
@@ -234,7 +234,7 @@ def _renew_lists(world: World) -> None:
 
 
 def grow(world: World, _nodes: list[Node]) -> None:
-    """Lengthen the list by the members of one shard, and start them. They get the name ``grown``."""
+    """Add one shard's nodes to ``cluster-members``, and start them. They get the name ``grown``."""
     models = world.nodes[: int(world.nodes[0].directives["cluster_replicas"]) + 1]
     world.names["grown"] = [world.new_node(**model.directives) for model in models]
     world.network.names |= {node.name: node.ip for node in world.names["grown"]}

@@ -17,7 +17,7 @@ _EXIT_MS: Final = 100
 
 
 def _is_back(world: World, node: Node) -> bool:
-    """Return whether the page lets the operator go on with the next node."""
+    """Return whether the manual lets the operator continue with the next node."""
     if not node.is_ready or not node.is_awake:
         return False
     is_linked = node.is_master or field_of(node, "master_link_status") == "up"
@@ -70,7 +70,7 @@ class Shutdown(Job):
         if not self.is_troubled and self.cli.has_printed("No node was stopped") and running != world.present:
             world.fail(f"shutdown has refused, but only {running} still run")
         for node in running if self.cli.status != 1 else ():
-            node.order("CLIENT", "UNPAUSE")  # The pause of a killed tool would last for 30 seconds.
+            node.order("CLIENT", "UNPAUSE")  # The write pause left by a killed CLI would last for 30 seconds.
         for node in world.rng.sample(world.present, len(world.present)):
             node.start_when_down()
             world.run(world.rng.choice((0, 100)))

@@ -28,7 +28,10 @@ def _open_slots(nodes: list[Node]) -> str:
 
 
 def _save_moved_keys(world: World) -> None:
-    """Bring a key-by-key migration into the files. As in Redis, a start from older files brings its keys back."""
+    """Persist the result of a key-by-key migration.
+
+    As in Redis, a restart from older files brings the moved keys back.
+    """
     for node in world.present:
         if not node.settings.appendonly and node.settings.save:
             world.run_until(lambda: node.order("SAVE"))  # noqa: B023
@@ -176,9 +179,10 @@ def _leave_copies(world: World, slot: int, source: Node, target: Node) -> None:
 
 
 def abandon_move(world: World, nodes: list[Node], orders: int, copies: str = "") -> None:
-    """Move a slot by hand, and stop after 1: IMPORTING, 2: MIGRATING, 3 and more: a key with each further order.
+    """Migrate a slot by hand, and stop after a number of commands.
 
-    The target is the named master or any other. With the word ``copies``, some keys are on both nodes.
+    The first is IMPORTING, the second MIGRATING, and each further one moves a key. The target is the named master or
+    any other. With the word ``copies``, some keys are on both nodes.
     """
     if move := _ordinary_move(world):
         slot, source, target = *move[:2], nodes[0] if nodes else move[2]

@@ -17,7 +17,7 @@ _WORD: Final = re.compile(r"[\w:{}-]+")
 
 
 class Anomaly(NamedTuple):
-    """One such request."""
+    """A request that may explain a failure."""
 
     kind: _Kind
     at_ms: int
@@ -34,7 +34,7 @@ class Anomaly(NamedTuple):
 
 
 def find_suspects(versions: Versions, requests: Iterable[Request]) -> list[Anomaly]:
-    """Return all suspects in the order of time. A request with several keys counts once for each kind."""
+    """Return all anomalies in chronological order. A request with several keys counts once for each kind."""
     found = [*_stale_reads(versions), *_doubled_writes(versions, requests)]
     for key in versions.of:
         found += _lost_writes(versions, key)
@@ -50,7 +50,7 @@ def _quoted(request: Request) -> str:
 
 
 def _lost_writes(versions: Versions, key: Key) -> Iterator[Anomaly]:
-    """Yield the acknowledged writes whose version the key's last master does not continue."""
+    """Yield the acknowledged writes that are not ancestors of the key's version on its last master."""
     line = list(versions.last_of(key).line())[::-1]
     places = {version: place for place, version in enumerate(line)}
     for write in versions.writes_to(key):
@@ -145,7 +145,7 @@ def names_key(failure: str, key: str) -> bool:
 
 
 def most_relevant(suspects: Iterable[Anomaly], failure: str) -> Anomaly | None:
-    """Return the suspect that fits a failure best: by its key, then by its values, its kind and its effect."""
+    """Return the anomaly that best matches a failure: by its key, then by its values, its kind and its effect."""
     words = set(_WORD.findall(failure))
 
     def weight(suspect: Anomaly) -> tuple[object, ...]:

@@ -36,7 +36,7 @@ _LINES: Final = (Kind.STEP, Kind.FAILURE, Kind.LOG)
 
 
 class Opening(NamedTuple):
-    """The place at which a page opens: an event, and the time that is visible around it."""
+    """The initial view of the trace viewer: an event, and the time span around it."""
 
     event: Event | None
     before_ms: int = 600
@@ -85,7 +85,7 @@ def _opening_of_failure(recording: Recording, suspects: list[Anomaly], failure: 
             return _opening_at(recording, suspect)
         last = recording.requests[-1:] or recording.events[-1:] or [None]
         return Opening(last[0], 2400, 600, "This is the end of the run. The recording has found no suspect.")
-    # The checker names its item. A suspect with another key has nothing to do with its finding.
+    # The checker names its item, so anomalies of other keys are unrelated to the failure.
     named = [suspect for suspect in suspects if suspect.kind != "stale" and names_key(verdict.text, suspect.key)]
     if named:
         return _opening_at(recording, named[-1])
@@ -112,7 +112,7 @@ def _opening_at(recording: Recording, suspect: Anomaly) -> Opening:
 
 
 class _Texts(dict[str, int]):
-    """The numbers of all texts. Most texts of a run come many times."""
+    """A table of interned strings. Most strings of a run occur many times."""
 
     def __missing__(self, text: str) -> int:
         return self.setdefault(text, len(self))

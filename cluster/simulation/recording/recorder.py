@@ -43,7 +43,7 @@ class Direction:
 
 
 class Recording:
-    """All that a page shows of one run."""
+    """Everything that the trace viewer shows of one run."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -79,7 +79,7 @@ class Recording:
         return find_suspects(self.versions, self.requests)
 
     def close(self) -> None:
-        """Take a last look, and stop listening. The world calls this before it ends its processes."""
+        """Sample the state once more, and stop recording. The world calls this before it ends its processes."""
         self._last_suspects = self.suspects()
         self.world.recording = self.world.network.tap = None
         self._directions.clear()
@@ -87,7 +87,7 @@ class Recording:
     # -- machines ---------------------------------------------------------------------------------------
 
     def note(self, who: str, text: str) -> None:
-        """Hear a line of the trace."""
+        """Record a line of the trace."""
         self._catch_up()
         self.passwords.note_line(text)
         first, _, rest = text.partition(" ")
@@ -113,7 +113,10 @@ class Recording:
             self.versions.look_again(node)
 
     def _catch_up(self) -> None:
-        """Look once in each millisecond in which something happens. A step acts after its line, without a hook."""
+        """Sample the state once in each active millisecond.
+
+        A step takes effect after its trace line, and has no hook.
+        """
         if self._looked_ms != (now_ms := self.now_ms):
             self._looked_ms, step_ms, self._step_ms = now_ms, self._step_ms, None
             self._look(now_ms if step_ms is None else step_ms)
@@ -177,7 +180,7 @@ class Recording:
         self.requests.append(request)
 
     def take_front(self, passed_on: Request) -> Request | None:
-        """Return the client's request that a replica passes on, or None for one of the replica's own."""
+        """Return the client request that a replica is proxying, or None for a request of the replica itself."""
         fronts = self.fronts[passed_on.lane]
         front = next((each for each in reversed(fronts) if each.digest == passed_on.digest), None)
         if front is not None:

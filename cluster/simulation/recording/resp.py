@@ -45,7 +45,7 @@ class Reader:
         self._buffer += data
         while self._buffer and not self.is_lost:
             self._at = 0
-            if self._buffer[0] in b"\r\n":  # Masters and replicas send empty lines as signs of life.
+            if self._buffer[0] in b"\r\n":  # Masters and replicas send empty lines as keepalives.
                 del self._buffer[0]
                 continue
             try:

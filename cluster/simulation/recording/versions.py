@@ -106,7 +106,7 @@ class Version:
         return not write.is_void or all(each.is_void or each.is_refused for each in self.writes)
 
     def line(self) -> Iterator[Version]:
-        """Yield this version and all from which it comes."""
+        """Yield this version and its ancestors."""
         version: Version | None = self
         while version is not None:
             yield version
@@ -293,7 +293,7 @@ def _surely_has(node: Node, version: Version) -> bool:
 
 
 def _possible_origins(versions: list[Version], node: Node) -> list[Version]:
-    """Return the last version that a node surely has, and all that come from it. Without one, return all."""
+    """Return the last version that a node is known to have, and its descendants. Without one, return all versions."""
     sure = next((version for version in reversed(versions) if _surely_has(node, version)), None)
     if sure is None:
         return versions

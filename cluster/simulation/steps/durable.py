@@ -41,7 +41,10 @@ def switch(node: Node, mode: str) -> None:
 
 
 def _seeks_its_place(node: Node) -> bool:
-    """Return whether a node of a list is empty. After CLUSTER MEET it would be a new master, and replace no node."""
+    """Return whether a node with ``cluster-members`` is empty.
+
+    After CLUSTER MEET it would join as a new master instead of replacing a node.
+    """
     return node.server.bootstrap is not None and node.server.bootstrap.engine.stage is Stage.EMPTY
 
 
@@ -122,7 +125,10 @@ def misspell(replica: Node, word: str) -> None:
 
 
 def forge_acks(world: World, nodes: list[Node], duration_ms: int) -> Iterator[Wait]:
-    """Let a replica's link acknowledge its master's marks for the other members. A master must believe its own name."""
+    """Forge acknowledgements of log markers from other members on a replica's link.
+
+    The master must count only those of the replica itself.
+    """
     impostor, master = nodes[0], nodes[0].master
     links = [end for end in impostor.endpoints if end.port == PORT and end.is_outbound]
     others = [node_id for node_id in master.shard.shard_config.members[1:] if node_id != impostor.node_id]
@@ -138,7 +144,7 @@ def forge_acks(world: World, nodes: list[Node], duration_ms: int) -> Iterator[Wa
 
 
 def expect_commits(world: World, nodes: list[Node], within_ms: int = HEARTBEAT_MS) -> None:
-    """Fail unless one of the nodes serves as the master within the time, and a majority acknowledges a new mark."""
+    """Fail unless one of the nodes serves as master within the time, and a majority acknowledges a new log marker."""
     begin_ms = {node: node.now_ms for node in nodes}
 
     def commits(node: Node) -> bool:

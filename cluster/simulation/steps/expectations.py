@@ -64,7 +64,7 @@ def expect_best_successor(world: World, nodes: list[Node]) -> None:
 
 
 def expect_no_loss(world: World, _nodes: list[Node]) -> None:
-    """Heal the world, and fail if a write was lost in any window."""
+    """Heal the world, and fail if any write was lost, even in a loss window."""
     world.heal()
     if lost := dict(+world.checker.replies.lost):
         world.fail(f"writes are lost in the windows {lost}")

@@ -19,7 +19,7 @@ _FIRST_NEW_ADDRESS: Final = 2000
 
 
 def list_members(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
-    """Add machines until there are so many, and put all their names into the list of each. No process starts."""
+    """Add machines up to this count, and list them all in each one's ``cluster-members``. No process starts."""
     if not world.nodes:
         masters = master_count(count, replicas)
         world.slots = [number * SLOT_COUNT // masters + offset for number in range(masters) for offset in (1, 100)]
@@ -32,7 +32,7 @@ def list_members(world: World, _nodes: list[Node], count: int, replicas: int) ->
 
 
 def form(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
-    """Start so many nodes with a list and with ``cluster-replicas``, and wait until their cluster serves."""
+    """Start nodes with ``cluster-members`` and ``cluster-replicas``, and wait until they have bootstrapped."""
     list_members(world, [], count, replicas)
     for node in world.nodes:
         node.start_when_down()
@@ -67,7 +67,7 @@ def new_address(world: World, nodes: list[Node], stale_ms: int = 0) -> None:
 
 
 def swap_addresses(world: World, nodes: list[Node], stale_ms: int = 0) -> None:
-    """Do the same, but give each machine the address of the one before it."""
+    """Switch machines off, and give each the address of the one before it."""
     move(world, {node: nodes[place - 1].ip for place, node in enumerate(nodes)}, stale_ms)
 
 
@@ -98,7 +98,7 @@ def slow_names(world: World, _nodes: list[Node], lookup_ms: int) -> None:
 
 
 def hide_callers(world: World, nodes: list[Node]) -> None:
-    """Let all calls between machines seem to come from this machine, as through NAT, or without one from loopback."""
+    """Make all connections appear to come from this machine, as through NAT, or by default from loopback."""
     world.network.shown_source = nodes[0].ip if nodes else LOOPBACK
 
 

@@ -45,7 +45,7 @@ MIGRATE_MS: Final = 5000
 
 
 class Order(NamedTuple):
-    """A move that an operator wants."""
+    """A migration that an operator requests."""
 
     source: Node
     target: Node
@@ -54,7 +54,7 @@ class Order(NamedTuple):
 
 
 def _plan(world: World, nodes: list[Node], what: int | str) -> Order | None:
-    """Return the order that the words of a step mean, or None if a master is missing."""
+    """Return the migration that a step's arguments describe, or None if a master is missing."""
     if what == "back":
         if world.last_order is None:
             return None
@@ -98,7 +98,7 @@ def migrate(world: World, nodes: list[Node], what: int | str = "") -> None:
 
 
 def migrate_from(world: World, nodes: list[Node]) -> None:
-    """Do the same with any slot in use that this master has."""
+    """Begin an atomic slot migration of any slot in use that this master owns."""
     if slots := list(filter(nodes[0].claims, world.slots)):
         migrate(world, [], world.rng.choice(slots))
 
@@ -115,7 +115,7 @@ def _jobs(world: World) -> list[tuple[Node, Export | Import]]:
 
 
 def _rouse_clients(world: World, slots: int, end_ms: int) -> None:
-    """Let clients use moving slots just after each step of their move. Most steps are too short for chance."""
+    """Wake the clients of migrating slots after each state change. Most states are too short to be hit by chance."""
 
     def states() -> list[object]:
         return [job.state for _, job in _jobs(world)]
@@ -153,7 +153,10 @@ def until_move(world: World, _nodes: list[Node], name: str, limit_ms: int = PATI
 
 
 def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> None:
-    """Fail unless the last order succeeds within the time. The operator repeats it only if its shard has lost it."""
+    """Fail unless the last requested migration succeeds within the time.
+
+    The operator repeats the request only if the shard has lost it.
+    """
     if (order := world.last_order) is None:
         world.fail("no move was ordered")
     slot = lowest_slot(order.slots)

@@ -14,7 +14,7 @@ _PORTS: Final = {"bus": BUS_PORT, "data": PORT}
 
 
 def cut(world: World, nodes: list[Node], direction: str = "both") -> None:
-    """Cut the first machine off from the others of the step: ``outbound``, ``inbound``, or in ``both`` directions."""
+    """Partition the first machine from the step's other machines: ``outbound``, ``inbound`` or ``both``."""
     for other in nodes[1:]:
         if other is not nodes[0]:
             pairs = {"outbound": (nodes[0].ip, other.ip), "inbound": (other.ip, nodes[0].ip)}

@@ -64,7 +64,7 @@ def child_time(world: World, nodes: list[Node], duration_ms: int) -> None:
 
 
 def buffers(world: World, _nodes: list[Node], size_bytes: int) -> None:
-    """Set the most that a connection holds before its sender has to wait."""
+    """Set how much a connection buffers before its sender blocks."""
     world.network.buffer_bytes = size_bytes
 
 

@@ -87,7 +87,7 @@ class Disk:
     # -- the simulator's side: every change works, and is on disk at once ---------------------------------
 
     def read(self, path: str, *, is_synced: bool = False) -> bytes | None:
-        """Return a file's content, or None if it is missing. ``is_synced``: only what surely outlasts a power cut."""
+        """Return a file's content, or None if it is missing. ``is_synced``: only what must survive a power failure."""
         if (inode := self.inode_at(path, is_synced=is_synced)) is None:
             return None
         return inode.synced_data if is_synced else bytes(inode.data)

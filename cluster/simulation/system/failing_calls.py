@@ -58,7 +58,7 @@ class FailingCalls:
         """The end of the last call with a failure, in the world's time; 0: none has come."""
 
     def plan(self, failure: Failure) -> None:
-        """Add a failure. Raises ValueError if no kernel has it."""
+        """Schedule a failure. Raises ValueError for one that a real kernel cannot produce."""
         if failure.outcome not in OUTCOMES.get(failure.call, ()):
             raise ValueError(f"the call {failure.call!r} cannot have the outcome {failure.outcome!r}")
         if failure.after < 0 or failure.late_ms <= 0:

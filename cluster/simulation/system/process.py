@@ -200,7 +200,7 @@ class SimulatedProcess(Process):
             self.check_alive()
 
     def _take_steps(self, code: int, pace_ms: int) -> None:
-        """Take a child's next step, and plan the one after it."""
+        """Run a child's next step, and schedule the one after it."""
         if not self.is_alive:
             return
         if self.host.power_cuts != self._power_cuts:

@@ -121,7 +121,8 @@ class Thread(BaseThread):
                 if acquire(self._end_of_turn, True, _LAST_TURN_S):
                     self.is_active, process.running = False, interrupted
                 raise
-            process.freed_objects = RECLAIMER.freed_objects + RECLAIMER.pending_objects  # The next turn frees the rest.
+            # The rest is freed when the thread next runs.
+            process.freed_objects = RECLAIMER.freed_objects + RECLAIMER.pending_objects
             RECLAIMER.freed_objects = freed_by_others
             self.is_active, process.running = False, interrupted
             if process.is_alive:

@@ -169,7 +169,7 @@ FAULTS: Final = {
         "repair-disk {x}; hurry 200; wait 300; kill|cut-power {x}; start {x}",
         weight=3,
     ),
-    # Files. These rows order the work that they disturb, so that the fault hits its calls.
+    # Files. These rows trigger the work that they disturb, so that the fault hits its system calls.
     "failed-sync": Fault(
         "fail-call {x} sync error; hurry 300; until {x} failed-call 1100", _AFTER_FAILURE, needs="aof", weight=2
     ),
@@ -210,7 +210,7 @@ FAULTS: Final = {
     "other-appendonly": Fault(
         f"{_STOP}; set {{x}} appendonly yes|no", "start {x}", needs="files !durable !waitaof", weight=1.5
     ),
-    # Copies
+    # Replication
     "damaged-copy": Fault("damage-snapshot {x}; new-history master-of-{x}", "mend", "any-replica", weight=0.5),
     "missed-backlog": Fault(
         "freeze {x}; reset-links {x} data; hurry 100; fill-stream master-of-{x} 50000",
@@ -235,7 +235,7 @@ FAULTS: Final = {
         needs="sentinels",
         weight=4,
     ),
-    # The operator's tool
+    # The CLI
     "killed-tool": Fault("kill-tool 0..3|0..20", "wait 0", gives="tool-blow", needs="tool", weight=6),
     "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-blow", needs="tool", weight=1.5),
     "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-blow", needs="tool", weight=2.5),
@@ -288,7 +288,7 @@ FAULTS: Final = {
         weight=0.7,
     ),
     "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", gives="blow loses-files", needs="files"),
-    # Lists of members, and shared records
+    # cluster-members, and shared users and functions
     # A shard needs TAKEOVER if it loses two disks or, if it is durable and does not sync, one disk beside a crash.
     "lost-disk": Fault(
         "kill|cut-power {x}; erase {x}",
@@ -296,7 +296,7 @@ FAULTS: Final = {
         needs="listed !lost-disk !lost-data !durable|aof-always|!blow",
         weight=10,
     ),
-    # The outage outlasts the patience of the empty node.
+    # The outage lasts longer than the empty node waits.
     "lost-disk-beside-long-outage": Fault(
         "name replicas-of-{x} ={x}r; kill {x}r {x}; erase {x}; start {x}; wait 1500; skip-time {x} 60000; wait 1000",
         "start {x}r; call-operator",
@@ -316,7 +316,7 @@ FAULTS: Final = {
     "late-names": Fault(
         "hide-name {x} 0..2000; slow-names 0|700; kill {x}", "start {x}; mend", needs="listed", weight=2
     ),
-    # The victim's place looks vacant to an empty node with the same list.
+    # The victim's assignment looks vacant to an empty node with the same cluster-members.
     "neighbour": Fault("kill|cut-power {x}; neighbour {x} any-node 2500", "start {x}", needs="listed"),
     "stop-beside-missing-partner": Fault(
         "name replica-of-{x} ={x}r; stop|kill {x}r; send {x} CONFIG SET cluster-stop-wait 4; terminate {x}; wait 1100",

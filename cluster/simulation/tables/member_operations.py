@@ -19,14 +19,14 @@ MEMBER_OPERATIONS: Final = {
     "rolling-update": Operation("update nodes", needs=f"listed {_UPDATABLE}", weight=0.4, moments=_IN_AN_UPDATE),
     # A failover after the update may leave the zones uneven.
     "update-in-zones": Operation("update nodes; expect-even-zones", needs="zones !blow !absence", weight=0.4),
-    # Another fault could end the last copy, or the majority for which it waits.
+    # Another fault could stop the last node with the data, or the majority for which it waits.
     "update-beside-missing-partner": Operation(
         "name master-of-any-replica =last; name replica-of-last =missing; send last CONFIG SET cluster-stop-wait 10;"
         "stop|kill missing; meanwhile update last; hurry 2000 200; wait 2000; expect last serving; start missing",
         needs="listed !blow !absence",
         weight=0.4,
     ),
-    # A node that loses its records may be the only witness of the line. The manual then lets the user stay.
+    # A node that loses its records may be the only one that knew the `user` line. The user may then remain.
     "removed-user-line": Operation(
         "remove-user-line; update nodes; heal; expect-removed-user",
         needs=f"user-line !lost-disk !lost-records {_UPDATABLE}",

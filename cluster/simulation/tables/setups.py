@@ -86,7 +86,7 @@ OPTIONS: Final = {
         needs="listed !durable|aof-always",
         weight=1.5,
     ),
-    # Nodes without a list need cluster-announce-ip behind a proxy, as in Redis.
+    # Nodes without cluster-members need cluster-announce-ip behind a proxy, as in Redis.
     "hidden-callers": Setup("hide-callers", needs="listed", weight=1.2),
     "stop-wait": Setup("set cluster-stop-wait 0|3|3", needs="listed"),
     "shared-records": Setup("share", "shared", "cluster !listed", weight=0.3),

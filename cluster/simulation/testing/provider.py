@@ -14,7 +14,10 @@ PATIENCE_MS: Final = 1000
 
 
 class Provider:
-    """A service that replaces a lost master by the replica with the most data. It stands on the replicas' side."""
+    """A managed service that replaces a lost master by the replica with the most data.
+
+    In a partition, it is on the replicas' side.
+    """
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -30,7 +30,7 @@ def failure_text(run: Run) -> str:
 
 
 def save_page(run: Run, path: Path, title: str) -> str:
-    """Write the page of a recorded run into a directory that git ignores. Return its path, or the obstacle."""
+    """Write the HTML trace of a run into a directory that git ignores. Return its path, or why that failed."""
     if run.recording is None:
         return "none, because the failure has not repeated"
     try:
@@ -45,7 +45,7 @@ def save_page(run: Run, path: Path, title: str) -> str:
 
 
 def _unexplained_steps(run: Run) -> list[Event]:
-    """Return the steps of the faults, if the application has failed and the recording has no suspect."""
+    """Return the steps of the faults, if the application has failed and the recording has no anomaly."""
     recording = run.recording
     if recording is None or run.failure is None or isinstance(run.failure, ServerFault):
         return []
@@ -56,7 +56,7 @@ def _unexplained_steps(run: Run) -> list[Event]:
 
 
 def _unanswered(run: Run) -> list[Anomaly]:
-    """Return the writes without a reply that stand in for suspects. After the faults, a reply is only under way."""
+    """Return unanswered writes, as a fallback for anomalies. After the faults, a missing reply is only in flight."""
     if run.recording is None or not (steps := _unexplained_steps(run)):
         return []
     requests = (each for each in run.recording.requests if each.outer.at_ms <= steps[-1].at_ms)
@@ -64,7 +64,7 @@ def _unanswered(run: Run) -> list[Anomaly]:
 
 
 def _opening(run: Run) -> Opening | None:
-    """Return the place at which a page without suspects opens: a write without a reply, or else the first fault."""
+    """Return the initial view of a trace without anomalies: an unanswered write, or else the first fault."""
     if (write := most_relevant(_unanswered(run), failure_text(run))) is not None:
         return Opening(write.request, sentence=write.sentence)
     if steps := _unexplained_steps(run):
@@ -78,7 +78,7 @@ def no_repetition(finding: Finding) -> str:
 
 
 def explain(finding: Finding) -> list[str]:
-    """Return the lines about the seed, the faults and the suspect request."""
+    """Return the report lines about the seed, the faults and the anomalous request."""
     run, text = finding.run, failure_text(finding.run)
     if count := len(run.accounts):
         share = f" of its {finding.drawn}" if finding.drawn > count else ""

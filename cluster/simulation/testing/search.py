@@ -96,7 +96,10 @@ class Search:
         return draw_plan(seed, self.kinds, self._setup.words, baseline.request_counts)
 
     def _shorten(self, run: Run) -> Run:
-        """Return a run with the fewest faults that fails in the same place. A plan is short, so all parts get a try."""
+        """Return a run with the fewest faults that fails in the same place.
+
+        Plans are short, so all subsets are tried.
+        """
         begun = tuple(fault for fault in run.plan if fault in run.accounts)
         for size in range(len(begun)):
             for plan in itertools.combinations(begun, size):

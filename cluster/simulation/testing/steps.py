@@ -82,14 +82,14 @@ def _cut(world: Servers, side: list[Host], others: list[Host]) -> None:
 
 
 def split(hit: Hit, victim: str) -> None:
-    """Cut a server and the request's instance off from all other servers and instances."""
+    """Partition a server and the request's instance from all other servers and instances."""
     side: list[Host] = [*hit.world.names[victim], hit.request.copy]
     hit.world.trace("world", " ".join(map(str, ("STEP split", *side))))
     _cut(hit.world, side, [*hit.world.machines, *hit.copies])
 
 
 def cut_copy(hit: Hit) -> None:
-    """Cut the instance off from the servers."""
+    """Partition the instance from the servers."""
     hit.tell("cut-copy")
     _cut(hit.world, [hit.request.copy], list(hit.world.machines))
 
@@ -127,7 +127,7 @@ def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
 
 
 def overtake_copy(hit: Hit, victim: str) -> Iterator[Wait]:
-    """Replace a master while the instance stands still. So the other instances reach the new master first."""
+    """Replace a master while the instance is paused, so that the other instances reach the new master first."""
     copy, master = hit.request.copy, hit.world.names[victim][0]
     if pauses := copy.is_awake:
         hit.tell("freeze")

@@ -100,7 +100,7 @@ class Traffic:
 
 
 def first_difference(first: Sequence[Send], second: Sequence[Send]) -> str:
-    """Return the lines that show where two runs part, or nothing if they are equal."""
+    """Return the lines that show where two runs diverge, or nothing if they are equal."""
     for one, other in itertools.zip_longest(first, second):
         if one != other:
             return f"  first run:  {one or 'sends nothing more'}\n  second run: {other or 'sends nothing more'}"
