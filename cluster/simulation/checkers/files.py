@@ -78,44 +78,44 @@ class LogFloors:
         self._syncing_ms = 0
         """The last time at which a sync was seen running. With ``everysec``, writes wait for its end."""
 
-    def promise(self, page: int, *, is_synced: bool) -> None:
-        self.written = max(self.written, page)
+    def promise(self, index: int, *, is_synced: bool) -> None:
+        self.written = max(self.written, index)
         if is_synced and not has_hole(self._node):
-            self.synced = max(self.synced, page)
+            self.synced = max(self.synced, index)
 
     def look(self) -> None:
         """Note what the server has written and synced, between two iterations."""
-        aof, page, unsynced = self._node.server.aof, self._state_history.last_page, self._unsynced
+        aof, index, unsynced = self._node.server.aof, self._state_history.last_index, self._unsynced
         has_written_all = aof.state is AofState.ON and not aof.buffer_bytes
         if aof.sync_in_progress:
             self._syncing_ms = self._node.world.now_ms
         if aof.state is not AofState.ON:
             unsynced.clear()
-        elif has_written_all and page > (unsynced[-1][1] if unsynced else self.synced):
-            self.promise(page, is_synced=False)
-            unsynced.append((aof.position, page))
-        if has_written_all and page > (self._ends[-1][2] if self._ends else 0):
+        elif has_written_all and index > (unsynced[-1][1] if unsynced else self.synced):
+            self.promise(index, is_synced=False)
+            unsynced.append((aof.position, index))
+        if has_written_all and index > (self._ends[-1][2] if self._ends else 0):
             for path in log_paths(self._node)[-1:]:
-                self._ends.append((path, len(self._node.disk.find(path).data), page))
+                self._ends.append((path, len(self._node.disk.find(path).data), index))
         while unsynced and aof.has_synced(unsynced[0][0]):
             self.promise(unsynced.popleft()[1], is_synced=True)
 
-    def acknowledged(self, page: int, sent_ms: int) -> None:
+    def acknowledged(self, index: int, sent_ms: int) -> None:
         """Note the reply to a write. A durable shard also replies when only other members have the write on disk."""
         node, aof = self._node, self._node.server.aof
         if aof.state is not AofState.ON:
             return
         if syncs_each_write(node):
             if aof.last_write_ok or not node.is_durable:
-                self.promise(page, is_synced=True)
+                self.promise(index, is_synced=True)
         elif aof.last_write_ok and not aof.sync_in_progress and self._syncing_ms < sent_ms:
-            self.promise(page, is_synced=False)
+            self.promise(index, is_synced=False)
 
     def before_start(self, edited: set[str]) -> None:
         """Reduce the lower bounds for files that an operator has edited, for example by truncating the last one."""
         if edited:
             sizes = {path: len(self._node.disk.read(path) or b"") for path in edited if len(edited) == 1}
-            kept = [page for path, size, page in self._ends if 0 < size <= sizes.get(path, 0)]
+            kept = [index for path, size, index in self._ends if 0 < size <= sizes.get(path, 0)]
             self.written = min(self.written, max(kept, default=NO_PROMISE))
             self.synced = min(self.synced, self.written)
         self._ends.clear()
@@ -123,7 +123,7 @@ class LogFloors:
     def ended(self, *, is_orderly: bool) -> None:
         aof = self._node.server.aof
         if is_orderly and aof.state is AofState.ON and aof.last_write_ok:
-            self.promise(self._state_history.last_page, is_synced=True)
+            self.promise(self._state_history.last_index, is_synced=True)
         self._unsynced.clear()
 
 
@@ -132,7 +132,7 @@ class SnapshotFloor:
 
     def __init__(self, node: Node, state_history: StateHistory) -> None:
         self._node, self._state_history = node, state_history
-        self.page = 0
+        self.index = 0
         self.last_write = NO_PROMISE
         """The state index of the latest write that this process has acknowledged."""
         self._begun: dict[int, int] = {}
@@ -143,15 +143,15 @@ class SnapshotFloor:
         self._saving: tuple[object, int] = None, 0
         """The last child that was seen, and the index of the state that it saves."""
 
-    def promise(self, page: int) -> None:
-        self.page = max(self.page, page)
+    def promise(self, index: int) -> None:
+        self.index = max(self.index, index)
 
     def look(self) -> None:
         """Note the saves that have begun or succeeded."""
         saver = self._node.server.saving.saver
-        self._begun.setdefault(saver.files_begun, self._state_history.last_page)
+        self._begun.setdefault(saver.files_begun, self._state_history.last_index)
         if saver.child is not self._saving[0]:
-            self._saving = saver.child, self._state_history.last_page
+            self._saving = saver.child, self._state_history.last_index
         if saver.file_on_disk:
             self.promise(self._begun.get(saver.file_on_disk, NO_PROMISE))
             self._begun[saver.file_on_disk] = NO_PROMISE  # The server may remove the file later.
@@ -159,20 +159,20 @@ class SnapshotFloor:
     def check_changes(self) -> None:
         """Fail if no save point would save a write that the snapshot lacks."""
         node = self._node
-        if self.page < self.last_write and node.server.saving.saver.file_on_disk and not node.server.keyspace.dirty:
+        if self.index < self.last_write and node.server.saving.saver.file_on_disk and not node.server.keyspace.dirty:
             node.world.fail(f"{node} counts no change since its last snapshot, which lacks an acknowledged write")
 
     def check_flush(self) -> None:
         """Fail if a running save would put flushed items in place of the empty snapshot."""
-        node, (child, page) = self._node, self._saving
+        node, (child, index) = self._node, self._saving
         if node.server.saving.disk_snapshot_is_running() and node.server.saving.saver.child is child:
-            if self._state_history.states[page].values:
+            if self._state_history.states[index].values:
                 node.world.fail(f"{node} answers FLUSHALL, and goes on with a save of the flushed keys")
 
     def check_items(self, versions: Versions) -> None:
         """Fail unless the last snapshot of the running process has these versions, or later ones."""
-        for item, version in versions.items() if self.page != NO_PROMISE else ():
-            if self._state_history.states[self.page].values.get(item) not in with_absence(item.history[version:]):
+        for item, version in versions.items() if self.index != NO_PROMISE else ():
+            if self._state_history.states[self.index].values.get(item) not in with_absence(item.history[version:]):
                 self._node.world.fail(f"{self._node} lets the source delete {item} before a snapshot has it")
 
     def look_at_transfer(self) -> None:
@@ -186,7 +186,7 @@ class SnapshotFloor:
     def copy_loaded(self) -> None:
         if self._loads_file:
             self._received.clear()
-            self.page = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._state_history.last_page
+            self.index = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._state_history.last_index
 
     def floor_at_start(self) -> int:
         """Return the lower bound.
@@ -194,14 +194,14 @@ class SnapshotFloor:
         A snapshot that was received but not loaded has none: its state is not in the history.
         """
         is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
-        return NO_PROMISE if is_masters else self.page
+        return NO_PROMISE if is_masters else self.index
 
     def ended(self, *, is_orderly: bool) -> None:
         node, stopping = self._node, self._node.server.stopping
         if is_orderly and stopping.options is not None:
             saves = bool(node.settings.save) if stopping.options.save is None else stopping.options.save
             if saves and (stopping.has_saved or not node.has_bad_disk):
-                self.promise(self._state_history.last_page)
+                self.promise(self._state_history.last_index)
         self._begun.clear()
         self.last_write = NO_PROMISE
 
@@ -240,10 +240,10 @@ class Files(Rule):
         edited = set(filter(_is_data, node.disk.edited))
         log.before_start(edited)
         if edited:
-            state_history.is_edited, snapshot.page = True, NO_PROMISE
+            state_history.is_edited, snapshot.index = True, NO_PROMISE
             if (copy := self._copies.get(node)) is not None and self._keeps_its_promise(copy, node):
                 log.written = log.synced = copy.written
-                snapshot.page = copy.snapshot
+                snapshot.index = copy.snapshot
 
     def _keeps_its_promise(self, copy: Copy, node: Node) -> bool:
         """Return whether exactly this copy was restored, and no slot has migrated since it was made."""
@@ -274,14 +274,14 @@ class Files(Rule):
                 if value not in with_absence(item.history):
                     self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
             return 0
-        if (page := state_history.find_loaded(range(floor, len(state_history.states)))) is None:
+        if (index := state_history.find_loaded(range(floor, len(state_history.states)))) is None:
             is_older = state_history.find_loaded(range(floor + 1)) is not None
             what = "is older than its files have promised" if is_older else "it has never had"
             promised = state_history.states[floor].values
             changed = [item for item in values if values[item] != promised.get(item)]
             signs = [f"{item} is {short(values[item])}, not {short(promised.get(item))}" for item in changed[:2]]
             self.world.fail(f"{node} starts with a state that {what}: {'; '.join(signs) or 'its functions differ'}")
-        return page
+        return index
 
     # -- the running server -----------------------------------------------------------------------------
 
@@ -310,44 +310,44 @@ class Files(Rule):
             state_history.read_memory()
             snapshot.look()
         elif text.endswith(_DROPS_SNAPSHOT):
-            snapshot.page = NO_PROMISE
+            snapshot.index = NO_PROMISE
         elif _FAILS_IN_LOAD in text and node.settings.databases == 1:
             node.expected_errors += 1  # The operator has configured fewer databases than the file uses.
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         state_history = self[node]
         state_history.is_whole, state_history.is_edited = True, False
-        page = state_history.page_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
-        self._confirmable[item] = page
-        if page is not None:
-            self._logs[node].acknowledged(page, sent_ms)
-            if not state_history.has_expired_at(item, page):  # As in Redis, DEL of an expired key counts as no change.
-                self._snapshots[node].last_write = max(page, self._snapshots[node].last_write)
+        index = state_history.index_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
+        self._confirmable[item] = index
+        if index is not None:
+            self._logs[node].acknowledged(index, sent_ms)
+            if not state_history.has_expired_at(item, index):  # As in Redis, DEL of an expired key counts as no change.
+                self._snapshots[node].last_write = max(index, self._snapshots[node].last_write)
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
-        if isinstance(reply, list) and reply[0] == 1 and (page := self._confirmable[item]) is not None:
-            self._logs[node].promise(page, is_synced=True)
+        if isinstance(reply, list) and reply[0] == 1 and (index := self._confirmable[item]) is not None:
+            self._logs[node].promise(index, is_synced=True)
 
     def flushed(self, node: Node) -> None:
         """Called at the OK to FLUSHALL. With save points, the server has saved the empty data set."""
         if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
             self[node].read_memory()
             self._snapshots[node].check_flush()
-            self._snapshots[node].promise(self[node].last_page)
+            self._snapshots[node].promise(self[node].last_index)
 
     def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:
         """Called when the target of an atomic slot migration has let the source delete these items.
 
         ``is_undisturbed``: its present process has imported them, so the checker has seen the end of each save since.
         """
-        settings, page = target.settings, self[target].page_of_arrival(versions)
+        settings, index = target.settings, self[target].index_of_arrival(versions)
         if target.server.aof.state is AofState.ON:
             if promises_syncs(target):
-                self._logs[target].promise(page, is_synced=True)
+                self._logs[target].promise(index, is_synced=True)
         elif settings.save and not settings.appendonly:
             if is_undisturbed:
                 self._snapshots[target].check_items(versions)
-            self._snapshots[target].promise(page)
+            self._snapshots[target].promise(index)
 
     # -- the end ----------------------------------------------------------------------------------------
 

@@ -24,10 +24,10 @@ class Member:
     """The state of one member when it was last inspected."""
 
     memory: LogIntegrity = LogIntegrity.INTACT
-    page: int = 0
+    index: int = 0
     promised_until_ms: int = 0
     """Each acknowledgement extends the member's promise to vote for no other master."""
-    acknowledged_page: int = 0
+    acknowledged_index: int = 0
     """The index of the last state in its history that is known to precede an acknowledgement."""
 
 
@@ -42,9 +42,9 @@ class RecoveredState(Rule):
         if node.is_durable and node.shard.has_data and not node.is_loading:
             member, shard = self._members[node], node.shard
             if shard.promised_until_ms > member.promised_until_ms:
-                member.acknowledged_page = member.page
+                member.acknowledged_index = member.index
             member.memory, member.promised_until_ms = shard.memory, shard.promised_until_ms
-            member.page = self.world.checker.files[node].last_page
+            member.index = self.world.checker.files[node].last_index
 
     def started(self, node: Node) -> None:
         member, state_history = self._members[node], self.world.checker.files[node]
@@ -55,5 +55,5 @@ class RecoveredState(Rule):
         if node.shard.has_data and node.shard.memory > member.memory:
             self.world.fail(f"{node} trusts its data more than before its restart")
         if node.shard.has_data and node.shard.memory is LogIntegrity.INTACT:
-            if state_history.find_loaded(range(member.acknowledged_page, state_history.last_page)) is None:
+            if state_history.find_loaded(range(member.acknowledged_index, state_history.last_index)) is None:
                 self.world.fail(f"{node} trusts a file that lacks writes which it has acknowledged")

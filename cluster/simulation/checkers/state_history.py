@@ -59,7 +59,7 @@ class StateHistory:
         self._changes: object = None
 
     @property
-    def last_page(self) -> int:
+    def last_index(self) -> int:
         return len(self.states) - 1
 
     @property
@@ -106,35 +106,35 @@ class StateHistory:
 
     # -- reading ----------------------------------------------------------------------------------------
 
-    def page_of_write(self, item: Item, sent_ms: int) -> int | None:
+    def index_of_write(self, item: Item, sent_ms: int) -> int | None:
         """Return the index of the state in which the latest write changed an item, or None if it changed nothing."""
         self.read_memory()
-        page, value = self.last_page, self.values.get(item)
-        while not self.states[page].is_loaded and self.states[page - 1].values.get(item) == value:
-            page -= 1
-        state = self.states[page]
-        return page if value == item.history[-1] and not state.is_loaded and state.at_ms >= sent_ms else None
+        index, value = self.last_index, self.values.get(item)
+        while not self.states[index].is_loaded and self.states[index - 1].values.get(item) == value:
+            index -= 1
+        state = self.states[index]
+        return index if value == item.history[-1] and not state.is_loaded and state.at_ms >= sent_ms else None
 
-    def has_expired_at(self, item: Item, page: int) -> bool:
+    def has_expired_at(self, item: Item, index: int) -> bool:
         """Return whether the item disappears in this state, and its expiry time has passed."""
-        before, unix_ms = self.states[page - 1].values.get(item), self._node.unix_ns() // 1_000_000
-        return item not in self.states[page].values and type(before) is Expiring and before.unix_ms <= unix_ms
+        before, unix_ms = self.states[index - 1].values.get(item), self._node.unix_ns() // 1_000_000
+        return item not in self.states[index].values and type(before) is Expiring and before.unix_ms <= unix_ms
 
-    def page_of_arrival(self, versions: Versions) -> int:
+    def index_of_arrival(self, versions: Versions) -> int:
         """Return the index of the state since which the current data set has had these versions, or later ones."""
         self.read_memory()
         since = {item: with_absence(item.history[version:]) for item, version in versions.items()}
-        page = self.last_page
-        while not self.states[page].is_loaded:
-            if any(self.states[page - 1].values.get(item) not in values for item, values in since.items()):
+        index = self.last_index
+        while not self.states[index].is_loaded:
+            if any(self.states[index - 1].values.get(item) not in values for item, values in since.items()):
                 break
-            page -= 1
-        return page
+            index -= 1
+        return index
 
-    def is_unchanged_since(self, page: int) -> bool:
-        return all(state.values == self.values for state in self.states[page:])
+    def is_unchanged_since(self, index: int) -> bool:
+        return all(state.values == self.values for state in self.states[index:])
 
-    def find_loaded(self, pages: range) -> int | None:
+    def find_loaded(self, indexes: range) -> int | None:
         """Return the first of these indexes whose state, or the transition to it, matches the loaded data.
 
         At startup a node deletes the items of other shards, and may drop expired ones.
@@ -147,12 +147,12 @@ class StateHistory:
             has_expired = any(type(each) is Expiring and each.unix_ms <= unix_ms for each in known)
             return value in known or (value is None and has_expired)
 
-        for page in pages:
-            after = self.states[page]
-            before = after if page == pages[0] or after.is_loaded else self.states[page - 1]
+        for index in indexes:
+            after = self.states[index]
+            before = after if index == indexes[0] or after.is_loaded else self.states[index - 1]
             has_libraries = node.server.sharing is not None or libraries in (before.libraries, after.libraries)
             if has_libraries and all(is_among(values[item], _on_the_way(item, before, after)) for item in values):
-                return page
+                return index
         return None
 
 
