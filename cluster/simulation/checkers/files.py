@@ -1,6 +1,6 @@
 """Checks that a server restarts with a state that it once had, and no older one than its persistence guarantees.
 
-A floor is the index (page) in the server's state history of the oldest acceptable state. There are three:
+A lower bound is the index in the server's state history of the oldest acceptable state. There are three:
 
 - ``written`` rises with a reply, or after an event-loop iteration whose writes are in the AOF.
 - ``synced`` rises with a reported fsync, a reply under ``appendfsync always``, WAITAOF, or a graceful shutdown.
@@ -65,7 +65,7 @@ def _data_files(node: Node) -> dict[str, bytes]:
     return {path: content for path, content in node.disk.files(DIR).items() if _is_data(path)}
 
 
-class LogFloors:
+class LogBounds:
     """The oldest states that one server's AOF may contain."""
 
     def __init__(self, node: Node, state_history: StateHistory) -> None:
@@ -127,7 +127,7 @@ class LogFloors:
         self._unsynced.clear()
 
 
-class SnapshotFloor:
+class SnapshotBound:
     """The oldest state that one server's snapshot may contain."""
 
     def __init__(self, node: Node, state_history: StateHistory) -> None:
@@ -188,7 +188,7 @@ class SnapshotFloor:
             self._received.clear()
             self.index = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._state_history.last_index
 
-    def floor_at_start(self) -> int:
+    def lower_bound_at_start(self) -> int:
         """Return the lower bound.
 
         A snapshot that was received but not loaded has none: its state is not in the history.
@@ -212,8 +212,8 @@ class Files(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._state_histories: dict[Node, StateHistory] = {}
-        self._logs: dict[Node, LogFloors] = {}
-        self._snapshots: dict[Node, SnapshotFloor] = {}
+        self._logs: dict[Node, LogBounds] = {}
+        self._snapshots: dict[Node, SnapshotBound] = {}
         self._manifests: dict[Node, bool] = {}
         """Whether each server has had a manifest before its latest start."""
         self._copies: dict[Node, Copy] = {}
@@ -223,7 +223,7 @@ class Files(Rule):
     def __getitem__(self, node: Node) -> StateHistory:
         if node not in self._state_histories:
             state_history = self._state_histories[node] = StateHistory(node)
-            self._logs[node], self._snapshots[node] = LogFloors(node, state_history), SnapshotFloor(node, state_history)
+            self._logs[node], self._snapshots[node] = LogBounds(node, state_history), SnapshotBound(node, state_history)
         return self._state_histories[node]
 
     def shows_data(self, node: Node) -> bool:
@@ -252,8 +252,8 @@ class Files(Rule):
     def copied(self, node: Node) -> None:
         """Called when an operator copies the directory of a server."""
         if self.shows_data(node):
-            floors = self._logs[node].written, self._snapshots[node].floor_at_start()
-            self._copies[node] = Copy(_data_files(node), *floors, self.world.checker.migrations.grant_count)
+            lower_bounds = self._logs[node].written, self._snapshots[node].lower_bound_at_start()
+            self._copies[node] = Copy(_data_files(node), *lower_bounds, self.world.checker.migrations.grant_count)
 
     def started(self, node: Node) -> None:
         state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
@@ -261,23 +261,23 @@ class Files(Rule):
         if node.server.aof.failed_command:
             return
         loads_log = node.settings.appendonly and self._manifests[node]
-        floor = log.written if loads_log else snapshot.floor_at_start()
+        lower_bound = log.written if loads_log else snapshot.lower_bound_at_start()
         # If the files guarantee everything that the last process had, the restart opens no loss window.
-        state_history.is_whole &= floor != NO_PROMISE and state_history.is_unchanged_since(floor)
-        state_history.loaded(like=state_history.states[self._check_start(node, floor)])
+        state_history.is_whole &= lower_bound != NO_PROMISE and state_history.is_unchanged_since(lower_bound)
+        state_history.loaded(like=state_history.states[self._check_start(node, lower_bound)])
 
-    def _check_start(self, node: Node, floor: int) -> int:
+    def _check_start(self, node: Node, lower_bound: int) -> int:
         """Check the data with which a server starts, and return its state index, or 0 if that is unknown."""
         state_history, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
-        if floor == NO_PROMISE:
+        if lower_bound == NO_PROMISE:
             for item, value in values.items():
                 if value not in with_absence(item.history):
                     self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
             return 0
-        if (index := state_history.find_loaded(range(floor, len(state_history.states)))) is None:
-            is_older = state_history.find_loaded(range(floor + 1)) is not None
+        if (index := state_history.find_loaded(range(lower_bound, len(state_history.states)))) is None:
+            is_older = state_history.find_loaded(range(lower_bound + 1)) is not None
             what = "is older than its files have promised" if is_older else "it has never had"
-            promised = state_history.states[floor].values
+            promised = state_history.states[lower_bound].values
             changed = [item for item in values if values[item] != promised.get(item)]
             signs = [f"{item} is {short(values[item])}, not {short(promised.get(item))}" for item in changed[:2]]
             self.world.fail(f"{node} starts with a state that {what}: {'; '.join(signs) or 'its functions differ'}")
