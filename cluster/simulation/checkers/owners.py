@@ -61,9 +61,9 @@ class Owners(Rule):
     def started(self, node: Node) -> None:
         checker = self.world.checker
         for item in self.world.clients.items:
-            checker.replies.end_side_line(item, node)
+            checker.replies.end_branch(item, node)
             if self._may_serve_uninformed(node, item.slot):
-                checker.replies.begin_side_line(item, node)
+                checker.replies.begin_branch(item, node)
         self.loaded[node] = checker.files[node].versions
         self._emptied.pop(node, None)
         if checker.files[node].is_edited:
@@ -72,7 +72,7 @@ class Owners(Rule):
             if successors := self._successors_of_emptied(node):
                 self._emptied[node] = window, successors
                 for item in self._items_of(node) if self.world.sentinels else ():
-                    checker.replies.begin_side_line(item, node)  # It answers reads meanwhile.
+                    checker.replies.begin_branch(item, node)  # It answers reads meanwhile.
             else:
                 self._open_at_start(window, node)
 
@@ -120,7 +120,7 @@ class Owners(Rule):
             if not any(map(self._can_take_over, successors)):
                 del self._emptied[node]
                 for item in self._items_of(node):
-                    self.world.checker.replies.adopt_side_line(item, node, window)
+                    self.world.checker.replies.adopt_branch(item, node, window)
                 self._open_at_start(window, node)
 
     def why_not_converged(self) -> str:
@@ -156,7 +156,7 @@ class Owners(Rule):
                     self._pass(slot, node)
                 elif is_promoted:  # It has lost against the owner, but serves until it hears of that.
                     for item in self._items_in(slot):
-                        self.world.checker.replies.begin_side_line(item, node)
+                        self.world.checker.replies.begin_branch(item, node)
         if is_promoted:
             self._inherit_imports(node)
 
@@ -194,9 +194,9 @@ class Owners(Rule):
                     checker.files[node].take_over(self._items_in(slot))
         self.world.trace("judge", f"slot {slot} passes from {former} to {successor}, window: {window or 'none'}")
         for item in self._items_in(slot):
-            checker.replies.end_side_line(item, successor)
+            checker.replies.end_branch(item, successor)
             if window and slot in self._claims[former].slots:
-                checker.replies.leave_side_line(item, former)
+                checker.replies.fork_branch(item, former)
             if not is_succession and not successor.is_durable:
                 checker.replies.end_promise(item)
         if window:

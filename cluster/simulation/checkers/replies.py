@@ -2,7 +2,7 @@
 
 There are two exceptions. While a loss window is open (loss_windows.py), the master may return the value that the window
 specifies, and that reply closes the window. And a replaced master may keep serving for a limited time (service.py): its
-replies form a divergent history, or side line, which is later discarded.
+replies form a divergent branch of the history, which is later discarded.
 
 A durable shard commits every value that it returns, and neither exception may roll such a value back. That guarantee
 ends only with a takeover, or when a majority of members restarts with incomplete files.
@@ -37,7 +37,7 @@ class Window(NamedTuple):
 
 
 @attrs.define
-class Line:
+class Branch:
     """One branch of an item's history: the values that a master on that branch may return."""
 
     values: list[Value] = attrs.field(factory=lambda: [None])
@@ -49,8 +49,8 @@ class Line:
 class Record:
     """The checker's knowledge of one item."""
 
-    main: Line = attrs.field(factory=Line)
-    sides: dict[Node, Line] = attrs.field(factory=dict)
+    main: Branch = attrs.field(factory=Branch)
+    divergent: dict[Node, Branch] = attrs.field(factory=dict)
     committed: int = 0
     """The last version that a durable shard has committed; 0: no promise holds."""
     before_takeover: int | None = None
@@ -59,9 +59,9 @@ class Record:
     Nothing is promised until the world has converged.
     """
 
-    def window_of(self, line: Line) -> Window | None:
+    def window_of(self, branch: Branch) -> Window | None:
         """Return the loss window of a branch, unless it would roll back a committed value."""
-        return line.window if line.window and line.window.version >= self.committed else None
+        return branch.window if branch.window and branch.window.version >= self.committed else None
 
 
 class Attempt(NamedTuple):
@@ -91,10 +91,10 @@ class Replies(Rule):
         """The nodes that have started without complete files, until they have synchronised with an elected master."""
         self._unix_ms_max = 0
 
-    def _line(self, item: Item, node: Node) -> Line:
+    def _branch(self, item: Item, node: Node) -> Branch:
         """Return the node's divergent branch, or else the branch of the rightful master."""
         record = self._records[item]
-        return record.sides.get(node, record.main)
+        return record.divergent.get(node, record.main)
 
     def possible(self, item: Item) -> list[Value]:
         """Return the values that the rightful master may have now."""
@@ -112,12 +112,14 @@ class Replies(Rule):
 
     def read(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         """Check the value that a master has returned to the item's client."""
-        line = self._line(item, node)
-        if value not in self._as_seen(line.values, node, sent_ms):
-            window = self._records[item].window_of(line)
+        branch = self._branch(item, node)
+        if value not in self._as_seen(branch.values, node, sent_ms):
+            window = self._records[item].window_of(branch)
             if window is None or value not in self._as_seen([window.value], node, sent_ms):
                 older = f", or after {window.name!r} {short(window.value)}" if window else ""
-                self.world.fail(f"{node} shows {item} as {short(value)}, but it must be in {short(line.values)}{older}")
+                self.world.fail(
+                    f"{node} shows {item} as {short(value)}, but it must be in {short(branch.values)}{older}"
+                )
             self.lost[window.name] += 1
         self._confirm(item, node, value)
         self._report_commit(item, node, value, sent_ms)
@@ -126,9 +128,9 @@ class Replies(Rule):
         """Check the value that any node has returned to another client, possibly during a write."""
         if value not in with_absence(item.history):
             self.world.fail(f"{node} shows {item} as {short(value)}, which no client has written")
-        line = self._line(item, node)
-        if self._commits(item, node) and _proves_last_write(item, line, value):
-            line.values, self._records[item].committed = [value], item.history.index(value)
+        branch = self._branch(item, node)
+        if self._commits(item, node) and _proves_last_write(item, branch, value):
+            branch.values, self._records[item].committed = [value], item.history.index(value)
         self._report_commit(item, node, value, sent_ms)
 
     def _as_seen(self, values: Iterable[Value], node: Node, sent_ms: int) -> list[Value]:
@@ -148,10 +150,10 @@ class Replies(Rule):
 
     def _confirm(self, item: Item, node: Node, value: Value) -> None:
         """Make a value the only possible one on its branch, and close the loss window."""
-        record, line = self._records[item], self._line(item, node)
-        line.values, line.window = [value], None
+        record, branch = self._records[item], self._branch(item, node)
+        branch.values, branch.window = [value], None
         item.note(value)
-        if line is record.main and self._commits(item, node):
+        if branch is record.main and self._commits(item, node):
             record.committed = len(item.history) - 1
 
     def _commits(self, item: Item, node: Node) -> bool:
@@ -166,33 +168,35 @@ class Replies(Rule):
 
     def sent(self, item: Item, node: Node, values: list[Value], on_nothing: Iterable[Value]) -> Attempt:
         """Note a write, which may leave one of these values from now on."""
-        line = self._line(item, node)
-        before = line.values[0]
+        branch = self._branch(item, node)
+        before = branch.values[0]
         attempt = Attempt(item, node, before, values, list(on_nothing) * (type(before) is Expiring), self.world.now_ms)
-        line.values = line.values + attempt.on_nothing + values
+        branch.values = branch.values + attempt.on_nothing + values
         for value in attempt.on_nothing + values:
             item.note(value)
         return attempt
 
     def refused(self, attempt: Attempt) -> None:
         """Note that a write has had no effect."""
-        line, written = self._line(attempt.item, attempt.node), attempt.on_nothing + attempt.values
-        line.values = [value for value in line.values if value not in written or value == attempt.before] or line.values
+        branch, written = self._branch(attempt.item, attempt.node), attempt.on_nothing + attempt.values
+        branch.values = [
+            value for value in branch.values if value not in written or value == attempt.before
+        ] or branch.values
 
     def unanswered(self, attempt: Attempt) -> None:
         """Note that a write may have run, wholly or in part."""
         if self._may_have_vanished(attempt):
-            self._line(attempt.item, attempt.node).values.append(None)
+            self._branch(attempt.item, attempt.node).values.append(None)
 
     def acknowledged_write(self, attempt: Attempt, value: Value) -> None:
         """Note the reply to a write."""
         item, node = attempt.item, attempt.node
         self.writes += 1
-        self.lost["old master"] += node in self._records[item].sides
+        self.lost["old master"] += node in self._records[item].divergent
         has_vanished, committed = self._may_have_vanished(attempt), self._records[item].committed
         self._confirm(item, node, value)
         if has_vanished:  # The write may have met no key, and the reply does not tell. So it commits no known value.
-            self._line(item, node).values += attempt.on_nothing or [None]
+            self._branch(item, node).values += attempt.on_nothing or [None]
             self._records[item].committed = committed
         else:
             self._report_commit(item, node, value, attempt.sent_ms)
@@ -205,7 +209,7 @@ class Replies(Rule):
 
     def expect(self, item: Item, values: list[Value]) -> None:
         """Expect only these values, because an operator replaces the item. Its client must be idle."""
-        self._records[item] = Record(Line(list(values)))
+        self._records[item] = Record(Branch(list(values)))
         for value in values:
             item.note(value)
 
@@ -221,30 +225,30 @@ class Replies(Rule):
         """Let the rightful master show an older value, unless a later one is committed."""
         self._records[item].main.window = Window(name, value, version)
 
-    def leave_side_line(self, item: Item, node: Node) -> None:
+    def fork_branch(self, item: Item, node: Node) -> None:
         """Fork a divergent branch for a replaced master, starting from the currently possible values."""
         record = self._records[item]
         if not self._commits(item, node):
-            record.sides.setdefault(node, Line(self.possible(item)))
+            record.divergent.setdefault(node, Branch(self.possible(item)))
 
-    def begin_side_line(self, item: Item, node: Node) -> None:
+    def begin_branch(self, item: Item, node: Node) -> None:
         """Start a divergent branch for a stale master, from the value in its memory."""
         if not self._commits(item, node):
-            self._records[item].sides[node] = Line([item.value_on(node)])
+            self._records[item].divergent[node] = Branch([item.value_on(node)])
 
-    def adopt_side_line(self, item: Item, node: Node, window: str) -> None:
+    def adopt_branch(self, item: Item, node: Node, window: str) -> None:
         """Make a node's divergent branch the main branch."""
         record = self._records[item]
-        if (line := record.sides.pop(node, None)) is not None:
-            self.lost[window] += line.values != record.main.values
-            record.main = line
+        if (branch := record.divergent.pop(node, None)) is not None:
+            self.lost[window] += branch.values != record.main.values
+            record.main = branch
 
-    def end_side_line(self, item: Item, node: Node) -> None:
-        self._records[item].sides.pop(node, None)
+    def end_branch(self, item: Item, node: Node) -> None:
+        self._records[item].divergent.pop(node, None)
 
     def converged(self) -> None:
         for record in self._records.values():
-            record.sides.clear()
+            record.divergent.clear()
 
     # -- the end of a promise ---------------------------------------------------------------------------
 
@@ -287,9 +291,9 @@ class Replies(Rule):
                 self.end_promise(item)
 
 
-def _proves_last_write(item: Item, line: Line, value: Value) -> bool:
+def _proves_last_write(item: Item, branch: Branch, value: Value) -> bool:
     """Return whether a shown value can only come from the last write. A repeated value, or an expiry, proves none."""
-    return value == line.values[-1] and item.history.count(value) == 1 and type(line.values[0]) is not Expiring
+    return value == branch.values[-1] and item.history.count(value) == 1 and type(branch.values[0]) is not Expiring
 
 
 def _waits_for_majority(item: Item, node: Node) -> bool:
