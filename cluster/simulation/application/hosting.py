@@ -55,13 +55,15 @@ class Hosting:
         self._first = sum(isinstance(host, ApplicationHost) for host in world.network.hosts.values())
         self.test = ApplicationHost(run, world.network, "test", self._first)
         """The machine of the calling thread."""
-        self.copies: list[AppInstance] = []
+        self.instances: list[AppInstance] = []
 
     def add(self, main: Callable[[], object], name: str = "") -> AppInstance:
         """Add a machine for a function, a coroutine function, or a generator function of either kind. Start nothing."""
-        count = len(self.copies)
-        self.copies.append(AppInstance(self._run, self._network, name or f"app{count}", self._first + 1 + count, main))
-        return self.copies[-1]
+        count = len(self.instances)
+        self.instances.append(
+            AppInstance(self._run, self._network, name or f"app{count}", self._first + 1 + count, main)
+        )
+        return self.instances[-1]
 
 
 @contextlib.contextmanager

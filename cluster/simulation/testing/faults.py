@@ -70,7 +70,7 @@ class Faults:
         self.accounts[fault] = []
         self._note(fault, str(request))
         rng = Random(f"fault {world.seed} {fault}")
-        hit = Hit(world, request, rng, list(self._wanted), lambda: request.copy in self._wanted)
+        hit = Hit(world, request, rng, list(self._wanted), lambda: request.instance in self._wanted)
         waits = _waits_of(fault, hit, f"x{len(self.accounts)}")
 
         def advance() -> None:

@@ -58,10 +58,10 @@ class Stage:
             try:
                 test(self)
             except Exception:
-                self._raise_failure_of_copy()  # The end of a worker explains more than the test's assertion.
+                self._raise_failure_of_instance()  # The end of a worker explains more than the test's assertion.
                 raise
             else:
-                self._raise_failure_of_copy()
+                self._raise_failure_of_instance()
             finally:
                 self._hosting = None
 
@@ -98,13 +98,13 @@ class Stage:
 
     def start(self, main: Callable[[], object], count: int, allowed: Allowed) -> list[Any]:
         """Start workers. Return the list to which they add their results."""
-        copies, results = self._add(main, count, allowed)
+        instances, results = self._add(main, count, allowed)
 
         def restart() -> None:
             self.world.scheduler.after(RESTART_MS, restart)
-            for copy in copies:
-                if not copy.is_running and _is_allowed(copy.failure, allowed):
-                    copy.start()
+            for instance in instances:
+                if not instance.is_running and _is_allowed(instance.failure, allowed):
+                    instance.start()
 
         restart()
         return results
@@ -112,32 +112,32 @@ class Stage:
     def run(self, main: Callable[[], object], count: int, allowed: Allowed, limit_s: float) -> list[Any]:
         """Run instances to their end while the faults hit, and let the servers recover. Return the results."""
         world = self.world
-        copies, results = self._add(main, count, allowed)
+        instances, results = self._add(main, count, allowed)
 
         def have_ended() -> bool:
-            return all(copy.has_finished and not copy.is_running for copy in copies)
+            return all(instance.has_finished and not instance.is_running for instance in instances)
 
         self.faults.is_armed = True
         end_ms = world.now_ms + int(limit_s * 1000)
-        world.scheduler.run_until(end_ms, lambda: have_ended() or self._uncaught or self._failed_copy())
+        world.scheduler.run_until(end_ms, lambda: have_ended() or self._uncaught or self._failed_instance())
         self.faults.is_armed = False
-        failure = self._take_failure_of_copy()
+        failure = self._take_failure_of_instance()
         if failure is None and not have_ended():
-            places = "\n".join(filter(None, (copy.where() for copy in self._wanted)))
+            places = "\n".join(filter(None, (instance.where() for instance in self._wanted)))
             failure = TimeoutError(
                 f"the copies have not ended within {limit_s:g} virtual seconds. They wait at\n{places}"
             )
-        if failure is None and self._is_trial and all(copy.failure is not None for copy in copies):
-            failure = self._take_failure_of(copies[0])
+        if failure is None and self._is_trial and all(instance.failure is not None for instance in instances):
+            failure = self._take_failure_of(instances[0])
             failure.add_note(_ALL_HAVE_RAISED)
-        for copy in copies:
-            self._wanted.remove(copy)
-            copy.kill()
+        for instance in instances:
+            self._wanted.remove(instance)
+            instance.kill()
         world.settle()
         self._end_dead_connections()
         if failure is not None:
             raise failure
-        self._raise_failure_of_copy()
+        self._raise_failure_of_instance()
         return results
 
     def _end_dead_connections(self) -> None:
@@ -151,37 +151,37 @@ class Stage:
         if self._hosting is None or self.world.scheduler.is_running:
             raise RuntimeError("only the test itself can start copies, and only with the world of its present run")
         results: list[Any] = []
-        copies = [_copy_of(self._hosting, main, results) for _ in range(count)]
-        self._wanted += copies
-        self._allowed |= dict.fromkeys(copies, allowed)
-        for copy in copies:
-            copy.on_uncaught = functools.partial(self._note_uncaught, copy)
-            copy.start()
-        return copies, results
+        instances = [_instance_of(self._hosting, main, results) for _ in range(count)]
+        self._wanted += instances
+        self._allowed |= dict.fromkeys(instances, allowed)
+        for instance in instances:
+            instance.on_uncaught = functools.partial(self._note_uncaught, instance)
+            instance.start()
+        return instances, results
 
-    def _note_uncaught(self, copy: AppInstance, failure: BaseException, part: str) -> None:
-        if not _is_allowed(failure, self._allowed[copy]):
-            self._uncaught.append(_with_origin(failure, f"{copy}, in its {part}", self.world.now_ms))
+    def _note_uncaught(self, instance: AppInstance, failure: BaseException, part: str) -> None:
+        if not _is_allowed(failure, self._allowed[instance]):
+            self._uncaught.append(_with_origin(failure, f"{instance}, in its {part}", self.world.now_ms))
 
-    def _failed_copy(self) -> AppInstance | None:
-        for copy in self._wanted:
-            if copy.failure is not None and not _is_allowed(copy.failure, self._allowed[copy]):
-                return copy
+    def _failed_instance(self) -> AppInstance | None:
+        for instance in self._wanted:
+            if instance.failure is not None and not _is_allowed(instance.failure, self._allowed[instance]):
+                return instance
         return None
 
-    def _take_failure_of_copy(self) -> BaseException | None:
-        copy = self._failed_copy()
-        failures = [*([] if copy is None else [self._take_failure_of(copy)]), *self._uncaught]
+    def _take_failure_of_instance(self) -> BaseException | None:
+        instance = self._failed_instance()
+        failures = [*([] if instance is None else [self._take_failure_of(instance)]), *self._uncaught]
         self._uncaught.clear()
         return next(iter(failures), None)
 
-    def _take_failure_of(self, copy: AppInstance) -> BaseException:
-        failure, copy.failure = copy.failure, None
+    def _take_failure_of(self, instance: AppInstance) -> BaseException:
+        failure, instance.failure = instance.failure, None
         assert failure is not None
-        return _with_origin(failure, str(copy), self.world.now_ms if copy.is_running else copy.ended_ms)
+        return _with_origin(failure, str(instance), self.world.now_ms if instance.is_running else instance.ended_ms)
 
-    def _raise_failure_of_copy(self) -> None:
-        if (failure := self._take_failure_of_copy()) is not None:
+    def _raise_failure_of_instance(self) -> None:
+        if (failure := self._take_failure_of_instance()) is not None:
             raise failure
 
 
@@ -198,7 +198,7 @@ def _with_origin(failure: BaseException, place: str, at_ms: int) -> BaseExceptio
     return failure.with_traceback(_without_simulator(failure.__traceback__))
 
 
-def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> AppInstance:
+def _instance_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> AppInstance:
     """Add an instance. A yielded value is one result, and a returned list has several."""
 
     def add_returned(value: object) -> None:
@@ -209,11 +209,13 @@ def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> 
 
     def program() -> object:
         result = main()
-        copy.on_result = results.append if inspect.isgenerator(result) or inspect.isasyncgen(result) else add_returned
+        instance.on_result = (
+            results.append if inspect.isgenerator(result) or inspect.isasyncgen(result) else add_returned
+        )
         return yield_all(result) if inspect.isgenerator(result) else result
 
-    copy = hosts.add(program)
-    return copy
+    instance = hosts.add(program)
+    return instance
 
 
 def _without_simulator(traceback: TracebackType | None) -> TracebackType | None:

@@ -33,7 +33,7 @@ class Hit(NamedTuple):
     world: Servers
     request: Request
     rng: Random
-    copies: list[Host]
+    instances: list[Host]
     may_restart: Callable[[], bool]
     """A function that returns whether the test still wants the request's instance."""
 
@@ -44,7 +44,7 @@ class Hit(NamedTuple):
 
     def tell(self, step: str, *values: object) -> None:
         """Add a step that hits the request's instance to the trace."""
-        self.world.trace("world", " ".join(map(str, ("STEP", step, self.request.copy, *values))))
+        self.world.trace("world", " ".join(map(str, ("STEP", step, self.request.instance, *values))))
 
 
 def any_moment(hit: Hit) -> Iterator[Wait]:
@@ -65,7 +65,7 @@ def await_write(hit: Hit, victim: str, counts: str) -> Iterator[Wait]:
     def has_written() -> bool:
         nonlocal seen
         before, seen = seen, changes()
-        return seen != before or not any(copy.is_running for copy in hit.copies)
+        return seen != before or not any(instance.is_running for instance in hit.instances)
 
     for _ in range(int(hit.rng.choice(counts.split("|")))):
         yield Wait(_WRITE_MS_MAX, has_written)
@@ -83,15 +83,15 @@ def _cut(world: Servers, side: list[Host], others: list[Host]) -> None:
 
 def split(hit: Hit, victim: str) -> None:
     """Partition a server and the request's instance from all other servers and instances."""
-    side: list[Host] = [*hit.world.names[victim], hit.request.copy]
+    side: list[Host] = [*hit.world.names[victim], hit.request.instance]
     hit.world.trace("world", " ".join(map(str, ("STEP split", *side))))
-    _cut(hit.world, side, [*hit.world.machines, *hit.copies])
+    _cut(hit.world, side, [*hit.world.machines, *hit.instances])
 
 
-def cut_copy(hit: Hit) -> None:
+def cut_instance(hit: Hit) -> None:
     """Partition the instance from the servers."""
     hit.tell("cut-copy")
-    _cut(hit.world, [hit.request.copy], list(hit.world.machines))
+    _cut(hit.world, [hit.request.instance], list(hit.world.machines))
 
 
 def lose_request(hit: Hit) -> None:
@@ -126,45 +126,45 @@ def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
         world.provider.promote(successors[0])
 
 
-def overtake_copy(hit: Hit, victim: str) -> Iterator[Wait]:
+def overtake_instance(hit: Hit, victim: str) -> Iterator[Wait]:
     """Replace a master while the instance is paused, so that the other instances reach the new master first."""
-    copy, master = hit.request.copy, hit.world.names[victim][0]
-    if pauses := copy.is_awake:
+    instance, master = hit.request.instance, hit.world.names[victim][0]
+    if pauses := instance.is_awake:
         hit.tell("freeze")
-        copy.stop()
+        instance.stop()
     yield from force_failover(hit, victim)
     yield Wait(_FAILOVER_MS_MAX, lambda: not master.is_master)
     yield Wait(hit.rng.choice((400, 400, 1200)))
     if pauses:
         hit.tell("thaw")
-        copy.resume()
+        instance.resume()
 
 
-def shift_copy_clock(hit: Hit) -> None:
+def shift_instance_clock(hit: Hit) -> None:
     """Move the wall clock of the instance."""
     hit.tell("shift-clock", shift_ms := hit.rng.randint(-3000, 3000))
-    hit.request.copy.unix_offset_ms += shift_ms
+    hit.request.instance.unix_offset_ms += shift_ms
 
 
-def pause_copy(hit: Hit) -> Iterator[Wait]:
+def pause_instance(hit: Hit) -> Iterator[Wait]:
     """Stop the instance for a while, as a long garbage collection or a frozen virtual machine does."""
-    if (copy := hit.request.copy).is_awake:
+    if (instance := hit.request.instance).is_awake:
         hit.tell("freeze")
-        copy.stop()
+        instance.stop()
         yield Wait(hit.rng.choice(_PAUSES_MS))
         hit.tell("thaw")
-        copy.resume()
+        instance.resume()
 
 
-def kill_copy(hit: Hit) -> Iterator[Wait]:
+def kill_instance(hit: Hit) -> Iterator[Wait]:
     """Kill the instance, and start it again."""
-    if (copy := hit.request.copy).is_running and not copy.has_finished:
+    if (instance := hit.request.instance).is_running and not instance.has_finished:
         hit.tell("kill")
-        copy.kill()
+        instance.kill()
         yield Wait(hit.rng.choice((20, 300, 2000)))
         if hit.may_restart():
             hit.tell("start")
-            copy.start()
+            instance.start()
 
 
 STEPS: Final[dict[str, Callable[..., Iterator[Wait] | None]]] = {
@@ -173,14 +173,14 @@ STEPS: Final[dict[str, Callable[..., Iterator[Wait] | None]]] = {
     "any-moment": any_moment,
     "outage": outage,
     "split": split,
-    "cut-copy": cut_copy,
+    "cut-copy": cut_instance,
     "lose-request": lose_request,
     "lose-reply": lose_reply,
     "delay-request": lambda hit: _delay(hit, "delay-request", hit.request.end),
     "delay-reply": lambda hit: _delay(hit, "delay-reply", hit.server_end),
     "force-failover": force_failover,
-    "overtake-copy": overtake_copy,
-    "shift-copy-clock": shift_copy_clock,
-    "pause-copy": pause_copy,
-    "kill-copy": kill_copy,
+    "overtake-copy": overtake_instance,
+    "shift-copy-clock": shift_instance_clock,
+    "pause-copy": pause_instance,
+    "kill-copy": kill_instance,
 }

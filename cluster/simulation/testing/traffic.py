@@ -27,7 +27,7 @@ _CHATTER: Final = frozenset(
 class Request(NamedTuple):
     """A command that an instance sends to a server."""
 
-    copy: AppInstance
+    instance: AppInstance
     node: Node
     end: Endpoint
     """The instance's end of the connection."""
@@ -40,7 +40,7 @@ class Request(NamedTuple):
 
     def __str__(self) -> str:
         text = shortened(Passwords().command_text(self.words), _SHOWN_LENGTH)
-        return f"{self.copy} sends “{text}” to {self.node}{', in a transaction' * self.is_queued}"
+        return f"{self.instance} sends “{text}” to {self.node}{', in a transaction' * self.is_queued}"
 
 
 class Send(NamedTuple):

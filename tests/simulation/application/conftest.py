@@ -20,18 +20,18 @@ class Stage:
         self.results: list[Any] = []
 
     def start(self, main: Callable[[], object]) -> Any:
-        copy = self.hosts.add(main)
-        copy.on_result = self.results.append
-        copy.start()
-        return copy
+        instance = self.hosts.add(main)
+        instance.on_result = self.results.append
+        instance.start()
+        return instance
 
-    def run(self, main: Callable[[], object], copies: int = 1) -> list[Any]:
+    def run(self, main: Callable[[], object], instances: int = 1) -> list[Any]:
         """Run copies to their end, and return all results."""
-        started = [self.start(main) for _ in range(copies)]
-        self.world.run_until(lambda: not any(copy.is_running for copy in started), 100_000)
-        for copy in started:
-            if copy.failure is not None:
-                raise copy.failure
+        started = [self.start(main) for _ in range(instances)]
+        self.world.run_until(lambda: not any(instance.is_running for instance in started), 100_000)
+        for instance in started:
+            if instance.failure is not None:
+                raise instance.failure
         return self.results
 
 

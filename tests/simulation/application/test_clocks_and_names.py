@@ -73,7 +73,7 @@ def test_a_loop_that_only_reads_the_clock_lets_time_pass(stage: Any) -> None:
         assert 0 <= s.run(main)[0] < 0.01
 
 
-def test_each_copy_and_each_start_has_its_own_random_streams(stage: Any) -> None:
+def test_each_instance_and_each_start_has_its_own_random_streams(stage: Any) -> None:
     def main() -> Any:
         first = draw()
         sleep(0.01)
@@ -82,8 +82,8 @@ def test_each_copy_and_each_start_has_its_own_random_streams(stage: Any) -> None
 
     def results(seed: int) -> Any:
         with stage(seed) as s:
-            s.run(main, copies=2)
-            s.hosts.copies[0].start()
+            s.run(main, instances=2)
+            s.hosts.instances[0].start()
             sleep(1)
             return [*s.results, main()]
 

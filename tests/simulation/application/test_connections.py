@@ -48,7 +48,7 @@ def test_a_socket_behaves_like_a_real_one(stage: Any) -> None:
             assert file.read() == b"+PONG\r\n+OK\r\n"
 
 
-def test_each_copy_has_its_own_connection_in_a_global_client_and_runs_repeat(stage: Any) -> None:
+def test_each_instance_has_its_own_connection_in_a_global_client_and_runs_repeat(stage: Any) -> None:
     def blocking() -> Any:
         for client in BLOCKING:
             yield frozenset(client.client_id() for _ in range(5)), client.incr("count"), time.time()
@@ -59,8 +59,8 @@ def test_each_copy_has_its_own_connection_in_a_global_client_and_runs_repeat(sta
 
     def results() -> Any:
         with stage(has_server=True) as s:
-            s.run(blocking, copies=2)
-            return s.run(with_asyncio, copies=2)
+            s.run(blocking, instances=2)
+            return s.run(with_asyncio, instances=2)
 
     first = results()
     ids = [number for numbers, _, _ in first for number in numbers]
@@ -68,18 +68,18 @@ def test_each_copy_has_its_own_connection_in_a_global_client_and_runs_repeat(sta
     assert results() == first
 
 
-def test_the_test_reaches_a_copy_that_listens_and_sees_its_kill(stage: Any) -> None:
+def test_the_test_reaches_a_instance_that_listens_and_sees_its_kill(stage: Any) -> None:
     def serve() -> None:
         with socket.create_server(("", 8000)) as listener, listener.accept()[0] as sock:
             sock.sendall(b"hello")
             time.sleep(60)
 
     with stage() as s:
-        copy = s.start(serve)
+        instance = s.start(serve)
         time.sleep(0.1)
         with socket.create_connection(("app0", 8000)) as sock:
             assert sock.recv(5, socket.MSG_WAITALL) == b"hello"
-            copy.kill()
+            instance.kill()
             assert sock.recv(1) == b""
 
 

@@ -34,14 +34,14 @@ def test_the_seed_decides_the_order_of_threads(stage: Any) -> None:
 
     def order(seed: int) -> str:
         with stage(seed) as s:
-            return repr(s.run(main, copies=2))
+            return repr(s.run(main, instances=2))
 
     orders = [order(seed) for seed in (1, 2, 3)]
     assert orders == [order(seed) for seed in (1, 2, 3)]
     assert len(set(orders)) == 3
 
 
-def test_a_global_lock_keeps_threads_apart_but_not_copies(stage: Any) -> None:
+def test_a_global_lock_keeps_threads_apart_but_not_instances(stage: Any) -> None:
     def hold() -> None:
         with LOCK:
             time.sleep(1)
@@ -54,7 +54,7 @@ def test_a_global_lock_keeps_threads_apart_but_not_copies(stage: Any) -> None:
         return round(time.monotonic() - begin)
 
     with stage() as s:
-        assert s.run(main, copies=3) == [2, 2, 2]
+        assert s.run(main, instances=3) == [2, 2, 2]
 
 
 def test_waits_end_in_virtual_time(stage: Any) -> None:
@@ -93,18 +93,18 @@ def test_a_process_outlasts_main_for_its_threads_but_not_for_daemons(stage: Any)
     assert seen == [1]
 
 
-def test_an_event_connects_the_test_with_its_copies(stage: Any) -> None:
+def test_an_event_connects_the_test_with_its_instances(stage: Any) -> None:
     stop = threading.Event()
     with stage() as s:
-        copies = [s.start(stop.wait) for _ in range(3)]
+        instances = [s.start(stop.wait) for _ in range(3)]
         time.sleep(1)
-        copies[0].kill()
+        instances[0].kill()
         stop.set()
         time.sleep(0.01)
-        assert [copy.has_finished for copy in copies] == [False, True, True]
+        assert [instance.has_finished for instance in instances] == [False, True, True]
 
 
-def test_a_killed_copy_runs_no_code_until_the_run_ends(stage: Any) -> None:
+def test_a_killed_instance_runs_no_code_until_the_run_ends(stage: Any) -> None:
     seen: list[str] = []
 
     def main() -> Any:
@@ -118,11 +118,11 @@ def test_a_killed_copy_runs_no_code_until_the_run_ends(stage: Any) -> None:
 
     count = threading.active_count()
     with stage() as s:
-        copy = s.start(main)
+        instance = s.start(main)
         time.sleep(1)
-        assert "time.sleep(100)" in copy.where()
-        copy.kill()
-        copy.start()
+        assert "time.sleep(100)" in instance.where()
+        instance.kill()
+        instance.start()
         time.sleep(1)
         assert (seen, s.results) == ([], ["started"] * 2)
     assert (len(s.results), threading.active_count(), LOCK.locked()) == (2, count, False)
@@ -150,28 +150,28 @@ def test_code_that_catches_everything_does_not_hang_the_end(stage: Any, caplog: 
             await asyncio.sleep(1)
 
     with stage() as s:
-        copies = [s.start(main) for main in (blocking, stubborn, tidy)]
+        instances = [s.start(main) for main in (blocking, stubborn, tidy)]
         time.sleep(2)
-        assert "in tidy" in copies[2].where()
-    assert not any(copy.is_running or copy.has_finished for copy in copies)
-    del s, copies
+        assert "in tidy" in instances[2].where()
+    assert not any(instance.is_running or instance.has_finished for instance in instances)
+    del s, instances
     gc.collect()
     assert caplog.records == []
 
 
-def test_a_stopped_copy_continues_later(stage: Any) -> None:
+def test_a_stopped_instance_continues_later(stage: Any) -> None:
     with stage() as s:
-        copy = s.start(lambda: time.sleep(1) or 1 / 0)
+        instance = s.start(lambda: time.sleep(1) or 1 / 0)
         time.sleep(0.5)
-        copy.stop()
+        instance.stop()
         time.sleep(5)
-        assert not copy.has_finished
-        copy.resume()
+        assert not instance.has_finished
+        instance.resume()
         time.sleep(0.01)
-        assert isinstance(copy.failure, ZeroDivisionError)
+        assert isinstance(instance.failure, ZeroDivisionError)
 
 
-def test_signals_reach_the_handlers_of_the_copy_only(stage: Any) -> None:
+def test_signals_reach_the_handlers_of_the_instance_only(stage: Any) -> None:
     def blocking() -> Any:
         stop = threading.Event()
         signal.signal(signal.SIGTERM, lambda *_: stop.set())
@@ -184,13 +184,16 @@ def test_signals_reach_the_handlers_of_the_copy_only(stage: Any) -> None:
 
     real = signal.getsignal(signal.SIGTERM)
     with stage() as s:
-        copies = [s.start(main) for main in (blocking, with_loop, lambda: time.sleep(60))]
+        instances = [s.start(main) for main in (blocking, with_loop, lambda: time.sleep(60))]
         time.sleep(1)
         assert scheduling.really(signal.getsignal, signal.SIGTERM) is real
-        for copy in copies:
-            copy.process.send_signal(signal.SIGTERM)
+        for instance in instances:
+            instance.process.send_signal(signal.SIGTERM)
         time.sleep(1)
-        assert (s.results, [copy.process.exit_code for copy in copies]) == ([True, True], [0, 0, -signal.SIGTERM])
+        assert (s.results, [instance.process.exit_code for instance in instances]) == (
+            [True, True],
+            [0, 0, -signal.SIGTERM],
+        )
 
 
 def test_asyncio_runs_in_virtual_time_and_in_a_fixed_order(stage: Any) -> None:
