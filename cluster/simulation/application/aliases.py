@@ -37,7 +37,7 @@ class Aliases:
         self._replacements[_key(real)], self._reals[_key(replacement)] = replacement, real
         self._kinds.add(type(replacement))
 
-    def forget_resume_points(self) -> None:
+    def forget_references(self) -> None:
         """Drop the cached references, so that the next patch searches all modules again."""
         self._modules.clear()
 

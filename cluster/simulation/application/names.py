@@ -134,7 +134,7 @@ def _replacement(path: str, owner: Any, real: Any, row: Row) -> Any:
         return made[id(real)]
     if not isinstance(owner, type):
         if made:
-            ALIASES.forget_resume_points()
+            ALIASES.forget_references()
         function = made[id(real)] = _Function(row(real))
         function.path = path
         ALIASES.add(real, function)

@@ -33,7 +33,7 @@ class Anomaly(NamedTuple):
         return f"at {self.at_ms / 1000:.3f} s: {self.sentence}"
 
 
-def find_suspects(versions: Versions, requests: Iterable[Request]) -> list[Anomaly]:
+def find_anomalies(versions: Versions, requests: Iterable[Request]) -> list[Anomaly]:
     """Return all anomalies in chronological order. A request with several keys counts once for each kind."""
     found = [*_stale_reads(versions), *_doubled_writes(versions, requests)]
     for key in versions.of:
@@ -120,7 +120,7 @@ def _sentence_of_doubled(first: Request, again: Request) -> str:
 
 
 def unanswered_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Anomaly]:
-    """Yield the writes with a lasting effect and no reply. Most do no harm, so ``find_suspects`` leaves them out."""
+    """Yield the writes with a lasting effect and no reply. Most do no harm, so ``find_anomalies`` leaves them out."""
     for write in requests:
         if write.outer.answered_ms is None and write.outer.connection.is_of_application:
             key = next((key for key, version in write.made.items() if version in versions.last_of(key).line()), None)

@@ -14,7 +14,7 @@ import attrs
 
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.machines.sentinel import Sentinel
-from cluster.simulation.recording.anomalies import Anomaly, find_suspects
+from cluster.simulation.recording.anomalies import Anomaly, find_anomalies
 from cluster.simulation.recording.bus_links import BusLink, Told
 from cluster.simulation.recording.conversations import Conversation, OnArrival
 from cluster.simulation.recording.events import Event, Kind, Request
@@ -76,7 +76,7 @@ class Recording:
         self._catch_up()
         self.look()
         self.versions.look_at_all(self.world.nodes)
-        return find_suspects(self.versions, self.requests)
+        return find_anomalies(self.versions, self.requests)
 
     def close(self) -> None:
         """Sample the state once more, and stop recording. The world calls this before it ends its processes."""
