@@ -72,7 +72,7 @@ def _round(source: Server, keys: int, repetitions: int, *, loads: bool) -> Itera
     """Fill a cluster of each kind, and run the commands of its tool."""
     for kind in ("real", "ours"):
         with ClusterFixture(kind=kind, repl_diskless_sync_delay=SYNC_DELAY_S) as cluster:
-            contact = cluster.calm().nodes[0].address
+            contact = cluster.prevent_failovers().nodes[0].address
             if loads and kind == "real":
                 yield "redis-cli import", _load(cluster, keys, *_REDIS_CLI, "import", contact, *_copying(source))
             else:
@@ -105,7 +105,7 @@ def measure_restore(repetitions: int, scale: float, progress: Progress) -> Secti
         progress(f"load at the start: {min(starts):.2f} s")
         rows = []
         with ClusterFixture(kind="ours") as cluster:
-            contact = cluster.calm().nodes[0].address
+            contact = cluster.prevent_failovers().nodes[0].address
             commands = {"restore": ([str(_snapshot_of(source))], repetitions), "import": (_copying(source), 1)}
             for name, (words, count) in commands.items():
                 runs = [_load(cluster, keys, *OUR_CLI, name, contact, *words) for _ in range(count)]

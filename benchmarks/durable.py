@@ -61,7 +61,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)
     cpu: dict[tuple[str, str], list[float]] = defaultdict(list)
     with DurableCluster() as durable, ClusterFixture(1, 2) as ordinary, ClusterFixture(1, 2, "real") as real:
-        shards = {"durable": durable, "ordinary": ordinary.calm(), "real": real.calm()}
+        shards = {"durable": durable, "ordinary": ordinary.prevent_failovers(), "real": real.prevent_failovers()}
         for name, (load, requests) in list(LOADS.items()) * repetitions:
             count = int(requests * scale)
             for kind, shard in shards.items():

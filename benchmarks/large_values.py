@@ -131,7 +131,7 @@ def _writes(kind: Kind, repetitions: int, payloads: Mapping[str, bytes], text: b
 def _moves(kind: Kind, repetitions: int, payloads: Mapping[str, bytes]) -> Iterator[tuple[str, Wait]]:
     """Yield the PING latencies at the target of a slot that is migrated back and forth."""
     with ClusterFixture(masters=2, kind=kind) as cluster:
-        source, target = cluster.calm().nodes
+        source, target = cluster.prevent_failovers().nodes
         for name, payload in payloads.items():
             _send(source, encode("RESTORE", TAG + name, 0, payload))
         for _ in range(repetitions):

@@ -26,7 +26,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         costs: dict[str, dict[Kind, list[float]]] = defaultdict(lambda: defaultdict(list))
         for kind in _KINDS:
             with ClusterFixture(masters=size, kind=kind) as cluster:
-                cluster.calm()
+                cluster.prevent_failovers()
                 for payload_bytes in PAYLOAD_BYTES * repetitions:
                     for side, cost_us in _costs_us(cluster, payload_bytes, int(BATCHES * scale)).items():
                         costs[f"{side}, {size} nodes, {payload_bytes} bytes"][kind].append(round(cost_us, 2))

@@ -86,7 +86,7 @@ def measure_atomic_reshard(repetitions: int, scale: float, progress: Progress) -
     rates: dict[Kind, list[float]] = defaultdict(list)
     for kind, tool in zip(_WHOLE_KINDS, (_by_our_cli, _by_valkey_cli), strict=True):
         with ClusterFixture(masters=3, kind=kind) as cluster:
-            source, target = cluster.calm().nodes[:2]
+            source, target = cluster.prevent_failovers().nodes[:2]
             giver, taker = cluster.node_id(source), cluster.node_id(target)
             _fill(source, SLOTS, keys // SLOTS, b"x" * VALUE_BYTES)
             for _ in range(repetitions):
@@ -119,7 +119,7 @@ def measure_atomic_migrations(repetitions: int, scale: float, progress: Progress
         found: dict[Kind, list[tuple[float, float, float]]] = defaultdict(list)
         for kind in _WHOLE_KINDS:
             with ClusterFixture(masters=2, kind=kind) as cluster:
-                first, second = cluster.calm().nodes
+                first, second = cluster.prevent_failovers().nodes
                 _fill(first, SLOTS, keys // SLOTS, b"x" * VALUE_BYTES)
                 for _ in range(count):
                     found[kind].append(_there_and_back(first, second))

@@ -25,7 +25,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     for _ in range(repetitions):
         for kind in _KINDS:
             with ClusterFixture(masters=3, kind=kind) as cluster:
-                cpu_ns, wait_ns = _move(cluster.calm(), slots)
+                cpu_ns, wait_ns = _move(cluster.prevent_failovers(), slots)
             cpu_us[kind].append(cpu_ns / 1000 / slots / REQUESTS_PER_SLOT)
             wait_us[kind].append(wait_ns / 1000 / slots / REQUESTS_PER_SLOT)
             progress(f"{kind} {cpu_us[kind][-1]:.0f} µs of CPU time, reply after {wait_us[kind][-1]:.0f} µs")

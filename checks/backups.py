@@ -271,7 +271,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     is_ours, few = options.kind == "ours", max(options.backups // 10, 2)
     with contextlib.ExitStack() as stack:
         root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        cluster = stack.enter_context(ClusterFixture(3, 1 + options.durable, options.kind)).calm()
+        cluster = stack.enter_context(ClusterFixture(3, 1 + options.durable, options.kind)).prevent_failovers()
         cluster.each(lambda node: node.call("CONFIG", "SET", "repl-diskless-sync-delay", 0))
         if options.durable:
             masters = cluster.nodes[:3]

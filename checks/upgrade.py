@@ -101,7 +101,7 @@ def upgrade_ordinary_shards(sources: Path) -> list[str]:
     """Upgrade a cluster shard by shard, and return the faults."""
     faults = []
     with UpgradedCluster(sources) as cluster:
-        cluster.calm()
+        cluster.prevent_failovers()
         masters, replicas = cluster.nodes[:SHARDS], cluster.nodes[SHARDS:]
         ports = [node.port for node in cluster.nodes]
         with contextlib.closing(RedirectingClient(ports)) as client:

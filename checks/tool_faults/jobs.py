@@ -11,7 +11,7 @@ from checks.tool_faults import contents
 from checks.tool_faults.contents import Contents, Entry, Key, differences, lacking_libraries, lacking_users, read_keys
 from checks.tool_faults.site import CLUSTER, FEW, SLOTS_OF, Site, wait_for_copy
 from checks.tool_faults.tool import run_cli
-from tests.support.clusters import CALM_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
+from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
 from tests.support.servers import Server
 from tests.support.waiting import eventually
 
@@ -262,7 +262,7 @@ def _call(site: Site) -> Task:
 
 
 def _set_timeout(site: Site) -> Task:
-    timeout = b"%d" % (CALM_NODE_TIMEOUT + 1)
+    timeout = b"%d" % (LONG_NODE_TIMEOUT + 1)
 
     def effect() -> list[str]:
         values = {node.call("CONFIG", "GET", "cluster-node-timeout")[1] for node in site.servers.values()}

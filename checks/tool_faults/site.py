@@ -17,7 +17,7 @@ from typing import Final
 import attrs
 
 from checks.tool_faults.contents import Contents, draw, names_on, write_extras, write_keys
-from tests.support.clusters import CALM_NODE_TIMEOUT, NOT_YET, SLOTS, key_slot, nodes_seen_by
+from tests.support.clusters import LONG_NODE_TIMEOUT, NOT_YET, SLOTS, key_slot, nodes_seen_by
 from tests.support.servers import Kind, Server, make_server
 from tests.support.waiting import eventually
 
@@ -131,7 +131,7 @@ def _server(role: str, kind: Kind) -> Server:
     server.directives["aclfile"] = str(users)
     server.directives["replica-ignore-disk-write-errors"] = "yes"  # Otherwise a full disk ends a replica, as in Redis.
     if server.cluster:
-        server.directives["cluster-node-timeout"] = CALM_NODE_TIMEOUT
+        server.directives["cluster-node-timeout"] = LONG_NODE_TIMEOUT
         server.directives |= {} if kind == "real" else {"cluster-databases": 2}
         server.directives |= {"cluster-crash-timeout": 0} if kind == "ours" else {}
     return server

@@ -26,7 +26,7 @@ SIDES = ("source", "target")
 PHASES = (b"SNAPSHOT-EOF", b"REQUEST-PAUSE", b"REQUEST-FAILOVER", b"FAILOVER-GRANTED", b"DONE")
 """The messages between source and target. A test stops a move by keeping one of them back."""
 PING_INTERVAL_MS = 250
-"""Only pings spread an announced port, and a calm cluster sends few of them by default."""
+"""Only pings spread an announced port, and a long node timeout makes them rare by default."""
 _TAGS = (tag for number in itertools.count() if key_slot(tag := b"{%d}" % number) < 5000)
 
 
@@ -101,7 +101,7 @@ class Move:
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ClusterFixture]:
     with ClusterFixture(masters=3, replicas=1, cluster_ping_interval=PING_INTERVAL_MS) as fixture:
-        yield fixture.calm()
+        yield fixture.prevent_failovers()
 
 
 def assert_silent(node: Server, *connections: RawConnection) -> None:
@@ -270,7 +270,7 @@ def test_the_move_finishes_after_a_change_of_master(
 
 def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
     with ClusterFixture(masters=2, cluster_ping_interval=PING_INTERVAL_MS) as cluster:
-        move = Move(cluster.calm())
+        move = Move(cluster.prevent_failovers())
         with move.relayed() as relay:
             move.begin_until(relay, b"+OK")
             relay.repair()
@@ -280,7 +280,7 @@ def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
 
 def test_an_ordinary_shard_confirms_the_order_late_while_its_replica_is_unresponsive() -> None:
     with ClusterFixture(masters=2, replicas=1, repl_diskless_sync_delay=0) as cluster:
-        move = Move(cluster.calm())
+        move = Move(cluster.prevent_failovers())
         (replica,) = cluster.replicas_of(move.source)
         replica.pause()
         began_s = time.monotonic()
@@ -293,7 +293,7 @@ def test_an_ordinary_shard_confirms_the_order_late_while_its_replica_is_unrespon
 @pytest.mark.slow
 def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -> None:
     with ClusterFixture(masters=2, replicas=1, save="3600 1") as cluster:
-        move = Move(cluster.calm())
+        move = Move(cluster.prevent_failovers())
         (replica,) = cluster.replicas_of(move.source)
         for node in (move.source, replica):
             node.call("SAVE")
@@ -310,7 +310,7 @@ def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -
 @pytest.mark.slow
 def test_a_backup_from_before_a_move_keeps_its_keys() -> None:
     with ClusterFixture(masters=2) as cluster:
-        move = Move(cluster.calm())
+        move = Move(cluster.prevent_failovers())
         source = move.source
         source.call("SAVE")
         dump = Path(source.call("CONFIG", "GET", "dir")[1].decode(), "dump.rdb")

@@ -30,7 +30,7 @@ def test_the_checker_notices_a_later_write_without_an_earlier_one_and_a_lost_key
 
 
 def test_a_backup_is_one_moment_or_names_its_cause(tmp_path: Path) -> None:
-    with ClusterFixture(2) as cluster, contextlib.closing(Load(cluster.calm())) as load:
+    with ClusterFixture(2) as cluster, contextlib.closing(Load(cluster.prevent_failovers())) as load:
         first, second = cluster.nodes
         with repeating(load.write), repeating(load.migrate_atomically, load.move_key_by_key):
             busy = hashslot_cli("backup", first.address, str(tmp_path / "busy"), *PATIENT)

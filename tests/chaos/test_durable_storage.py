@@ -96,7 +96,7 @@ def test_a_start_with_a_wrong_setting_leaves_the_position_in_the_file() -> None:
 
 def test_a_replica_that_failed_a_command_earlier_joins_with_a_snapshot() -> None:
     with ClusterFixture(1, 1, repl_diskless_sync_delay=0) as cluster:
-        master, replica = cluster.calm().nodes
+        master, replica = cluster.prevent_failovers().nodes
         master.call("EVAL", HIDE, "1", "{k}hidden")
         master.call("RENAME", "{k}hidden", "{k}shown")
         eventually(lambda: "CRITICAL" in replica.log_text())

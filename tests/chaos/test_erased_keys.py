@@ -32,7 +32,7 @@ def delete_file(node: Server) -> None:
 
 def test_keys_return_after_a_foreign_claim_on_their_slot() -> None:
     with ClusterFixture(masters=2, save="3600 1") as cluster:
-        owner, claimant = cluster.calm().nodes
+        owner, claimant = cluster.prevent_failovers().nodes
         owner.call("MSET", "{b}1", 1, "{b}2", 2)
         claimant.call("CLUSTER", "SETSLOT", key_slot(b"b"), "NODE", claimant.call("CLUSTER", "MYID"))
         claimant.call("CLUSTER", "BUMPEPOCH")

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.clusters import CALM_NODE_TIMEOUT, ClusterFixture, key_slot, slot_ranges
+from tests.support.clusters import LONG_NODE_TIMEOUT, ClusterFixture, key_slot, slot_ranges
 from tests.support.history import assert_failover
 from tests.support.servers import Server
 from tests.support.waiting import eventually
@@ -19,7 +19,7 @@ from tests.support.writers import ContinuousWriter
 def cluster() -> Iterator[ClusterFixture]:
     """With this node timeout, only a manual failover happens in time."""
     with ClusterFixture(masters=3, replicas=1, shutdown_timeout=600) as running:
-        yield running.calm()
+        yield running.prevent_failovers()
 
 
 def keys_of(master: int, count: int) -> list[str]:
@@ -63,7 +63,7 @@ def test_a_rolling_restart_shows_no_error_and_loses_nothing(cluster: ClusterFixt
 
 def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_starts_empty_does_not() -> None:
     with ClusterFixture(masters=1, replicas=1) as cluster:
-        master, replica = cluster.calm().nodes
+        master, replica = cluster.prevent_failovers().nodes
         master.call("SET", "key", "backup")
         master.call("SAVE")
         snapshot = master.directory / "dump.rdb"
@@ -90,7 +90,7 @@ def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_sta
 @pytest.mark.slow
 def test_a_backup_may_be_put_in_place_before_the_stop_but_a_received_snapshot_is_none() -> None:
     with ClusterFixture(masters=1, replicas=1, save='""') as cluster:
-        master, replica = cluster.calm().nodes
+        master, replica = cluster.prevent_failovers().nodes
         master.call("SET", "key", "backup")
         master.call("SAVE")
         snapshot = master.directory / "dump.rdb"
@@ -185,9 +185,9 @@ def test_an_aborted_shutdown_leaves_a_node_that_can_be_stopped_again(cluster: Cl
 @pytest.mark.real_redis
 def test_a_replica_of_redis_takes_over_too() -> None:
     with ClusterFixture(masters=3, replicas=1, kind=["ours"] * 3 + ["real"] * 3) as cluster:
-        master, replica = cluster.calm().nodes[0], cluster.nodes[3]
+        master, replica = cluster.prevent_failovers().nodes[0], cluster.nodes[3]
         master.call("CONFIG", "SET", "masterauth", "secret")
         replica.call("CONFIG", "SET", "requirepass", "secret")
         assert master.stop() == 0
         # The wait is shorter than the node timeout, after which the replica would be elected anyway.
-        eventually(lambda: cluster.view_of(replica, on=cluster.nodes[1]).is_master, CALM_NODE_TIMEOUT / 2000)
+        eventually(lambda: cluster.view_of(replica, on=cluster.nodes[1]).is_master, LONG_NODE_TIMEOUT / 2000)

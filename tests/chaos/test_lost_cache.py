@@ -17,7 +17,7 @@ pytestmark = pytest.mark.release  # In CI, the simulator checks this.
 def cluster() -> Iterator[ClusterFixture]:
     """Provide a cluster whose node 0 has failed. Its replica, node 3, was restarted without data."""
     with ClusterFixture(masters=3, replicas=1) as running:
-        master, replica = running.calm().nodes[0], running.nodes[3]
+        master, replica = running.prevent_failovers().nodes[0], running.nodes[3]
         master.call("SET", "{06S}", "lost")
         running.wait_in_sync()
         replica.kill9()
@@ -48,6 +48,6 @@ def test_an_operator_need_not_wait(cluster: ClusterFixture) -> None:
 
     assert replica.call("CLUSTER", "FAILOVER", "FORCE") == b"OK"
 
-    eventually(lambda: cluster.is_master(replica))  # This wait is shorter than four calm node timeouts.
+    eventually(lambda: cluster.is_master(replica))  # This wait is shorter than four long node timeouts.
     assert "Forced failover user request accepted." in replica.log_text()
     assert_failover(replica.port, cause="command", command="CLUSTER FAILOVER FORCE", loss="incomplete-copy")

@@ -29,7 +29,7 @@ def test_a_move_to_a_master_without_slots_outlasts_a_failover_on_each_side() -> 
         for node in (target, source):
             node.call("CLUSTER", "SETSLOT", "8192-16383", "NODE", cluster.node_id(source))
         cluster.wait_ok()
-        cluster.calm()
+        cluster.prevent_failovers()
         source.call("RPUSH", "{b}moved", *range(6000))
         source.call("SET", "{b}left", "1")
         target.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(source))

@@ -61,7 +61,7 @@ def test_an_ordinary_shard_keeps_its_only_copy_and_a_failed_shard_leaves_the_oth
 def test_moves_and_lost_writes_are_counted() -> None:
     cluster = ClusterFixture(3, 1)
     with metrics_ports(cluster.nodes), cluster:
-        cluster.calm()
+        cluster.prevent_failovers()
         source, target = cluster.master_of(0), cluster.master_of(16383)
         source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", cluster.node_id(target))
         eventually(lambda: scrape(source)['hashslot_moves_total{result="success"}'] == 1)

@@ -84,7 +84,7 @@ def dump(node: Server, keys: list[str]) -> dict[str, bytes | None]:
 @pytest.mark.story
 def test_kill_9_of_a_master(cluster: ClusterFixture, kind: Kind) -> None:
     """A replica takes over the slots. The old master returns as a replica and resynchronises."""
-    master, replica = cluster.calm().nodes[0], cluster.nodes[3]
+    master, replica = cluster.prevent_failovers().nodes[0], cluster.nodes[3]
     slots = cluster.view_of(master, on=master).slots
     epoch = int(master.cluster_info()["cluster_current_epoch"])
     keys = keys_in(slots, 200)
@@ -130,7 +130,7 @@ def test_kill_9_of_a_master(cluster: ClusterFixture, kind: Kind) -> None:
 
 def test_sigstop_of_a_master(cluster: ClusterFixture, kind: Kind) -> None:
     """A master that was paused for longer than the node timeout steps down. Its late writes are not served."""
-    master, replica = cluster.calm().nodes[1], cluster.nodes[4]
+    master, replica = cluster.prevent_failovers().nodes[1], cluster.nodes[4]
     slots = cluster.view_of(master, on=master).slots
     kept, contested, only_old = keys_in(slots, 3)
     master.call("SET", kept, "kept")
@@ -183,7 +183,7 @@ def test_a_master_in_the_minority_refuses(cluster: ClusterFixture) -> None:
 
 
 def test_a_replica_that_dies_and_returns_resynchronises(cluster: ClusterFixture) -> None:
-    master, replica = cluster.calm().nodes[2], cluster.nodes[5]
+    master, replica = cluster.prevent_failovers().nodes[2], cluster.nodes[5]
     keys = keys_in(cluster.view_of(master, on=master).slots, 50)
     replica.kill9()
     for key in keys:
@@ -199,7 +199,7 @@ def test_a_replica_that_dies_and_returns_resynchronises(cluster: ClusterFixture)
 @pytest.mark.release  # In CI, the simulator checks this.
 def test_manual_failover_loses_nothing(cluster: ClusterFixture, kind: Kind) -> None:
     """During writes, CLUSTER FAILOVER swaps the roles without losing an acknowledged write."""
-    master, replica = cluster.calm().nodes[0], cluster.nodes[3]
+    master, replica = cluster.prevent_failovers().nodes[0], cluster.nodes[3]
     keys = keys_in(cluster.view_of(master, on=master).slots, 100)
     with ContinuousWriter([node.port for node in cluster.nodes], keys, key_slot) as writer:
         writer.wait_for_writes(200)
@@ -218,7 +218,7 @@ def test_manual_failover_loses_nothing(cluster: ClusterFixture, kind: Kind) -> N
 def test_restart_of_all_six_at_once(kind: Kind, how: str) -> None:
     """Slots, epochs and roles stay the same. After a clean shutdown with save points, so does the data."""
     with ClusterFixture(masters=3, replicas=1, kind=kind, save="900 1") as cluster:
-        cluster.calm()  # A master that starts later than its replica must not lose its slots.
+        cluster.prevent_failovers()  # A master that starts later than its replica must not lose its slots.
         # Change roles and epochs, so that they differ from the initial ones.
         cluster.nodes[3].call("CLUSTER", "FAILOVER")
         wait_promoted(cluster, cluster.nodes[0], cluster.nodes[3])

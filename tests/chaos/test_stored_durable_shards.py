@@ -32,7 +32,7 @@ def test_a_stored_shard_returns_without_an_operator(stored: str) -> None:
             path.write_bytes(text.encode("latin-1"))
     with cluster:
         cluster.wait_in_sync()
-        cluster.calm().wait_in_sync()
+        cluster.prevent_failovers().wait_in_sync()
         master = cluster.elected()
         assert master.call("GET", "key") == b"value"
         assert master.call("RPUSH", "list", "d") == 4

@@ -19,7 +19,7 @@ import pytest
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
 from tests.support.durable import DurableCluster
 from tests.support.plain_shard import PlainShard
-from tests.support.sentinels import CALM, NAME, SentinelGroup
+from tests.support.sentinels import LONG_DOWN_AFTER, NAME, SentinelGroup
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import Argument, RawConnection, ReplyError, encode
@@ -58,7 +58,11 @@ class Shard:
             self.nodes[1].call("REPLICAOF", "127.0.0.1", self.nodes[0].port)
         elif change.mode == "sentinel":
             group = SentinelGroup(
-                sentinels=["ours"], nodes=["ours"] * 2, quorum=1, node_directives=settings, sentinel_lines=[CALM]
+                sentinels=["ours"],
+                nodes=["ours"] * 2,
+                quorum=1,
+                node_directives=settings,
+                sentinel_lines=[LONG_DOWN_AFTER],
             )
             self.group, self.nodes = stack.enter_context(group), group.nodes
         else:
@@ -66,7 +70,7 @@ class Shard:
             settings["cluster_manual_failover_timeout"] = failover_timeout_ms
             kind, replicas = (DurableCluster, 2) if change.mode == "durable" else (ClusterFixture, 1)
             cluster = PlainShard(**settings) if change.mode == "plain" else kind(masters, replicas, **settings)
-            self.cluster = stack.enter_context(cluster).calm()
+            self.cluster = stack.enter_context(cluster).prevent_failovers()
             self.nodes = self.cluster.nodes[::masters]
         self.old, self.new = self.nodes[:2]
 

@@ -36,7 +36,7 @@ def test_a_strict_node_lacks_the_commands_of_another_server() -> None:
 
 def test_a_move_is_refused_or_waits_for_the_end_of_a_pause_and_is_reported() -> None:
     with ClusterFixture(masters=2) as cluster, cluster.nodes[0].raw() as client:
-        source, target = cluster.calm().nodes
+        source, target = cluster.prevent_failovers().nodes
         source_id, target_id = cluster.node_id(source), cluster.node_id(target)
         for words, text in (
             ((16383, 16383, "NODE", target_id), "ERR Slots are not served by this node."),
@@ -66,7 +66,7 @@ def test_a_move_is_refused_or_waits_for_the_end_of_a_pause_and_is_reported() -> 
 def test_debug_holds_a_move_between_full_caches_and_the_target_keeps_its_library() -> None:
     cache: dict[str, Any] = {"maxmemory": "4mb", "maxmemory_policy": "allkeys-lru", "repl_backlog_size": "16kb"}
     with ClusterFixture(masters=2, compatible_with=VALKEY_9_1, enable_debug_command="yes", **cache) as cluster:
-        source, target = cluster.calm().nodes
+        source, target = cluster.prevent_failovers().nodes
 
         def states(node: Server) -> list[bytes]:
             return [job[job.index(b"state") + 1] for job in node.call("CLUSTER", "GETSLOTMIGRATIONS")]

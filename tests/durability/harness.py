@@ -179,7 +179,7 @@ class ShardHarness:
         raise AssertionError(f"not within {limit_ms} ms:\n" + "\n".join(self.logs()))
 
     def settle(self) -> None:
-        """Advance the clocks until the world is calm, and all nodes know that all of their stream is committed."""
+        """Advance the clocks until the world converges, and all nodes know that all of their stream is committed."""
         self.world.converge(30 * TIMEOUT_MS)
         commits = [node.durability.commits for node in self.nodes]
         self.until(lambda: all(one.committed == one.needed_index() for one in commits))

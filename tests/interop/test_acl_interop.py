@@ -163,7 +163,7 @@ def test_a_cluster_with_users() -> None:
     """All clients need a password, and nodes need one for each other. MIGRATE uses a separate user."""
     secrets = {"masteruser": "node", "masterauth": "n0de", "user": "node on >n0de +psync +replconf +ping"}
     with ClusterFixture(masters=2, replicas=1, kind="ours", **secrets) as cluster:
-        cluster.calm()
+        cluster.prevent_failovers()
         users = (
             ("mover", ">m0ve", "+restore-asking", "+asking", "+select", "~*"),
             ("app", ">4pp", "~app:*", "+@all", "-@admin"),

@@ -49,7 +49,7 @@ def masters(*kinds: Kind, ours: dict[str, Any], **directives: Any) -> Iterator[l
             first.call("CLUSTER", "MEET", "127.0.0.1", node.port)
         cluster.wait_all_known()
         cluster.wait_ok()
-        yield cluster.calm().nodes
+        yield cluster.prevent_failovers().nodes
 
 
 def exports(node: Server) -> dict[bytes, dict[bytes, Any]]:

@@ -26,7 +26,7 @@ LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ClusterFixture]:
     with ClusterFixture(3, kind=["ours", "valkey-9.1", "real"]) as running:
-        yield running.calm()
+        yield running.prevent_failovers()
 
 
 def move(source: Server, target: Server) -> CompletedProcess[str]:

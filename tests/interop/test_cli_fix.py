@@ -25,7 +25,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[ClusterFixture]:
         for epoch, replica in enumerate(running.nodes[2:], start=3):  # A TAKEOVER needs epochs that differ.
             replica.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
         running.form()
-        yield running.calm()
+        yield running.prevent_failovers()
 
 
 def ask(node: Server, database: int, *command: str) -> object:

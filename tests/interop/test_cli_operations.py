@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.clusters import CALM_NODE_TIMEOUT, ClusterFixture, key_slot, nodes_seen_by
+from tests.support.clusters import LONG_NODE_TIMEOUT, ClusterFixture, key_slot, nodes_seen_by
 from tests.support.servers import KINDS, REPOSITORY, Kind, Server, hashslot_cli, parse_info
 from tests.support.waiting import PATIENCE, eventually
 
@@ -42,7 +42,7 @@ def masters(kind: Kind) -> Iterator[ClusterFixture]:
 def shared(kind: Kind) -> Iterator[ClusterFixture]:
     """Provide three masters for tests that leave them unchanged."""
     with ClusterFixture(masters=3, kind=kind) as running:
-        yield running.calm()
+        yield running.prevent_failovers()
 
 
 def fill(cluster: ClusterFixture, count: int) -> dict[str, str]:
@@ -112,7 +112,7 @@ def reshard_of(cluster: ClusterFixture, count: int) -> list[str]:
 def test_a_new_node_is_met_made_a_replica_and_removed_again(shared: ClusterFixture, kind: Kind) -> None:
     written = fill(shared, 100)
     first = shared.nodes[0]
-    with KINDS[kind](cluster=True, cluster_node_timeout=CALM_NODE_TIMEOUT) as node:
+    with KINDS[kind](cluster=True, cluster_node_timeout=LONG_NODE_TIMEOUT) as node:
         met = hashslot_cli("meet", first.address, node.address)
         assert (met.returncode, met.stderr) == (0, ""), met.stderr
         assert met.stdout.endswith(f"[OK] {first.address} now knows 4 nodes, itself included.\n")
@@ -135,7 +135,7 @@ def test_a_new_node_is_met_made_a_replica_and_removed_again(shared: ClusterFixtu
 @pytest.mark.parametrize("options", [[], ["--slave"]])
 def test_an_empty_node_is_added_and_removed_again(shared: ClusterFixture, kind: Kind, options: list[str]) -> None:
     first = shared.nodes[0]
-    with KINDS[kind](cluster=True, cluster_node_timeout=CALM_NODE_TIMEOUT) as node:
+    with KINDS[kind](cluster=True, cluster_node_timeout=LONG_NODE_TIMEOUT) as node:
         added = hashslot_cli("add-node", node.address, first.address, *options)
         assert added.returncode == 0, added.stdout + added.stderr
         assert added.stdout.endswith("[OK] New node added correctly.\n")
@@ -153,9 +153,9 @@ def test_replicate_refuses_a_master_with_slots(shared: ClusterFixture) -> None:
 
 
 def test_rebalance_fills_a_new_master_and_empties_it_again(masters: ClusterFixture, kind: Kind) -> None:
-    written = fill(masters.calm(), 300)
+    written = fill(masters.prevent_failovers(), 300)
     first = masters.nodes[0]
-    with KINDS[kind](cluster=True, cluster_node_timeout=CALM_NODE_TIMEOUT) as node:
+    with KINDS[kind](cluster=True, cluster_node_timeout=LONG_NODE_TIMEOUT) as node:
         assert hashslot_cli("add-node", node.address, first.address).returncode == 0
         filled = hashslot_cli("rebalance", first.address, "--use-empty-masters", "--weight", f"{node.address}=0.1")
         assert filled.returncode == 0, filled.stdout + filled.stderr
@@ -181,7 +181,7 @@ def test_the_node_timeout_is_set_everywhere_and_kept(shared: ClusterFixture) -> 
         assert node.call("CONFIG", "GET", "cluster-node-timeout") == [b"cluster-node-timeout", b"2500"]
         assert "cluster-node-timeout 2500" in (node.directory / "redis.conf").read_text()
     assert hashslot_cli("set-timeout", shared.nodes[0].address, "99").returncode == 1
-    shared.calm()
+    shared.prevent_failovers()
 
 
 # Passwords
@@ -204,7 +204,7 @@ def test_a_cluster_with_passwords(kind: Kind, way: str, monkeypatch: pytest.Monk
         assert (created.returncode, created.stderr) == (0, ""), created.stdout + created.stderr
         for server in servers:
             with server.client(password=PASSWORD) as client:
-                client.config_set("cluster-node-timeout", CALM_NODE_TIMEOUT)
+                client.config_set("cluster-node-timeout", LONG_NODE_TIMEOUT)
         with servers[0].raw() as connection:
             connection.call("AUTH", PASSWORD)
             connection.call("SET", "{06S}key", "value")  # Slot 0.
@@ -256,7 +256,7 @@ def test_a_cluster_by_name_or_by_ipv6(kind: Kind, host: str) -> None:
 
 
 def test_ctrl_c_stops_a_reshard_between_two_slots(masters: ClusterFixture) -> None:
-    written = fill(masters.calm(), 200)
+    written = fill(masters.prevent_failovers(), 200)
     with RunningCli(*reshard_of(masters, 3000), "--key-by-key") as cli:
         cli.wait_for_lines("Moving slot ", 20)
         cli.process.send_signal(signal.SIGINT)
@@ -274,7 +274,7 @@ def test_ctrl_c_stops_a_reshard_between_two_slots(masters: ClusterFixture) -> No
 
 def test_a_tool_killed_in_the_middle_is_followed_by_fix(masters: ClusterFixture) -> None:
     """One slot has many keys, so that the kill comes while keys move."""
-    first, second = masters.calm().nodes[:2]
+    first, second = masters.prevent_failovers().nodes[:2]
     keys = [f"{{06S}}{number}" for number in range(20_000)]
     with masters.client() as client:
         client.mset({key: key for key in keys})
@@ -316,7 +316,7 @@ def test_a_node_that_dies_during_a_reshard(masters: ClusterFixture, victim: int)
 def test_a_master_that_dies_while_one_of_its_slots_moves(kind: Kind) -> None:
     """The target of the move goes on serving. With Redis, it answers CLUSTERDOWN until ``fix``."""
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
-        source, target, third, successor = cluster.calm().nodes[:4]
+        source, target, third, successor = cluster.prevent_failovers().nodes[:4]
         keys = [f"{{06S}}{number}" for number in range(20)]
         source.call("MSET", *(word for key in keys for word in (key, key)))
         target.call("CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.node_id(source))
@@ -342,7 +342,7 @@ def test_a_master_that_dies_while_one_of_its_slots_moves(kind: Kind) -> None:
 def test_a_failover_elsewhere_does_not_stop_a_reshard(kind: Kind) -> None:
     """Until a replica takes over, all nodes answer MIGRATE with CLUSTERDOWN."""
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
-        written = fill(cluster.calm(), 3000)
+        written = fill(cluster.prevent_failovers(), 3000)
         cluster.wait_in_sync()
         dying = cluster.nodes[2]
         with RunningCli(*reshard_of(cluster, 5000), "--key-by-key") as cli:
@@ -360,7 +360,7 @@ def test_a_failover_elsewhere_does_not_stop_a_reshard(kind: Kind) -> None:
 
 
 def test_an_unresponsive_node_is_named_within_seconds(masters: ClusterFixture) -> None:
-    masters.calm()  # The other nodes do not mark the unresponsive node as failed during the test.
+    masters.prevent_failovers()  # The other nodes do not mark the unresponsive node as failed during the test.
     masters.nodes[1].pause()
     started = time.monotonic()
     with ThreadPoolExecutor() as pool:
@@ -375,7 +375,7 @@ def test_an_unresponsive_node_is_named_within_seconds(masters: ClusterFixture) -
 
 
 def test_ctrl_c_at_a_question(masters: ClusterFixture) -> None:
-    with RunningCli("reshard", masters.calm().nodes[0].address, stdin=subprocess.PIPE) as cli:
+    with RunningCli("reshard", masters.prevent_failovers().nodes[0].address, stdin=subprocess.PIPE) as cli:
         cli.wait_for_lines("[OK] All 16384 slots covered.", 1)
         # The CLI may not have asked yet. The test cannot wait for a question without a line end, but the result is the
         # same.
@@ -386,7 +386,7 @@ def test_ctrl_c_at_a_question(masters: ClusterFixture) -> None:
 
 
 def test_a_reader_that_goes_away_does_not_stop_a_reshard(masters: ClusterFixture) -> None:
-    masters.calm()
+    masters.prevent_failovers()
     with RunningCli(*reshard_of(masters, 100)) as cli:
         cli.wait_for_lines("Moving slot ", 5)
         assert cli.process.stdout is not None
@@ -416,7 +416,7 @@ def in_the_way(cluster: ClusterFixture, value: str) -> None:
 
 def test_a_key_on_both_sides_with_two_values(masters: ClusterFixture) -> None:
     assert key_slot(b"{06S}key") == 0
-    in_the_way(masters.calm(), "the target's")
+    in_the_way(masters.prevent_failovers(), "the target's")
     stopped = hashslot_cli(*reshard_of(masters, 1))
     assert stopped.returncode == 1
     assert "*** Found 1 key(s) in both source node and target node having different values." in stopped.stdout
@@ -429,7 +429,7 @@ def test_a_key_on_both_sides_with_two_values(masters: ClusterFixture) -> None:
 @pytest.mark.parametrize("kind_of_debug", ["local", "no"])
 def test_a_key_on_both_sides_with_one_value(kind: Kind, kind_of_debug: str) -> None:
     with ClusterFixture(masters=3, kind=kind, enable_debug_command=kind_of_debug) as cluster:
-        in_the_way(cluster.calm(), "the source's")
+        in_the_way(cluster.prevent_failovers(), "the source's")
         moved = hashslot_cli(*reshard_of(cluster, 1))
 
         assert moved.returncode == 0, moved.stdout + moved.stderr

@@ -106,7 +106,7 @@ def test_commands_on_a_cluster_that_speaks_only_tls(
             return out
 
         assert "[OK] All 16384 slots covered." in run("create", "--yes", *(node.address for node in cluster.nodes))
-        cluster.calm().wait_ok()
+        cluster.prevent_failovers().wait_ok()
         key = next(key for key in (b"%d" % number for number in range(10**6)) if key_slot(key) == 0)
         one.call("SET", key, "bar")
         assert "[OK] 1 keys in 3 masters." in run("info", one.address)

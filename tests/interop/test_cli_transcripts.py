@@ -165,7 +165,7 @@ def test_refused_nodes_in_the_same_words(trouble: str, port: int) -> None:
 @pytest.fixture(scope="module")
 def cluster(kind: Kind) -> Iterator[ClusterFixture]:
     with ClusterFixture(masters=3, replicas=1, kind=kind) as running:
-        running.calm()
+        running.prevent_failovers()
         with running.client() as client:
             for number in range(50):
                 client.set(f"key:{number}", number)

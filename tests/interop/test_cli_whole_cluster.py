@@ -42,7 +42,7 @@ def differences(cluster: ClusterFixture) -> list[dict[str, list[str]]]:
 @pytest.mark.slow
 def test_the_advice_repairs_the_cluster_and_a_stop_keeps_all() -> None:
     with ClusterFixture(2, 1, ["ours", "real", "ours", "real"]) as cluster:
-        ours, real = cluster.calm().nodes[:2]
+        ours, real = cluster.prevent_failovers().nodes[:2]
         ours.call("CONFIG", "SET", "notify-keyspace-events", "K$")
         ours.call("FUNCTION", "LOAD", LIBRARY)
         real.call("ACL", "SETUSER", "app$1", "on", ">secret", "~a:*", "+@read", "-keys", "(~b +set)")

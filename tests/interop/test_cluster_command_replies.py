@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.clusters import CALM_NODE_TIMEOUT
+from tests.support.clusters import LONG_NODE_TIMEOUT
 from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -280,8 +280,8 @@ def test_migrate_dump_and_restore_answer_as_redis(pair: tuple[RealRedis, OurNode
 
 
 def test_cluster_info_has_the_same_fields() -> None:
-    calm: dict[str, Any] = {"cluster": True, "cluster_node_timeout": CALM_NODE_TIMEOUT}  # A FAIL message adds a field.
-    with RealRedis(**calm) as theirs, OurNode(**calm) as ours, RealRedis(**calm) as third:
+    opts: dict[str, Any] = {"cluster": True, "cluster_node_timeout": LONG_NODE_TIMEOUT}  # A FAIL message adds a field.
+    with RealRedis(**opts) as theirs, OurNode(**opts) as ours, RealRedis(**opts) as third:
         for server in (theirs, ours):
             server.call("CLUSTER", "MEET", "127.0.0.1", third.port)
 

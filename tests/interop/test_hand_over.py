@@ -47,7 +47,7 @@ def assert_all_written(nodes: Sequence[Server], account: Account) -> None:
 def test_to_the_other_kind_and_back_under_load(kind: Kind) -> None:
     other: Kind = "real" if kind == "ours" else "ours"
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster, ExitStack() as stack:
-        cluster.calm()
+        cluster.prevent_failovers()
         others = start(stack, other, 6)
         with ContinuousWriter([cluster.nodes[0].port], KEYS, key_slot, pause=0.001) as writer:
             writer.wait_for_writes(len(KEYS))

@@ -19,7 +19,7 @@ from cluster.admin.watch.live_text import verdict
 from tests.support import processes
 from tests.support.clusters import ClusterFixture
 from tests.support.ports import lease_port
-from tests.support.sentinels import CALM, NAME, SentinelGroup
+from tests.support.sentinels import LONG_DOWN_AFTER, NAME, SentinelGroup
 from tests.support.servers import REPOSITORY, Kind, RealRedis
 from tests.support.waiting import PATIENCE, eventually
 
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.real_redis
 @pytest.mark.parametrize("servers", ["ours", "real"])
 def test_a_failover_is_seen(servers: Kind) -> None:
     with ClusterFixture(masters=3, replicas=1, kind=servers) as cluster:
-        cluster.calm()
+        cluster.prevent_failovers()
         old, new = cluster.nodes[0], cluster.nodes[3]
         model = LiveModel(Address("127.0.0.1", old.port))
 
@@ -74,7 +74,7 @@ def look_until(model: LiveModel, condition: Callable[[], bool]) -> None:
 
 @pytest.mark.parametrize("servers", ["ours", "real"])
 def test_a_sentinel_set_is_seen(servers: Kind) -> None:
-    with SentinelGroup(sentinels=[servers] * 3, nodes=["real"] * 2, sentinel_lines=[CALM]) as group:
+    with SentinelGroup(sentinels=[servers] * 3, nodes=["real"] * 2, sentinel_lines=[LONG_DOWN_AFTER]) as group:
         model = SentinelModel(Address("localhost", group.sentinels[0].port))
 
         def see(state: str) -> None:
@@ -111,7 +111,7 @@ def test_a_new_page_knows_all_nodes_and_earlier_events_without_the_contact(tmp_p
                 drawn += await page.receive_bytes(timeout=PATIENCE)
 
     with ClusterFixture(masters=3, replicas=0, kind="real") as cluster:
-        cluster.calm()
+        cluster.prevent_failovers()
         contact = cluster.nodes[0]
         words = [str(REPOSITORY / "tools" / "redis_cluster_cli.py"), "watch", contact.address, "--web"]
         server = processes.spawn(

@@ -14,7 +14,7 @@ from tests.support.certificates import shared_certificates
 from tests.support.durable import DurableCluster
 from tests.support.metrics import exporter_of, get, metrics_ports, scrape, series_of
 from tests.support.replication import follow
-from tests.support.sentinels import CALM, SentinelGroup
+from tests.support.sentinels import LONG_DOWN_AFTER, SentinelGroup
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 
@@ -88,7 +88,7 @@ def test_a_master_and_its_replica() -> None:
 
 
 def test_a_sentinel() -> None:
-    group = SentinelGroup(sentinels=["ours"], nodes=["real", "real"], sentinel_lines=[CALM])
+    group = SentinelGroup(sentinels=["ours"], nodes=["real", "real"], sentinel_lines=[LONG_DOWN_AFTER])
     with metrics_ports(group.sentinels), group:
         assert (
             compare_with_exporter(group.sentinels[0], "redis_db_keys", "redis_slowlog", "redis_last_slow")[

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.clusters import CALM_NODE_TIMEOUT
+from tests.support.clusters import LONG_NODE_TIMEOUT
 from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -135,7 +135,7 @@ class TestOpenSlots:
             source.call("CLUSTER", "MEET", "127.0.0.1", target.port)
             for node in (source, target):
                 eventually(lambda node=node: node.cluster_info()["cluster_state"] == "ok")
-                node.call("CONFIG", "SET", "cluster-node-timeout", CALM_NODE_TIMEOUT)
+                node.call("CONFIG", "SET", "cluster-node-timeout", LONG_NODE_TIMEOUT)
             yield source, target
 
     def test_the_atomic_migration(self, nodes: tuple[Server, Server]) -> None:
@@ -384,7 +384,7 @@ def form_pair(source: Server, target: Server) -> None:
     source.call("CLUSTER", "MEET", "127.0.0.1", target.port)
     for node in (source, target):
         eventually(lambda node=node: node.cluster_info()["cluster_state"] == "ok")
-        node.call("CONFIG", "SET", "cluster-node-timeout", CALM_NODE_TIMEOUT)
+        node.call("CONFIG", "SET", "cluster-node-timeout", LONG_NODE_TIMEOUT)
 
 
 def open_slot(source: Server, target: Server, slot: int) -> None:

@@ -37,7 +37,7 @@ def mixed(kinds: Sequence[Kind], compat_mode: str, **directives: Any) -> Iterato
         for epoch, replica in enumerate(cluster.nodes[2:], start=3):  # A TAKEOVER needs epochs that differ.
             replica.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
         cluster.form()
-        yield cluster.calm()
+        yield cluster.prevent_failovers()
 
 
 def in_database(server: Server, index: int, *request: Any) -> Any:
@@ -170,7 +170,7 @@ def test_a_move_leaves_no_key_behind() -> None:
     first, second = cluster.nodes
     first.directives["cluster-databases"] = 2
     with cluster, ExitStack() as stack:
-        links = [connect(Address("127.0.0.1", node.port), Credentials()) for node in cluster.calm().nodes]
+        links = [connect(Address("127.0.0.1", node.port), Credentials()) for node in cluster.prevent_failovers().nodes]
         source, target = (read_myself(stack.enter_context(closing(link))) for link in links)
         mover = KeyMigrator(person_at(ModelCluster()).context, ClusterView([source, target]), MigrationOptions())
 

@@ -37,7 +37,7 @@ def unchanging_data(masters: Sequence[Server]) -> dict[Any, Any]:
 
 def test_from_redis_8_to_valkey_9_and_back_under_load() -> None:
     with ClusterFixture(masters=2, kind="redis-8.0") as cluster, ExitStack() as stack:
-        old = cluster.calm().nodes
+        old = cluster.prevent_failovers().nodes
         fill(old)
         expected = unchanging_data(old)
         stages = [

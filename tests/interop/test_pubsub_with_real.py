@@ -21,7 +21,7 @@ def mixed() -> Iterator[ClusterFixture]:
     with ClusterFixture(masters=2, replicas=1, kind=["real", "ours", "ours", "real"]) as cluster:
         cluster.wait_in_sync()
         cluster.wait_replicas_listed()
-        yield cluster.calm()  # When a node closes a link, the messages on it are lost.
+        yield cluster.prevent_failovers()  # When a node closes a link, the messages on it are lost.
 
 
 def shard_of(cluster: ClusterFixture, node: Server) -> list[Server]:

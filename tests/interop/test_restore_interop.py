@@ -65,7 +65,7 @@ def data(masters: Sequence[Server]) -> Facts:
 @pytest.fixture(scope="module")
 def three() -> Iterator[ClusterFixture]:
     with ClusterFixture(masters=3, repl_diskless_sync_delay=0) as cluster:
-        yield cluster.calm()
+        yield cluster.prevent_failovers()
 
 
 @pytest.fixture(scope="module")
@@ -96,7 +96,7 @@ def test_from_three_shards(three: ClusterFixture, singles: dict[Kind, Server], t
     theirs.mkdir()
     assert redis_cli(contact.port, "--cluster", "backup", contact.address, str(theirs)).returncode == 0
     with ClusterFixture(masters=5) as five:
-        tool("restore", five.calm().nodes[0].address, ours)
+        tool("restore", five.prevent_failovers().nodes[0].address, ours)
         assert data(five.nodes) == expected
     for kind, directory in (("ours", theirs), ("real", ours), ("valkey-9.1", ours)):
         singles[kind].call("FUNCTION", "FLUSH")

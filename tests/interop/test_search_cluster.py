@@ -17,7 +17,7 @@ COUNT = ("FT.SEARCH", "i", "@t:{x}", "LIMIT", 0, 0)
 
 def test_nodes_with_tls_and_a_password_need_no_further_setting() -> None:
     with ClusterFixture(2, tls=shared_certificates()) as cluster:
-        first, second = cluster.calm().nodes
+        first, second = cluster.prevent_failovers().nodes
         first.call("HSET", "b", "t", "x")
         second.call("HSET", "a", "t", "x")
         first.call(*CREATE)
@@ -30,7 +30,7 @@ def test_nodes_with_tls_and_a_password_need_no_further_setting() -> None:
 
 def test_a_master_of_redis_is_named_by_the_query_and_by_doctor() -> None:
     with ClusterFixture(2, kind=["ours", "real"]) as cluster:
-        ours, real = cluster.calm().nodes
+        ours, real = cluster.prevent_failovers().nodes
         ours.call(*CREATE)
 
         with pytest.raises(ReplyError, match=f"master {real.address} cannot search"):
@@ -49,7 +49,7 @@ def test_a_hand_over_to_a_node_without_search_is_refused() -> None:
 
 def test_import_brings_the_indexes() -> None:
     with OurNode() as source, ClusterFixture(2) as cluster:
-        first, second = cluster.calm().nodes
+        first, second = cluster.prevent_failovers().nodes
         source.call(*CREATE)
         for key in "ab":
             source.call("HSET", key, "t", "x")

@@ -14,7 +14,7 @@ import redis.sentinel
 
 from tests.support import processes, real_servers
 from tests.support.ports import lease_port
-from tests.support.sentinels import CALM, NAME, SentinelGroup
+from tests.support.sentinels import LONG_DOWN_AFTER, NAME, SentinelGroup
 from tests.support.waiting import PATIENCE, eventually
 
 PASSWORD = "a-good-one"
@@ -25,13 +25,13 @@ WATCHER = (
 """The user of the Sentinels, with the permissions that docs/reference/sentinel.md names."""
 PASSWORDS = {
     "node_directives": {"requirepass": PASSWORD, "masterauth": PASSWORD, "user": WATCHER},
-    "sentinel_lines": [f"auth-pass {NAME} another-one", f"auth-user {NAME} watcher", CALM],
+    "sentinel_lines": [f"auth-pass {NAME} another-one", f"auth-user {NAME} watcher", LONG_DOWN_AFTER],
 }
 
 
 @pytest.fixture(params=["open", "passwords"])
 def group(request: pytest.FixtureRequest) -> Iterator[SentinelGroup]:
-    options = PASSWORDS if request.param == "passwords" else {"sentinel_lines": [CALM]}
+    options = PASSWORDS if request.param == "passwords" else {"sentinel_lines": [LONG_DOWN_AFTER]}
     with SentinelGroup(sentinels=["ours"] * 3, nodes=["ours"] * 3, **options) as group:  # type: ignore[arg-type]
         yield group
 

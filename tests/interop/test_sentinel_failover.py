@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from tests.support.sentinels import CALM, NAME, SentinelGroup
+from tests.support.sentinels import LONG_DOWN_AFTER, NAME, SentinelGroup
 from tests.support.servers import Kind
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -36,7 +36,7 @@ def test_a_killed_master_is_replaced_and_comes_back_as_a_replica(sentinels: list
 
 @pytest.mark.parametrize("nodes", ["ours", pytest.param("real", marks=pytest.mark.real_redis)])
 def test_a_coordinated_failover_loses_no_write(nodes: Kind) -> None:
-    with SentinelGroup(sentinels=["ours"] * 3, nodes=[nodes] * 3, sentinel_lines=[CALM]) as group:
+    with SentinelGroup(sentinels=["ours"] * 3, nodes=[nodes] * 3, sentinel_lines=[LONG_DOWN_AFTER]) as group:
         old = group.master
         is_over = threading.Event()
         acknowledged = 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.certificates import shared_certificates
-from tests.support.sentinels import CALM, NAME, SentinelGroup
+from tests.support.sentinels import LONG_DOWN_AFTER, NAME, SentinelGroup
 
 pytestmark = pytest.mark.real_redis
 
@@ -16,7 +16,7 @@ def test_a_mixed_group_replaces_its_master_over_tls() -> None:
     with SentinelGroup(
         sentinels=["ours", "real", "ours"],
         nodes=["real", "ours", "real"],
-        sentinel_lines=[CALM],
+        sentinel_lines=[LONG_DOWN_AFTER],
         node_directives=encrypted,
         sentinel_directives=encrypted,
     ) as group:

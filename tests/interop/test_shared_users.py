@@ -19,7 +19,7 @@ from tools.redis_cluster_cli import main
 @pytest.mark.real_redis
 def test_a_node_of_redis_keeps_its_users_and_doctor_names_it() -> None:
     with ClusterFixture(1, 1, cluster_share_users="yes") as cluster, RealRedis(cluster=True) as real:
-        master, replica = cluster.calm().nodes
+        master, replica = cluster.prevent_failovers().nodes
         meet(master, real)
 
         assert replica.call("ACL", "SETUSER", "app", "on", ">secret") == b"OK"
@@ -33,7 +33,7 @@ def test_a_node_of_redis_keeps_its_users_and_doctor_names_it() -> None:
 
 def test_restore_does_not_ask_for_a_file_for_shared_users(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ClusterFixture(1, 0, cluster_share_users="yes") as cluster:
-        (node,) = cluster.calm().nodes
+        (node,) = cluster.prevent_failovers().nodes
         node.call("ACL", "SETUSER", "app")
         main(["backup", node.address, str(tmp_path / "backup")])
         node.call("ACL", "DELUSER", "app")
@@ -46,7 +46,7 @@ def test_restore_does_not_ask_for_a_file_for_shared_users(tmp_path: Path, capsys
 
 def test_a_password_changes_under_load_without_a_failed_request() -> None:
     with ClusterFixture(1, 1, cluster_share_users="yes") as cluster, ThreadPoolExecutor(1) as pool:
-        master, replica = cluster.calm().nodes
+        master, replica = cluster.prevent_failovers().nodes
         passwords, used = ["0"], []
         admin = Redis(port=replica.port, single_connection_client=True)
         admin.execute_command("CONFIG", "SET", "requirepass", "0")

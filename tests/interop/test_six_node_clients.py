@@ -23,7 +23,7 @@ pytestmark = pytest.mark.real_redis  # redis-cli is part of the same packages.
 def cluster(kind: Kind) -> Iterator[ClusterFixture]:
     with ClusterFixture(masters=3, replicas=1, kind=kind) as running:
         running.wait_replicas_listed()
-        yield running.calm()
+        yield running.prevent_failovers()
 
 
 @pytest.fixture(autouse=True)

@@ -27,7 +27,7 @@ def key_in(first: int, last: int) -> str:
 def trio_of_nodes() -> Iterator[ClusterFixture]:
     """Provide one real node and two of ours, which have met the real one."""
     with ClusterFixture(masters=3, kind=["real", "ours", "ours"]) as cluster:
-        yield cluster.calm()
+        yield cluster.prevent_failovers()
 
 
 def test_all_three_see_each_other_connected(trio_of_nodes: ClusterFixture) -> None:
@@ -114,7 +114,7 @@ def test_a_node_restarts_into_a_mixed_cluster(trio_of_nodes: ClusterFixture) -> 
 def test_failover_across_kinds(kinds: Sequence[str]) -> None:
     """A master of each kind fails in turn. Masters of both kinds elect its replica, which is of the other kind."""
     with ClusterFixture(masters=3, replicas=1, kind=cast(Sequence[Kind], kinds)) as cluster:
-        cluster.calm()
+        cluster.prevent_failovers()
         for master, replica in zip(cluster.nodes[:2], cluster.nodes[3:5], strict=True):
             assert master.kind != replica.kind
             fail_over(cluster, master, replica)
@@ -152,7 +152,7 @@ def fail_over(cluster: ClusterFixture, master: Server, replica: Server) -> None:
 def test_redis_learns_of_the_successor_from_our_replaced_master(successor_kind: Kind) -> None:
     cluster = ClusterFixture(masters=2, replicas=1, kind=["ours", "real", successor_kind, "real"])
     with CuttableLinks(cluster.nodes) as links, cluster:
-        master, bystander, successor, its_replica = cluster.calm().nodes
+        master, bystander, successor, its_replica = cluster.prevent_failovers().nodes
         master.call("CLUSTER", "BUMPEPOCH")  # A replica that has the highest epoch would take over without a new one.
         cluster.wait_agreement()
         links.separate(successor, bystander, its_replica)

@@ -21,7 +21,7 @@ CLIS: list[Creation] = ["redis-cli", "hashslot-cli"]
 @pytest.fixture(scope="module")
 def cluster(kind: Kind) -> Iterator[ClusterFixture]:
     with ClusterFixture(masters=3, replicas=1, kind=kind) as running:
-        yield running.calm()
+        yield running.prevent_failovers()
 
 
 @pytest.mark.parametrize("cli", CLIS)

@@ -95,7 +95,7 @@ def test_a_cluster_of_both_kinds() -> None:
         for node, lease in zip(cluster.nodes, leases, strict=True):
             node.directives |= {"tls-port": lease.port, "cluster-port": node.bus_port}
         with cluster:
-            cluster.calm()
+            cluster.prevent_failovers()
             first, second, _third = cluster.nodes
             ports = [lease.port for lease in leases]
             for node, port in zip(cluster.nodes, ports, strict=True):

@@ -49,7 +49,7 @@ def test_a_token_together_with_tls() -> None:
         for node, lease in zip(cluster.nodes, leases, strict=True):
             node.directives |= {"tls-port": lease.port, "cluster-port": node.bus_port}
         with cluster:
-            first, second = cluster.calm().nodes
+            first, second = cluster.prevent_failovers().nodes
             assert len(nodes_seen_by(first)) == 2
             second.stop()
             second.directives["cluster-token"] = OTHER

@@ -31,7 +31,7 @@ from tests.support.wire import ReplyError
 
 SLOTS = 16384
 Creation = Literal["commands", "redis-cli", "hashslot-cli", "none"]
-CALM_NODE_TIMEOUT: Final = 30_000  # milliseconds
+LONG_NODE_TIMEOUT: Final = 30_000  # milliseconds
 NOT_YET: Final = (OSError, AssertionError, ReplyError)
 """Exceptions that mean "not yet" during a wait. A replica answers LOADING, for example, while it loads the snapshot."""
 
@@ -241,13 +241,13 @@ class ClusterFixture:
         self.wait_in_sync(timeout)
         return done.stdout
 
-    def calm(self) -> Self:
+    def prevent_failovers(self) -> Self:
         """Set a long node timeout, also for restarts, so that no node fails because the machine is busy. Return self.
 
         A restart causes no failover then either. For tests without a failover. Call it after the cluster is formed,
         because a long timeout delays that.
         """
-        self._set_timeouts(CALM_NODE_TIMEOUT, 0)
+        self._set_timeouts(LONG_NODE_TIMEOUT, 0)
         return self
 
     @contextlib.contextmanager
@@ -255,7 +255,7 @@ class ClusterFixture:
         """Set short timeouts (milliseconds) for a block that waits for a failover. Afterwards, set a long one."""
         self._set_timeouts(node_timeout, 500)
         yield
-        self.calm()
+        self.prevent_failovers()
 
     def _set_timeouts(self, node_timeout: int, crash_timeout: int) -> None:
         """Set the timeouts of the running nodes, and those of all nodes for their next start."""

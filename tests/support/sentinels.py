@@ -24,7 +24,7 @@ MIXED_DOWN_AFTER_MS = 2000
 """The down-after time with a redis-sentinel in the group. It sends the first PING to a new master 1000 ms after it has
 learned the address, so with 1000 ms it can take the new master for down at once, and fail over a second time."""
 FAILOVER_TIMEOUT_MS = 10_000
-CALM = f"down-after-milliseconds {NAME} 60000"
+LONG_DOWN_AFTER = f"down-after-milliseconds {NAME} 60000"
 """A line for ``sentinel_lines``. With it, a busy machine causes no failover until `SentinelGroup.detect_failures`."""
 
 
@@ -112,7 +112,7 @@ class SentinelGroup:
         return self.node_at(ports.pop())
 
     def detect_failures(self) -> None:
-        """End the effect of CALM: set the short time after which a silent server is down."""
+        """End the effect of LONG_DOWN_AFTER: set the short time after which a silent server is down."""
         for sentinel in self._living():
             sentinel.call("SENTINEL", "SET", NAME, "down-after-milliseconds", self._down_after_ms)
 

@@ -29,7 +29,7 @@ def test_a_line_of_cluster_nodes_is_read() -> None:
 @pytest.mark.slow
 def test_a_cluster_is_formed_and_written_to(kind: Kind) -> None:
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
-        master = cluster.calm().master_of(0)
+        master = cluster.prevent_failovers().master_of(0)
         assert master is cluster.nodes[0]
         assert cluster.replicas_of(master) == [cluster.nodes[3]]
         keys = [f"key:{number}" for number in range(100)]

@@ -14,7 +14,7 @@ from tools.redis_cluster_cli import main
 @pytest.mark.slow
 def test_users_that_the_backup_lacks_are_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ClusterFixture(2, 1) as cluster:
-        first, second, replica, _ = cluster.calm().nodes
+        first, second, replica, _ = cluster.prevent_failovers().nodes
         first.call("ACL", "SETUSER", "app", "on", "+get")
         second.call("ACL", "SETUSER", "app", "on", "+set")
         replica.call("ACL", "SETUSER", "reader", "on")

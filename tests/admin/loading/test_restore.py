@@ -37,7 +37,7 @@ class Servers(NamedTuple):
 @pytest.fixture(scope="module")
 def running() -> Iterator[Servers]:
     with OurNode(rdbcompression="no") as source, OurNode() as target, ClusterFixture(masters=2) as cluster:
-        yield Servers(source, target, cluster.calm())
+        yield Servers(source, target, cluster.prevent_failovers())
 
 
 @pytest.fixture

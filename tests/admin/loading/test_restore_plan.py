@@ -38,7 +38,7 @@ EMPTY: list[Command] = [
 @pytest.fixture(scope="module")
 def two() -> Iterator[ClusterFixture]:
     with ClusterFixture(masters=2) as cluster:
-        yield cluster.calm()
+        yield cluster.prevent_failovers()
 
 
 @pytest.fixture(scope="module")
@@ -235,7 +235,7 @@ def test_a_new_server_with_the_old_address_and_login_gets_the_users(singles: lis
 
 def test_a_replica_that_is_down_is_named(backup: Path) -> None:
     with ClusterFixture(masters=1, replicas=1, repl_diskless_sync_delay=0) as cluster:
-        master, replica = cluster.calm().nodes
+        master, replica = cluster.prevent_failovers().nodes
         replica.kill9()
         assert f"Left out: node {replica.address}" in tool("restore", master.address, backup, leaves_out=True)
         assert master.call("DBSIZE") == len(KEYS)

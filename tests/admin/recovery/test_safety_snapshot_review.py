@@ -34,7 +34,7 @@ Cli = Callable[..., tuple[int, str]]
 @pytest.fixture(scope="module")
 def running() -> Iterator[tuple[Server, Server, ClusterFixture]]:
     with OurNode(rdbcompression="no") as source, OurNode() as single, ClusterFixture(masters=2) as cluster:
-        yield source, single, cluster.calm()
+        yield source, single, cluster.prevent_failovers()
 
 
 @pytest.fixture

@@ -96,7 +96,7 @@ def new_cluster(**directives: Any) -> ClusterFixture:
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ClusterFixture]:
     with new_cluster(appendonly="yes") as nodes:
-        yield nodes.calm()
+        yield nodes.prevent_failovers()
         assert not [line for node in nodes.nodes for line in node.log_text().splitlines() if "Traceback" in line]
 
 
@@ -268,7 +268,7 @@ def test_the_link_waits_for_a_busy_script(source: HandSource) -> None:
 def test_a_replica_follows_an_import_of_valkey_through_snapshot_stream_and_its_own_file() -> None:
     kinds: list[Kind] = ["valkey-9.1", "valkey-9.1", "valkey-9.1", "ours"]
     with new_cluster(kind=kinds, appendonly="yes") as cluster:
-        source = HandSource(cluster.calm())
+        source = HandSource(cluster.prevent_failovers())
         replica = source.replica
         with source.link:
             assert source.link.call(*source.greeting[:-2]) == b"OK"
@@ -298,7 +298,7 @@ def test_a_restart_finds_the_phase_that_fits_the_keys(file: str) -> None:
     directives = {"appendonly": "no" if file == "snapshot" else "yes", "appendfsync": "always"}
     directives["aof_use_rdb_preamble"] = "no" if file == "aof base of commands" else "yes"
     with new_cluster(**directives) as cluster:
-        partial, complete = HandSource(cluster.calm()), HandSource(cluster)
+        partial, complete = HandSource(cluster.prevent_failovers()), HandSource(cluster)
         target, replica = partial.target, partial.replica
         for source in (partial, complete):
             source.establish().send(("SET", "{}k", "v"))

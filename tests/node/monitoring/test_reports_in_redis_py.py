@@ -144,7 +144,7 @@ def test_the_reports_of_a_cluster_and_of_its_plain_ports(compat_mode: str) -> No
 def test_the_reports_during_a_move_and_with_a_safety_snapshot() -> None:
     reports = OF_EVERY_PROCESS | {name: read for name, read in OF_A_CLUSTER.items() if name != "CLUSTER SLOTS"}
     with ClusterFixture(masters=2, save="3600 1") as cluster:
-        source, target = cluster.calm().nodes
+        source, target = cluster.prevent_failovers().nodes
         target_id = target.call("CLUSTER", "MYID")
         source.call("SET", "b", "only copy")
         target.call("CLUSTER", "SETSLOT", key_slot(b"b"), "NODE", target_id)

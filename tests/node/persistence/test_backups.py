@@ -156,7 +156,7 @@ def test_a_pipeline_of_backups_leaves_few_processes(server: OurNode) -> None:
 @pytest.mark.slow
 def test_a_restarted_master_that_waits_for_its_replica_gives_no_snapshot() -> None:
     with ClusterFixture(1, 1) as cluster:
-        master, replica = cluster.calm().nodes
+        master, replica = cluster.prevent_failovers().nodes
         master.call("CONFIG", "REWRITE")  # It keeps the long node timeout.
         master.call("SET", "k", "v")
         cluster.wait_in_sync()
