@@ -168,7 +168,7 @@ def test_only_the_oldest_query_grows_while_memory_is_short(pauses: Pauses, monke
     assert pauses.reply(clients[1]) == COUNTED
 
 
-def test_the_pieces_add_up_for_the_time_limit_and_the_slow_log(pauses: Pauses) -> None:
+def test_the_time_slices_add_up_for_the_time_limit_and_the_slow_log(pauses: Pauses) -> None:
     client = pauses.begin(f"{COUNT} TIMEOUT 20")
     ask(pauses.other, "CONFIG SET slowlog-log-slower-than 20000")
     pauses.time.per_look_ms = 1
@@ -176,7 +176,7 @@ def test_the_pieces_add_up_for_the_time_limit_and_the_slow_log(pauses: Pauses) -
     assert [entry[3][0] for entry in ask(pauses.other, "SLOWLOG GET")] == ["FT.AGGREGATE"]
 
 
-def test_a_cursor_reads_in_pieces(pauses: Pauses) -> None:
+def test_a_cursor_reads_in_batches(pauses: Pauses) -> None:
     first, number = pauses.reply(pauses.begin(f"{KEYS} WITHCURSOR COUNT 4"))
     second, same = pauses.reply(pauses.begin(f"FT.CURSOR READ i {number}", 1))
     assert (len({row[1] for row in first[1:] + second[1:]}), same) == (8, number)

@@ -114,7 +114,7 @@ def test_several_processes_name_every_seed_that_fails(failing: str) -> None:
 
 
 @pytest.mark.parametrize("text", MISTAKES)
-def test_a_mistake_in_a_story_gets_a_message_and_no_search(
+def test_a_mistake_in_a_script_gets_a_message_and_no_search(
     text: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "story").write_text(text)
@@ -148,7 +148,7 @@ def test_a_mistake_in_an_option_gets_a_message(
     assert message in capsys.readouterr().err
 
 
-def test_a_story_can_be_utf_16_and_its_outcome_names_the_steps_without_a_machine(
+def test_a_script_can_be_utf_16_and_its_outcome_names_the_steps_without_a_machine(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "story").write_text(f"#A comment.\n{BEGUN}kill replica0\t# There is none.\n", "utf-16")
@@ -167,7 +167,7 @@ def test_a_failure_shows_the_end_of_a_trace_that_goes_to_a_file(
 
 
 @pytest.mark.slow
-def test_no_fixed_or_drawn_story_has_a_mistake() -> None:
+def test_no_fixed_or_generated_script_has_a_mistake() -> None:
     assert {*BEGINNINGS, *BEFORE_MACHINES, *NEED_CLUSTER, *GIVEN_NAMES} <= set(STEPS)
     options = parser().parse_args([])
     for name, scenario in SCENARIOS.items():

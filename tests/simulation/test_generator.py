@@ -34,7 +34,7 @@ def test_scenarios_name_only_rows_that_exist() -> None:
     assert {name for scenario in SCENARIOS.values() for name in scenario.only.split()} <= {name for name, _ in ROWS}
 
 
-def test_rows_and_stories_have_only_steps_that_exist() -> None:
+def test_rows_and_scripts_have_only_steps_that_exist() -> None:
     fields = ("steps", "then", "before", "moments", "begin", "end")
     texts = [getattr(row, field, "") for _, row in ROWS for field in fields]
     texts += [text for scenario in SCENARIOS.values() for text in (scenario.beginning, *scenario.stories)]
@@ -69,7 +69,7 @@ def test_consecutive_seeds_try_an_operation_whose_set_up_is_rare(step: str, firs
     assert any(step in draw(seed, [], GeneratorOptions()) for seed in range(first, first + 60))
 
 
-def test_only_a_story_with_files_ends_by_reading_them() -> None:
+def test_only_a_script_with_files_ends_by_reading_them() -> None:
     assert draw(1, ["aof-everysec"], GeneratorOptions())[-1] == "read-files"
     assert draw(1, ["no-files"], GeneratorOptions())[-1] == "heal"
 

@@ -96,7 +96,7 @@ def lose_disks(*nodes: Node) -> None:
 
 
 @pytest.mark.slow
-def test_six_members_form_the_cluster_of_create_in_spite_of_the_delay_for_copies() -> None:
+def test_six_members_form_the_cluster_of_create_in_spite_of_the_full_sync_delay() -> None:
     world = machines(6, 1, repl_diskless_sync_delay=5)
     for node, zone in zip(world.nodes, "aabbcc", strict=True):
         node.directives["availability_zone"] = zone
@@ -153,7 +153,7 @@ def test_a_resolver_that_hangs_costs_few_threads_and_does_not_delay_the_stop() -
 
 
 @pytest.mark.slow
-def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
+def test_a_master_without_a_replica_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
     world = formed(3, 0)
     node = world.nodes[1]
     files, data = node.disk.files(DIR), data_of(node)

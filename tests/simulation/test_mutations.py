@@ -31,7 +31,7 @@ def test_the_rows_name_scenarios_and_tests_that_exist() -> None:
         assert f"\ndef {name}(" in (ROOT / file).read_text()
 
 
-def test_a_copy_that_cannot_start_has_found_nothing(
+def test_a_mutant_that_cannot_start_has_found_nothing(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     row = Mutation("broken", "cluster/simulation/__main__.py", "import argparse\n", "import no_such_module\n", "")

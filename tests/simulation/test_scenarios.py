@@ -22,17 +22,17 @@ def run(scenario: str, seed: int) -> int:
 
 
 @pytest.mark.parametrize("seed", [0, *LATER_SEEDS])
-def test_the_checker_accepts_a_drawn_story(seed: int) -> None:
+def test_the_checker_accepts_a_generated_script(seed: int) -> None:
     assert run(DEFAULT, seed) > 1000
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "seed"), FIXED)
-def test_the_checker_accepts_the_fixed_story(scenario: str, seed: int) -> None:
+def test_the_checker_accepts_the_fixed_script(scenario: str, seed: int) -> None:
     assert run(scenario, seed) > 0
 
 
 @pytest.mark.release
 @pytest.mark.parametrize("scenario", DRAWN)
-def test_the_checker_accepts_a_story_from_a_part_of_the_tables(scenario: str) -> None:
+def test_the_checker_accepts_a_script_from_a_part_of_the_tables(scenario: str) -> None:
     assert run(scenario, 0) > 0

@@ -221,7 +221,7 @@ def test_a_replica_without_its_master_is_an_error() -> None:
         ("ip=10.0.0.1,port=7001,state=online", 9, 0, Severity.ERROR),  # The master has not noticed the broken link.
     ],
 )
-def test_a_replica_that_waits_for_its_first_copy_is_no_error(
+def test_a_replica_that_waits_for_its_first_sync_is_no_error(
     listed: str, down_s: int, is_receiving: int, severity: Severity
 ) -> None:
     cluster = healthy()

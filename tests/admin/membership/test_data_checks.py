@@ -112,7 +112,7 @@ def test_a_replica_that_cannot_hold_the_keys_is_refused(
 
 @pytest.mark.usefixtures("broken_links")
 @pytest.mark.slow
-def test_a_replica_that_waits_for_its_copy_is_a_success(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_replica_that_waits_for_its_full_sync_is_a_success(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, _, replica = with_extra_nodes()
     add_to_info(monkeypatch, {B: b"slave0:ip=10.0.0.4,port=7000,state=wait_bgsave,offset=0\r\n"})
 

@@ -163,7 +163,7 @@ def fail(monkeypatch: pytest.MonkeyPatch, failing: ModelNode, field: bytes) -> N
     ("field", "cause"),
     [(b"replica_failed_command:arset", "the command ARSET"), (b"replica_failed_snapshot:an array", "master: an array")],
 )
-def test_a_failed_copy_of_the_last_shard_changes_nothing(
+def test_a_failed_sync_of_the_last_shard_changes_nothing(
     monkeypatch: pytest.MonkeyPatch, field: bytes, cause: str
 ) -> None:
     cluster = six_nodes()
@@ -315,7 +315,7 @@ def test_a_replica_is_in_sync_when_it_has_what_the_master_had() -> None:
     assert watch.is_in_sync(UP, 0)
 
 
-def test_a_long_copy_is_waited_for_and_an_idle_replica_is_not() -> None:
+def test_a_long_sync_is_waited_for_and_an_idle_replica_is_not() -> None:
     watch = SyncWatch()
     for hour in range(5):
         assert not watch.is_in_sync(COPYING, hour * 3_600_000) and not watch.has_given_up
@@ -323,7 +323,7 @@ def test_a_long_copy_is_waited_for_and_an_idle_replica_is_not() -> None:
     assert not watch.is_in_sync(DOWN, 20_030_000) and watch.has_given_up
 
 
-def test_a_copy_that_fails_again_and_again_is_given_up() -> None:
+def test_a_sync_that_fails_again_and_again_is_given_up() -> None:
     watch = SyncWatch()
     for second, info in enumerate([COPYING, DOWN, COPYING, DOWN, COPYING]):
         watch.is_in_sync(info, second * 1000)

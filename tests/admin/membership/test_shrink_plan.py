@@ -32,7 +32,7 @@ def test_a_shard_whose_nodes_all_leave_only_gives_its_slots_away() -> None:
 
 
 @pytest.mark.parametrize(("shards", "replicas"), [(FOUR, 1), ("a1 b1 c1, b2 c2 a2, c3 a3 b3", 2)])
-def test_any_members_can_leave_and_no_shard_is_short_of_copies_meanwhile(shards: str, replicas: int) -> None:
+def test_any_members_can_leave_and_no_shard_is_short_of_replicas_meanwhile(shards: str, replicas: int) -> None:
     names = shards.replace(",", "").split()
     for leaving in itertools.chain(*(itertools.combinations(names, count + 1) for count in range(replicas + 1))):
         before = seats(shards, " ".join(leaving), is_durable=replicas == 2)

@@ -111,7 +111,7 @@ def test_every_key_is_readable_through_every_node_after_every_step() -> None:
 
 @settings(max_examples=examples(40))
 @given(st.integers(1, 25), st.integers(0, 60), st.booleans())
-def test_a_tool_that_dies_at_any_step_loses_nothing_and_fix_finishes_its_work(
+def test_a_cli_that_dies_at_any_step_loses_nothing_and_fix_finishes_its_work(
     pipeline: int, steps_done: int, gossip_comes_first: bool
 ) -> None:
     scene = given_scene()
@@ -375,7 +375,7 @@ def test_a_group_of_slots_has_a_limited_number_of_keys(
 
 
 @pytest.mark.parametrize("steps_done", range(11))
-def test_a_tool_that_dies_while_it_moves_many_slots_loses_nothing(steps_done: int) -> None:
+def test_a_cli_that_dies_while_it_moves_many_slots_loses_nothing(steps_done: int) -> None:
     scene = given_scene(takes_several_slots=True)
     left = steps_done
 

@@ -147,7 +147,7 @@ def test_the_lag_of_a_replica(watched: Watched) -> None:
     assert watched.model.picture.nodes[watched.nodes[4].node_id].lag_bytes == 500
 
 
-def test_the_story_of_a_failover(watched: Watched) -> None:
+def test_the_timeline_of_a_failover(watched: Watched) -> None:
     old, new = watched.nodes[1], watched.nodes[4]
     colour = watched.model.picture.nodes[old.node_id].colour
     old.is_up = False

@@ -18,7 +18,7 @@ def sentinel(own: Address, master: Address, epoch: int, *flags: str) -> Answer:
     return Answer({"sentinel_masters": "1"}, 0, sentinel_id=str(own), monitored=(report,))
 
 
-def test_the_story_of_a_sentinel_set() -> None:
+def test_the_timeline_of_a_sentinel_set() -> None:
     model = SentinelModel(LEADER)
 
     def see(answers: dict[Address, Answer]) -> list[str]:

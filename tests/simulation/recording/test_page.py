@@ -21,7 +21,7 @@ def opening_of(path: Path) -> str:
     ("failure", "text"),
     [("assert 3 == 4", "INCR invoice"), ("orders is empty", "RPUSH orders pear"), ("no 'pear'", "RPUSH orders pear")],
 )
-def test_failure_opens_at_the_suspect_that_it_names(failure: str, text: str, tmp_path: Path) -> None:
+def test_failure_opens_at_the_anomaly_that_it_names(failure: str, text: str, tmp_path: Path) -> None:
     assert opening_of(lose_two_writes().page(tmp_path, failure)) == text
 
 

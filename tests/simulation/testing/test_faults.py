@@ -74,7 +74,7 @@ def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_rea
         (["lagging"], [("SET", 7)], set()),
     ],
 )
-def test_a_writer_is_paused_only_at_a_new_key_and_if_copies_may_pause(kinds, new_keys, expected) -> None:
+def test_a_writer_is_paused_only_at_a_new_key_and_if_instances_may_pause(kinds, new_keys, expected) -> None:
     request_counts = RequestCounts(Counter(SET=50), {"SET"}, new_keys)
     faults = {
         str(fault) for seed in range(1, 30) for fault in draw_plan(seed, kinds, REPLICATION.words, request_counts)
@@ -105,7 +105,7 @@ def test_a_lost_request_does_not_run() -> None:
     assert outcome == [[1, 2, 3, 4, 5, 6], 6]
 
 
-def test_a_killed_copy_begins_again_and_its_results_stay() -> None:
+def test_a_killed_instance_begins_again_and_its_results_stay() -> None:
     assert len(replay(NODE, "killed-copy@INCRBY:3")[1]) in (8, 9)
 
 
