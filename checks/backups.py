@@ -1,4 +1,4 @@
-"""Backups of a real cluster under load, with moves and failovers. Each must be one moment, or fail with its cause.
+"""Checks that each backup under load, slot migrations and failovers is consistent, or fails with its cause.
 
     python -m checks.backups                                 100 backups
     python -m checks.backups --durable --keys 1000000        durable shards, and more data

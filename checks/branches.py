@@ -1,4 +1,4 @@
-"""The branches about data that no seed of the simulator takes.
+"""Lists the data-handling branches that no simulator seed covers.
 
     python -m checks.branches 0 3000 --jobs 2
 
@@ -85,7 +85,7 @@ def main(arguments: list[str]) -> int:
     """Run the seeds and print the report. Return 1 if a seed has failed."""
     words = argparse.ArgumentParser(prog="python -m checks.branches", description=__doc__.splitlines()[0])
     words.add_argument("first", type=int, metavar="FIRST", help="the first seed")
-    words.add_argument("last", type=int, metavar="LAST", help="the end of the seeds; it is not run itself")
+    words.add_argument("last", type=int, metavar="LAST", help="the end of the seed range (exclusive)")
     words.add_argument("--jobs", type=int, help="the number of processes (default: the number of cores)")
     options, failed = words.parse_args(arguments), 0
     seeds = range(options.first, options.last)

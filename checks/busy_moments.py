@@ -178,8 +178,8 @@ def run(names: list[str], rounds: int, node_timeout: int | None) -> bool:
 def main(arguments: list[str]) -> int:
     """Return 1 after a failover in a busy moment, a lost write, or a slow failover at the end."""
     parser = argparse.ArgumentParser(prog="python -m checks.busy_moments", description="No failover of a busy master.")
-    parser.add_argument("--rounds", type=int, default=10, help="moments of each kind (default: 10)")
-    parser.add_argument("--only", action="append", choices=MOMENTS, help="a kind of moment; may be given several times")
+    parser.add_argument("--rounds", type=int, default=10, help="rounds for each kind of load (default: 10)")
+    parser.add_argument("--only", action="append", choices=MOMENTS, help="a kind of load; repeatable")
     parser.add_argument("--node-timeout", type=int, metavar="MS", help="another cluster-node-timeout, as a control")
     options = parser.parse_args(arguments)
     if reason := machines_missing(loses_packets=True) or real_redis_missing():

@@ -373,12 +373,14 @@ def run(files: str, seconds: float, options: argparse.Namespace) -> list[str]:
 
 def main(arguments: list[str]) -> int:
     """Check a shard with each kind of files. Return 1 if a reply was wrong, or if a shard has not returned."""
-    parser = argparse.ArgumentParser(prog="python -m checks.durable_histories", description="Checked histories.")
-    parser.add_argument("--minutes", type=float, default=10, help="for all kinds of files together (default: 10)")
+    parser = argparse.ArgumentParser(
+        prog="python -m checks.durable_histories", description="Check client histories under faults."
+    )
+    parser.add_argument("--minutes", type=float, default=10, help="total for all persistence modes (default: 10)")
     parser.add_argument("--seed", type=int, default=1, help="for the operator's choices (default: 1)")
-    parser.add_argument("--files", action="append", choices=FILES, help="a kind of files; may be given several times")
+    parser.add_argument("--files", action="append", choices=FILES, help="a persistence mode; repeatable")
     parser.add_argument("--durable-writes", choices=("yes", "no"), default="yes", help="no shows that the check fails")
-    parser.add_argument("--upgrade-from", type=Path, metavar="FOLDER", help="begin with a checkout of another release")
+    parser.add_argument("--upgrade-from", type=Path, metavar="DIR", help="begin with a checkout of another release")
     parser.add_argument("--master-first", action="store_true", help="upgrade the master before the replicas")
     options = parser.parse_args(arguments)
     if options.upgrade_from:

@@ -162,7 +162,7 @@ def run(size: int, seed: int) -> bool:
 
 def main(arguments: list[str]) -> int:
     """Run the check. Return 1 if it has failed."""
-    parser = argparse.ArgumentParser(prog="python -m checks.forming", description="Clusters that form themselves.")
+    parser = argparse.ArgumentParser(prog="python -m checks.forming", description="Check cluster bootstrap.")
     parser.add_argument("--nodes", type=int, choices=list(_REPLICAS), help="the size of the cluster (default: both)")
     parser.add_argument("--seed", type=int, default=0, help="chooses the order of starts and the disks (default: 0)")
     options = parser.parse_args(arguments)

@@ -258,10 +258,10 @@ def main() -> int:
     """Run the chosen deployments."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("deployments", nargs="*", default=list(DEPLOYMENTS), help="by default all")
-    parser.add_argument("--jobs", type=int, default=10_000, help="at least so many for each library")
+    parser.add_argument("--jobs", type=int, default=10_000, help="the minimum for each library")
     parser.add_argument("--faults", type=int, default=20)
     parser.add_argument("--sentinel", action="store_true", help="only Celery, with sentinel:// for its workers")
-    parser.add_argument("--logs", type=Path, help="keep journals and logs in new folders in this one")
+    parser.add_argument("--logs", type=Path, help="keep journals and logs in subdirectories of this directory")
     options = parser.parse_args()
     if unknown := set(options.deployments) - set(DEPLOYMENTS):
         parser.error(f"no such deployment: {', '.join(sorted(unknown))}")

@@ -114,8 +114,8 @@ def describe(routine: Routine) -> str:
 
 def main(arguments: list[str]) -> int:
     """Run routines, and print a line for each. Return 1 if one has failed."""
-    parser = argparse.ArgumentParser(prog="python -m checks.routines", description="An operator's routines.")
-    parser.add_argument("--minutes", type=float, default=0, help="begin new routines for so long (default: run one)")
+    parser = argparse.ArgumentParser(prog="python -m checks.routines", description="Check routine operations.")
+    parser.add_argument("--minutes", type=float, default=0, help="start new routines for this long (default: run one)")
     parser.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--scenario", default="*", help=f"{', '.join(SCENARIOS)}, or a pattern (default: all)")
     options = parser.parse_args(arguments)

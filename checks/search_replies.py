@@ -1,8 +1,8 @@
 """Replays recorded replies of Redis Stack, and counts the differences by kind.
 
-    python -m checks.search_replies FOLDER [aggregate expr text-search] [--sample N] [--show N]
+    python -m checks.search_replies DIR [aggregate expr text-search] [--sample N] [--show N]
 
-FOLDER is ``integration/compatibility`` of github.com/valkey-io/valkey-search. The check RUNS its ``data_sets.py``,
+DIR is ``integration/compatibility`` of github.com/valkey-io/valkey-search. The check RUNS its ``data_sets.py``,
 which builds the documents. The pickles may contain only data. The server runs in this process.
 
 Two replies are equal if both are errors, whatever their texts (the recordings have none), or if they differ only in:
@@ -10,7 +10,7 @@ Two replies are equal if both are errors, whatever their texts (the recordings h
 * the order of the properties of a result, and of the elements of a list (TOLIST);
 * the order of results, unless the request has SORTBY;
 * the first number of FT.AGGREGATE, if the recording has 1 there: Redis documents that number as meaningless;
-* the sign of ``nan``, which depends on the processor;
+* the sign of ``nan``, which depends on the CPU;
 * a distance between vectors, by at most 0.000001 or that share of it: Redis computes with 32 bits.
 """
 
@@ -150,8 +150,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("directory", type=Path)
     parser.add_argument("suites", nargs="*", default=SUITES, help="default: all three")
-    parser.add_argument("--sample", type=int, help="replay only so many replies of each suite, always the same")
-    parser.add_argument("--show", type=int, default=0, help="print so many examples of each kind of difference")
+    parser.add_argument("--sample", type=int, help="replay a fixed sample of this size from each suite")
+    parser.add_argument("--show", type=int, default=0, help="print this many examples of each kind of difference")
     arguments = parser.parse_args()
     with mock.patch.dict(sys.modules, valkey=mock.Mock()):  # The file imports a client, which this check does not use.
         data_sets = runpy.run_path(str(arguments.directory / "data_sets.py"))

@@ -150,7 +150,7 @@ def last_release() -> Iterator[Path]:
 def main(arguments: list[str]) -> int:
     """Run the upgrades. Return 1 if one has a fault."""
     parser = argparse.ArgumentParser(prog="python -m checks.upgrade", description="Upgrades under checked clients.")
-    parser.add_argument("--from", dest="sources", type=Path, metavar="FOLDER", help="a checkout of another version")
+    parser.add_argument("--from", dest="sources", type=Path, metavar="DIR", help="a checkout of another version")
     options = parser.parse_args(arguments)
     with contextlib.nullcontext(options.sources.resolve()) if options.sources else last_release() as sources:
         faults = upgrade_ordinary_shards(sources)

@@ -86,20 +86,20 @@ def parser() -> argparse.ArgumentParser:
     words = argparse.ArgumentParser(prog="python -m cluster.simulation", description="Simulate clusters with faults.")
     add = words.add_argument
     add("first", type=int, nargs="?", metavar="FIRST", help="the first seed")
-    add("last", type=int, nargs="?", metavar="LAST", help="the end of the seeds; it is not run itself")
+    add("last", type=int, nargs="?", metavar="LAST", help="the end of the seed range (exclusive)")
     add("--seed", type=int, help="run this seed alone, or begin with it (--for)")
-    add("--scenario", default=DEFAULT, help="a part of the tables or a fixed story, or a pattern; `list` prints all")
-    add("--story", type=_story_file, metavar="FILE", help="run the steps in this file instead")
-    add("--nodes", type=_size, help="the size of a drawn cluster; without it, each seed takes another one")
+    add("--scenario", default=DEFAULT, help="a scenario name or glob pattern; `list` prints all scenarios")
+    add("--story", type=_story_file, metavar="FILE", help="run the scenario script in this file instead")
+    add("--nodes", type=_size, help="the size of a generated cluster (default: depends on the seed)")
     add("--sentinels", type=int, choices=range(3, 10), metavar="N", help="the number of Sentinels (3 to 9)")
-    add("--compatible-with", choices=IN_ALL, help="the dialect; without it, each seed draws one")
-    add("--minutes", type=_minutes, help="virtual minutes of a drawn story, roughly (default: a tenth)")
-    add("--trace", metavar="FILE", help="write all events to this file, or to - (the screen); FILE.html is a page")
-    add("--runs-to-shorten", type=_count, default=60, metavar="N", help="simulations that a failure may cost")
+    add("--compatible-with", choices=IN_ALL, help="the compatibility mode (default: depends on the seed)")
+    add("--minutes", type=_minutes, help="approximate virtual minutes of a generated script (default: 0.1)")
+    add("--trace", metavar="FILE", help="write all events to this file, or to - (stdout); FILE.html for a browser")
+    add("--runs-to-shorten", type=_count, default=60, metavar="N", help="maximum runs spent shrinking a failure")
     series = words.add_mutually_exclusive_group()
-    series.add_argument("--for", dest="for_minutes", type=_minutes, metavar="MINUTES", help="run seeds for so long")
+    series.add_argument("--for", dest="for_minutes", type=_minutes, metavar="MINUTES", help="run seeds for this long")
     series.add_argument(
-        "--jobs", type=_count, metavar="N", help="run the seeds in N processes, and name those that fail"
+        "--jobs", type=_count, metavar="N", help="run the seeds in N processes, and list those that fail"
     )
     return words
 

@@ -129,7 +129,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument(
         "--killed", type=int, nargs="+", default=[1], help="the number of masters to kill at once; 0: none"
     )
-    parser.add_argument("--silent", action="store_true", help="end their machines, which then refuse no connection")
+    parser.add_argument("--silent", action="store_true", help="make their hosts unresponsive instead of killing")
     parser.add_argument("--node-timeout", type=int, default=15_000, help="cluster-node-timeout (default: 15000)")
     parser.add_argument("--seconds", type=int, default=10, help="the virtual time before the failure (default: 10)")
     parser.add_argument("--seed", type=int, default=1)
