@@ -1,13 +1,15 @@
 """Every redis.conf directive of Redis 7.0.15 as one typed, live record.
 
-Role        A process has one ``Settings`` object. All code may read its attributes; only cluster.node.config.live
-            writes them (and replication writes ``replicaof``, after the REPLICAOF command).
-Names       The directive's modern name with ``-`` as ``_``. Old spellings (``slave-*``, ``*-ziplist-*``) exist only in
-            cluster.node.config.directives. The defaults here are the defaults of CONFIG GET and of CONFIG REWRITE.
-Values      yes/no: bool. Enumerations: str, in the spelling CONFIG GET shows. Text: str, "" when unset; bytes that are
-            not UTF-8 survive as surrogates: ``text.encode("utf-8", "surrogateescape")`` gives back what was written.
-            Lists and dictionaries are replaced, never changed in place, so that a reader may keep one.
-Source      config.c (``static_configs``), ``initServerConfig`` in server.c.
+A process has one ``Settings`` object. Any code may read it, but only cluster.node.config.live writes it, except that
+replication sets ``replicaof`` after the REPLICAOF command.
+
+A field has the directive's modern name, with ``_`` for ``-``. Legacy aliases (``slave-*``, ``*-ziplist-*``) exist only
+in cluster.node.config.directives. The defaults are those used by CONFIG GET and CONFIG REWRITE, and follow
+``static_configs`` in Redis's config.c and ``initServerConfig`` in its server.c.
+
+A yes/no directive is a bool, and an enumeration is a str, spelled as CONFIG GET shows it. Text is a str that is empty
+when unset; bytes that are not UTF-8 are kept as surrogates, which :func:`encode_text` converts back. Lists and
+dictionaries are replaced, never changed in place, so a reader may keep a reference to one.
 
 The comment behind each field is its entry in docs/reference/directives.md; ``# --- title`` lines are its headings.
 """

@@ -14,6 +14,6 @@ USER 999:999
 WORKDIR /data
 VOLUME /data
 EXPOSE 6379 16379
-# An error counts as an answer, because a node that loads its data must not be restarted.
+# An error reply counts as healthy, because a node that is loading its data must not be restarted.
 HEALTHCHECK CMD ["python", "-c", "import socket; s = socket.create_connection(('127.0.0.1', 6379), 2); s.sendall(b'PING\\r\\n'); exit(s.recv(1) not in (b'+', b'-'))"]
 ENTRYPOINT ["redis-cluster-node", "--dir", "/data", "--cluster-enabled", "yes"]

@@ -8,15 +8,15 @@ x-node: &node
     --cluster-members node-0:6379 node-1:6379 node-2:6379 --cluster-replicas 2
     --cluster-plain-port 6380 --metrics-port 9121
   secrets: [hashslot.conf]
-  init: true # Process 1 would miss a SIGTERM while it starts.
+  init: true # As PID 1, the node would ignore SIGTERM during startup.
   restart: unless-stopped
-  stop_grace_period: 10m # A master passes its role on, and saves.
+  stop_grace_period: 10m # A master hands over to a replica and saves its data.
   healthcheck: # `up --wait` returns when the cluster serves.
     test: [CMD, python, -c, "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9121/ready')"]
     interval: 5s
     start_period: 10m
 
-services: # Only the plain ports are published: they never redirect a client.
+services: # Only the ports for standalone clients (plain-port) are published: they never redirect.
   node-0:
     <<: *node
     volumes: ["data-0:/data"]

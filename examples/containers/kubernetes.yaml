@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata: {name: hashslot}
-spec: # The names of the members. They must resolve before the cluster is ready.
+spec: # DNS names for cluster-members. They must resolve before the cluster is ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app: hashslot}
@@ -11,7 +11,7 @@ spec: # The names of the members. They must resolve before the cluster is ready.
 apiVersion: v1
 kind: Service
 metadata: {name: hashslot-clients}
-spec: # The first contact of clients. The nodes then redirect them to the addresses of the pods.
+spec: # The seed address for clients. The nodes then redirect them to the addresses of the pods.
   selector: {app: hashslot}
   ports: [{name: client, port: 6379}]
 ---
@@ -33,8 +33,8 @@ spec:
   template:
     metadata: {labels: {app: hashslot}}
     spec:
-      terminationGracePeriodSeconds: 600 # After SIGTERM, a master passes its role on, and saves.
-      shareProcessNamespace: true # Process 1 would miss a SIGTERM while it starts.
+      terminationGracePeriodSeconds: 600 # After SIGTERM, a master hands over to a replica and saves its data.
+      shareProcessNamespace: true # As PID 1, the node would ignore SIGTERM during startup.
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -61,7 +61,7 @@ spec:
               --cluster-members hashslot-0.hashslot:6379 hashslot-1.hashslot:6379 hashslot-2.hashslot:6379
               hashslot-3.hashslot:6379 hashslot-4.hashslot:6379 hashslot-5.hashslot:6379
             - --cluster-replicas 1
-            - --cluster-stop-wait 300 # After SIGTERM, the last copy of a shard serves on until its partner is back.
+            - --cluster-stop-wait 300 # After SIGTERM, a shard's last node keeps serving until its peer is back.
             - --availability-zone "$(ZONE)"
             - --appendonly yes
             - --maxmemory 512mb

@@ -1,4 +1,4 @@
-# Rules for Prometheus. They expect one job for each cluster, whose name begins with "hashslot".
+# Prometheus alerting rules. They expect one scrape job per cluster, with a name that begins with "hashslot".
 # docs/how-to/monitor.md has the steps.
 groups:
   - name: hashslot

@@ -1,8 +1,8 @@
 """The table of directives: a row for each directive of redis.conf and CONFIG.
 
-Role        A row holds the name, the old name, the type of the value with its bounds, the flags, and the effect in this
-            server. Default and meaning are in cluster.settings, in the field of the same name.
-Source      ``static_configs`` in config.c of Redis 7.0.15; bounds, flags and error texts are those of that table.
+A row holds the name, its legacy alias, the value type with its bounds, the flags, and the effect in this server. The
+default and the description are in the field of the same name in cluster.settings. Bounds, flags and error texts follow
+``static_configs`` in config.c of Redis 7.0.15.
 """
 
 from __future__ import annotations
