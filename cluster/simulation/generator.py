@@ -49,7 +49,7 @@ _ENDING: Final = (
     "kill|cut-power|cut-power|lose-unsynced nodes; read-files"
 )
 _COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
-"""As in Redis, a replica waits for that timeout if its master's machine becomes unresponsive during a copy."""
+"""As in Redis, a replica waits for that timeout if its master's machine becomes unresponsive during a full sync."""
 
 
 class GeneratorOptions(NamedTuple):
@@ -58,7 +58,7 @@ class GeneratorOptions(NamedTuple):
     compat_mode: str = REDIS_7_0
     episodes: int = 2
     nodes: int | None = None
-    """The size of the cluster, if a cluster is drawn."""
+    """The size of the cluster, if one is generated."""
 
 
 class _Row(Protocol):

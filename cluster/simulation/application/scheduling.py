@@ -34,7 +34,7 @@ KILLS_MAX: Final = 200
 """A thread that catches ``Killed`` so often stays where it is for good."""
 LOOK_S = 1.0
 LOOKS_MAX: Final = 30
-"""The real time between two looks at a thread that does not end its turn, and the looks after which the run fails."""
+"""The real time between checks of a thread that does not yield, and the number of checks after which the run fails."""
 _THREADS: Final[dict[int, ApplicationThread]] = {}
 _Result = TypeVar("_Result")
 

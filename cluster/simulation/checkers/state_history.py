@@ -51,9 +51,9 @@ class StateHistory:
         self.best: Versions = {}
         """The greatest versions since the server last loaded a data set."""
         self.is_whole: bool = True
-        """False from a start whose files have promised less than the last process had, until a copy or a write."""
+        """False after a restart whose files guarantee less than the last process had, until a full sync or a write."""
         self.is_edited: bool = False
-        """True from a start with files that an operator has changed, until a copy or a write."""
+        """True after a restart from files that an operator has changed, until a full sync or a write."""
         self.is_replacing = False
         """True while the server drops its data and loads that of its master."""
         self._changes: object = None

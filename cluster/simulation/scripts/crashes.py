@@ -9,7 +9,7 @@ from cluster.simulation.scenario import Scenario
 from cluster.simulation.scripts.failovers import CLIENTS, ONE_REPLICA, TWO_REPLICAS
 
 OUTAGE_MS: Final = 1500
-"""A master that has crashed or fallen silent is replaced within this time. One that has returned serves within it."""
+"""A crashed or unresponsive master is replaced within this time. One that has returned serves within it."""
 _PATIENT: Final = "set cluster-node-timeout 15000"
 _WATCHFUL: Final = f"{_PATIENT}; set cluster-silence-timeout 1000; {ONE_REPLICA}"
 

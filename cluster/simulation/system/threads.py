@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 NEVER_MS: Final = 1 << 60
 _LAST_TURN_S: Final = 5
-"""The real time for which an interrupt waits for the end of a turn."""
+"""The real time for which an interrupt waits for the running thread to yield."""
 acquire: Final = _thread.LockType.acquire
 release: Final = _thread.LockType.release
 """The real methods of a lock. While an application runs, the type has others."""

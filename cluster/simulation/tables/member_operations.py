@@ -12,7 +12,7 @@ _UPDATABLE: Final = "!absence !durable|aof-always|!blow"
 _RESIZABLE: Final = "listed !absence !plain-port !lost-disk !durable|aof-always|!blow"
 """New members wait for each entry of the list, and a plain port needs one shard.
 
-A new shard has no second copy at first, so it needs a takeover after a lost disk, or after a crash with weaker files.
+A new shard has no replica at first, so it needs a takeover after a lost disk, or after a crash with weaker files.
 """
 
 MEMBER_OPERATIONS: Final = {

@@ -26,7 +26,7 @@ class Stage:
         return instance
 
     def run(self, main: Callable[[], object], instances: int = 1) -> list[Any]:
-        """Run copies to their end, and return all results."""
+        """Run instances to their end, and return all results."""
         started = [self.start(main) for _ in range(instances)]
         self.world.run_until(lambda: not any(instance.is_running for instance in started), 100_000)
         for instance in started:

@@ -8,7 +8,7 @@ from cluster.simulation.scripts.durable.setup import IN_MEMORY, PATIENT, beginni
 _LAG: Final = "cut node0 node2; hurry 300 40; wait 300"
 """Only node1 gets the master's writes."""
 _NO_WITNESS: Final = "start node1; wait 1800; expect node1 node2 not-leading"
-"""node1 has lost those writes, and the master is cut off. So the two replicas must not elect a master."""
+"""node1 has lost those writes, and the master is partitioned, so the two replicas must not elect a master."""
 
 _WITNESSES: Final = (
     f"""# A member that starts without its data is no witness.
