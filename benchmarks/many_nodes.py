@@ -308,7 +308,7 @@ def _calm_shards(nodes: Sequence[Server]) -> tuple[dict[str, Server], list[tuple
         if not node.running:
             node.start()
     began = time.monotonic()
-    _wait_for_each(nodes, _is_calm, began)  # A former master serves only after it has found its successor.
+    _wait_for_each(nodes, _is_healthy, began)  # A former master serves only after it has found its successor.
     own_rows = {node: next(row for row in _table(node) if "myself" in row[2]) for node in nodes}
     by_id = {row[0]: node for node, row in own_rows.items()}
     shards = [(row[0], row[3]) for row in own_rows.values() if row[3] in by_id]
@@ -362,7 +362,7 @@ def _serves(node: Server) -> bool:
     return parse_info(_ask(node, "CLUSTER", "INFO"))["cluster_state"] == "ok"
 
 
-def _is_calm(node: Server) -> bool:
+def _is_healthy(node: Server) -> bool:
     """Return whether a node serves, is connected to all others, and suspects none."""
     return _serves(node) and all("fail" not in row[2] and row[7] == "connected" for row in _table(node))
 

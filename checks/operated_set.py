@@ -122,8 +122,8 @@ class OperatedSet:
                 return False
         group = self._group
         if isinstance(group, SentinelGroup):
-            is_calm = all(sentinel.masters()[NAME]["flags"] == "master" for sentinel in group.sentinels)
-            return is_calm and group.role(group.current_master()) == "master"
+            is_healthy = all(sentinel.masters()[NAME]["flags"] == "master" for sentinel in group.sentinels)
+            return is_healthy and group.role(group.current_master()) == "master"
         return all(server.cluster_info()["cluster_state"] == "ok" for server in group.nodes)
 
     def keys(self) -> set[bytes]:

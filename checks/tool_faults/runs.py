@@ -121,7 +121,7 @@ def _attempt(case: Case, steps: int, patience_s: float, real_sleeps: int) -> Out
         if not director.has_struck and ending.status == 0:
             return min(director.steps, moment.step - 1)
         director.heal()
-        problems = _judge_output(ending, words, _cause(case, task, site[role]))
+        problems = _check_output(ending, words, _cause(case, task, site[role]))
         problems += ["the command fails without a fault"] * (
             case.fault == NONE and ending.status != 0 and not task.refusal
         )
@@ -144,7 +144,7 @@ def _cause(case: Case, task: Task, victim: Server) -> str:
     return "|".join(filter(None, (rf":{victim.port}\b", FAULTS[case.fault].words, task.refusal)))
 
 
-def _judge_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]:
+def _check_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]:
     """Return what is wrong with the exit status, the document of ``--json``, and the name of the cause."""
     if ending.status not in (0, 1):
         return [f"the tool ends with {'an exception' if ending.status is None else ending.status}"]

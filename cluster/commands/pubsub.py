@@ -58,12 +58,12 @@ def _subscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | None:
     if client.is_master_link:
         return None  # We send our master no messages, so it cannot subscribe.
     channels = client.server.channels
-    is_guest = client.is_plain and not client.authenticated and not client.server.acl.default.needs_no_password
-    if client.subscriptions is not None and client.subscriptions.is_of_guest != is_guest:
+    is_anonymous = client.is_plain and not client.authenticated and not client.server.acl.default.needs_no_password
+    if client.subscriptions is not None and client.subscriptions.is_anonymous != is_anonymous:
         channels.remove_all(client)  # Subscriptions made before authentication were never checked against the ACL.
     confirmations = []
     for name in names:
-        channels.add(client, kind, name, is_guest=is_guest)
+        channels.add(client, kind, name, is_anonymous=is_anonymous)
         confirmations.append(confirmation(client, SUBSCRIBED[kind], name, kind))
     return _reply(client, confirmations)
 

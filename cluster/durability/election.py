@@ -147,7 +147,7 @@ class Election:
         master_id = self._shard.shard_config.members[0]
         return master_id in self._answers or master_id == self._shard.my_id
 
-    def on_answer(self, sender: Node, note: ShardMessage) -> None:
+    def on_answer(self, sender: Node, message: ShardMessage) -> None:
         """Count a PreVote response or a vote.
 
         As in Raft, responses from another term are ignored. Otherwise B could win term 5 with C's delayed vote from
@@ -155,18 +155,18 @@ class Election:
         :meth:`on_request`).
         """
         shard, ctx = self._shard, self._ctx
-        if self._asked != (note.kind, note.term) or note.term != shard.term or shard.leads:
+        if self._asked != (message.kind, message.term) or message.term != shard.term or shard.leads:
             return
         is_first = sender.node_id not in self._answers
-        self._answers[sender.node_id] = note.memory
+        self._answers[sender.node_id] = message.memory
         if not self._is_eligible():
             return
         if not self._has_enough_answers():
             # The master's vote frees the others from their promises. The master repeats that vote for each request.
-            if is_first and note.kind is Kind.VOTE and sender.node_id == shard.shard_config.members[0]:
+            if is_first and message.kind is Kind.VOTE and sender.node_id == shard.shard_config.members[0]:
                 self._request_votes()
             return
-        if note.kind is Kind.VOTE:
+        if message.kind is Kind.VOTE:
             if ctx.now_ms >= shard.promised_until_ms or self._has_consent():
                 self._win([shard.my_id, *self._answers])
         elif (self.misses_master() and not self._awaits_master()) or (
@@ -208,7 +208,11 @@ class Election:
         shard, state = self._shard, self._ctx.state
         if not shard.has_data or shard.is_loading or state.failing_files:
             return False
-        if shard.has_resigned and self._ctx.age_ms(shard.resigned_ms) < RETIREMENT_MS and not state.manual.can_start:
+        if (
+            shard.is_stepping_down
+            and self._ctx.age_ms(shard.step_down_ms) < RETIREMENT_MS
+            and not state.manual.can_start
+        ):
             return False
         if self.later_owners.is_listening() or self.later_owners.objection():
             return False
@@ -262,7 +266,7 @@ class Election:
         if not shard.is_confirmed_by_master:
             return Cause.RESTART
         if master is None:
-            return Cause.NO_MAJORITY if shard.has_resigned else Cause.STEPPED_DOWN
+            return Cause.NO_MAJORITY if shard.is_stepping_down else Cause.STEPPED_DOWN
         if self._has_master_stepped_down:
             return Cause.STEPPED_DOWN
         # A restart of the master ends its refusals, but not the election.
@@ -278,7 +282,7 @@ class Election:
         """Begin this node's term as master. Its data set is that of the shard from now on."""
         shard = self._shard
         shard.leads, shard.voted_for, shard.term_began_ms = True, shard.my_id, self._ctx.now_ms
-        shard.has_resigned, shard.yields_to_successors, shard.returned_ms = False, False, 0
+        shard.is_stepping_down, shard.yields_to_successors, shard.returned_ms = False, False, 0
         shard.confirm_data()
         shard.save()
         self._commits.begin_term()
@@ -329,38 +333,38 @@ class Election:
 
     # -- the voter ------------------------------------------------------------------------------------
 
-    def on_pre_vote(self, sender: Node, note: ShardMessage) -> None:
+    def on_pre_vote(self, sender: Node, message: ShardMessage) -> None:
         """Tell a node whether it would get this node's vote.
 
         Raft's PreVote with leader stickiness: a member that still hears its master does not agree, unless the failover
         is manual. Otherwise C could return from a partition with a higher term and depose a healthy A.
         """
         shard, commits = self._shard, self._commits
-        if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_manual:
+        if sender is self._ctx.state.myself.master and message.term == shard.term and not message.is_manual:
             shard.heard_ms = 0  # The master has restarted or stepped down.
             self._has_master_stepped_down = True
-            if note.position < shard.position:
+            if message.position < shard.position:
                 shard.returned_ms = 0  # That master cannot be elected.
-        if shard.members_since <= note.position < shard.shard_config.position:
+        if shard.members_since <= message.position < shard.shard_config.position:
             shard.send([sender], ShardMessage(Kind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
-        if note.is_manual:
+        if message.is_manual:
             if not shard.leads:  # A master answers with LEAD.
                 shard.tell([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
             is_open = not shard.leads or commits.committed >= commits.needed_index()
         else:
             is_open = self.misses_master() and self._ctx.now_ms >= self._ballot_until_ms
-            is_open = is_open and not self._goes_first(sender, note)
-        if is_open and self._is_up_to_date(note):
+            is_open = is_open and not self._goes_first(sender, message)
+        if is_open and self._is_up_to_date(message):
             shard.tell([sender], Kind.PRE_VOTE_RESPONSE)
 
-    def on_members(self, note: ShardMessage) -> None:
+    def on_members(self, message: ShardMessage) -> None:
         """Adopt an earlier position since which the membership is known to be unchanged."""
         shard = self._shard
-        if note.shard_config.position == shard.shard_config.position and note.position < shard.members_since:
-            shard.members_since = note.position
+        if message.shard_config.position == shard.shard_config.position and message.position < shard.members_since:
+            shard.members_since = message.position
             shard.save()
 
-    def _goes_first(self, rival: Node, note: ShardMessage) -> bool:
+    def _goes_first(self, rival: Node, message: ShardMessage) -> bool:
         """Return whether this node is the better one of two equal candidates, which would otherwise split the votes.
 
         The node with the longer stream spares the other one a full sync.
@@ -369,11 +373,11 @@ class Election:
         is_early = self._ctx.age_ms(self._content_ms) < PRECEDENCE_MS
         if shard.returned_ms and rival is self._ctx.state.myself.master:
             return False
-        if not is_early or note.position != shard.position or not self._is_eligible():
+        if not is_early or message.position != shard.position or not self._is_eligible():
             return False
         return (self._ctx.local_node.replication_offset(), shard.my_id) > (rival.repl_offset, rival.node_id)
 
-    def on_request(self, sender: Node, note: ShardMessage) -> None:
+    def on_request(self, sender: Node, message: ShardMessage) -> None:
         """Vote for an up-to-date candidate, at most once per term and not during the master's lease.
 
         Raft's Election Safety: the vote is saved before it is sent. Otherwise C could vote for A, restart, and vote for
@@ -383,9 +387,9 @@ class Election:
         could win and commit a write while a partitioned A still serves the old value under its lease.
         """
         shard = self._shard
-        if shard.voted_for not in ("", sender.node_id) or not self._is_up_to_date(note):
+        if shard.voted_for not in ("", sender.node_id) or not self._is_up_to_date(message):
             return
-        if self._ctx.now_ms < shard.promised_until_ms and not note.has_consent:
+        if self._ctx.now_ms < shard.promised_until_ms and not message.has_consent:
             if self._ctx.now_ms >= self._ballot_until_ms:
                 self._asked = None
                 self._await_outcome()  # The candidate asks again. An election in a later term would displace it.
@@ -398,7 +402,7 @@ class Election:
         shard.save()  # If that fails, the vote is not sent.
         shard.tell([sender], Kind.VOTE)
 
-    def _is_up_to_date(self, note: ShardMessage) -> bool:
+    def _is_up_to_date(self, message: ShardMessage) -> bool:
         """Return whether the candidate is in this term, and neither its log nor its configuration is behind.
 
         Raft's election restriction: if A and B have committed a write that C lacks, B must refuse C, whose victory
@@ -406,29 +410,29 @@ class Election:
         separately. Otherwise a majority of an obsolete membership could elect a second master.
         """
         shard = self._shard
-        is_informed = note.term == shard.term and note.shard_config.position >= shard.shard_config.position
-        return is_informed and note.position >= shard.position
+        is_informed = message.term == shard.term and message.shard_config.position >= shard.shard_config.position
+        return is_informed and message.position >= shard.position
 
-    def on_lead(self, master: Node, note: ShardMessage, claimed: int) -> None:
+    def on_lead(self, master: Node, message: ShardMessage, claimed: int) -> None:
         """Follow the master of the current term, which claims these slots.
 
         As with Raft's AppendEntries, an older term is ignored. Otherwise a deposed master could make this node
         resynchronise from it and discard committed writes.
         """
         shard, ctx, stream = self._shard, self._ctx, self._shard.replication.state
-        if note.term != shard.term or shard.leads:
+        if message.term != shard.term or shard.leads:
             return
         myself = ctx.state.myself
         shard.heard_ms, shard.returned_ms = ctx.now_ms, 0
         self._has_master_stepped_down = False
-        is_new_history = note.replid != stream.required_replid
-        stream.required_replid = note.replid
-        if stream.master is not None and stream.master.replid == note.replid:
-            stream.replid = note.replid  # DEBUG CHANGE-REPL-ID on this replica has only renamed the master's history.
-        stream.resume_points.master_is_restarted = note.is_restarted
+        is_new_history = message.replid != stream.required_replid
+        stream.required_replid = message.replid
+        if stream.master is not None and stream.master.replid == message.replid:
+            stream.replid = message.replid  # DEBUG CHANGE-REPL-ID on this replica has only renamed the history.
+        stream.resume_points.master_is_restarted = message.is_restarted
         if myself.master is not master:
             ctx.state.turn_into_master(master)
             slots.assign(shard, master, claimed)
             slot_config.reconfigure_as_replica_of(ctx, master, is_successor=True)
-        elif is_new_history and not (stream.link_up and stream.replid == note.replid):
+        elif is_new_history and not (stream.link_up and stream.replid == message.replid):
             ctx.emit(StartReplication(master.ip, master.port))

@@ -225,7 +225,7 @@ class Durability:
 
         ``is_stored``: nodes.conf and the append-only file, if any, are up to date.
         """
-        is_stored = is_stored and not self.shard.farewell
+        is_stored = is_stored and not self.shard.shutdown_record
         if self.shard.leads:
             if is_stored:
                 self.commits.note_stored()
@@ -280,7 +280,7 @@ class Durability:
             self._election.advance()
             self.lineage.tick()
         if self.shard.leads and self.shard.position[1]:
-            self._tend_term()
+            self._leader_tick()
         self._ctx.emit(FinishIteration())
 
     def _warn_of_ignored_mode(self) -> None:
@@ -290,7 +290,7 @@ class Durability:
             self._has_warned = True
             self.shard.log(IGNORED.format(self.ignored_mode))
 
-    def _tend_term(self) -> None:
+    def _leader_tick(self) -> None:
         """Send heartbeats, send LEAD to replicas that do not answer, and defend the slots against other claims."""
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
@@ -304,7 +304,7 @@ class Durability:
             recent = {name for name, ack in commits.progress.items() if ctx.age_ms(ack.received_ms) < 2 * heartbeat_ms}
             self._lead([node for node in self.shard.audience() if node.node_id not in recent])
         is_awaited = ctx.state.manual.end_ms or not commits.are_replicas_informed()
-        if (is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms) and not self.shard.has_resigned:
+        if (is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms) and not self.shard.is_stepping_down:
             commits.is_marker_due = True
         # A predecessor can have taken an epoch of which the voters had not heard. Its claims would win.
         if any(node.config_epoch > ctx.state.myself.config_epoch for node in self.shard.peers()):
@@ -331,13 +331,13 @@ class Durability:
             ctx.take_next_epoch()
             self.shard.log(f"another node claims my slots. New configEpoch set to {ctx.state.myself.config_epoch}")
             ctx.todo(Todo.ANNOUNCE)
-        elif not self.shard.has_resigned:
+        elif not self.shard.is_stepping_down:
             self.commits.is_marker_due = True
 
     def _lead(self, nodes: list[Node]) -> None:
         """Announce this master's replication id. After stepping down, add a PreVote, which triggers an election."""
         self.shard.tell(nodes, Kind.LEAD)
-        if self.shard.has_resigned:
+        if self.shard.is_stepping_down:
             self.shard.tell(nodes, Kind.PRE_VOTE)
 
     def _on_todo(self, _todo: Todo) -> None:
@@ -394,68 +394,71 @@ class Durability:
             self._ctx.emit(FinishIteration())
             return
         try:
-            note = decode_shard_message(body.payload)
+            shard_message = decode_shard_message(body.payload)
         except ValueError:
             return
         self._follow_orders()
-        is_done = self.shard.is_halted or self.lineage.takes(link, sender, message.header, note)
-        if not is_done and sender is not None and self._is_for_my_shard(sender, note):
-            self._on_note(sender, note, message.header)
-            if note.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
+        is_done = self.shard.is_halted or self.lineage.takes(link, sender, message.header, shard_message)
+        if not is_done and sender is not None and self._is_for_my_shard(sender, shard_message):
+            self._on_shard_message(sender, shard_message, message.header)
+            if shard_message.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
                 self.identities.answer_master(link)
         self._invariants.check()
         self._ctx.emit(FinishIteration())
 
-    def _is_for_my_shard(self, sender: Node, note: ShardMessage) -> bool:
+    def _is_for_my_shard(self, sender: Node, shard_message: ShardMessage) -> bool:
         """Return whether this node is in the sender's shard, or joins it now. Otherwise tell the sender."""
         shard = self.shard
-        is_known = note.shard_config.shard_id == shard.shard_config.shard_id
+        is_known = shard_message.shard_config.shard_id == shard.shard_config.shard_id
         if is_known and shard.is_active:
             return True
         has_ended = is_known and shard.has_ended
-        if has_ended and (note.shard_config.mode == "no" or note.shard_config.position <= shard.shard_config.position):
-            if note.kind is not Kind.NEWS:
+        if has_ended and (
+            shard_message.shard_config.mode == "no"
+            or shard_message.shard_config.position <= shard.shard_config.position
+        ):
+            if shard_message.kind is not Kind.NEWS:
                 shard.tell([sender], Kind.NEWS)
-        elif note.kind is Kind.LEAD:
+        elif shard_message.kind is Kind.LEAD:
             is_called = sender is self._ctx.state.myself.master or (
-                has_ended and shard.my_id in note.shard_config.members
+                has_ended and shard.my_id in shard_message.shard_config.members
             )
             if is_called and not shard.is_bound:
-                shard.join(note.shard_config)
+                shard.join(shard_message.shard_config)
                 return True
             if is_called:
                 self._election.on_declined_call(sender)
-            shard.send([sender], ShardMessage(Kind.LEFT, note.term, note.shard_config))
+            shard.send([sender], ShardMessage(Kind.LEFT, shard_message.term, shard_message.shard_config))
         return False
 
-    def _on_note(self, sender: Node, note: ShardMessage, header: Header) -> None:
+    def _on_shard_message(self, sender: Node, shard_message: ShardMessage, header: Header) -> None:
         shard, election = self.shard, self._election
-        shard.enter_term(note.term)
-        shard.adopt(note.shard_config)
-        has_left = note.kind is Kind.NEWS and Condition.IS_DURABLE not in header.condition
-        if has_left and shard.shard_config.mode == note.shard_config.mode == "no":
+        shard.enter_term(shard_message.term)
+        shard.adopt(shard_message.shard_config)
+        has_left = shard_message.kind is Kind.NEWS and Condition.IS_DURABLE not in header.condition
+        if has_left and shard.shard_config.mode == shard_message.shard_config.mode == "no":
             shard.end()
             return
-        election.takeover.on_note(sender, note)
-        match note.kind:
+        election.takeover.on_shard_message(sender, shard_message)
+        match shard_message.kind:
             case Kind.LEAD:
-                election.on_lead(sender, note, int.from_bytes(header.slots, "little"))
+                election.on_lead(sender, shard_message, int.from_bytes(header.slots, "little"))
             case Kind.PRE_VOTE:
-                election.on_pre_vote(sender, note)
+                election.on_pre_vote(sender, shard_message)
             case Kind.REQUEST:
-                election.on_request(sender, note)
+                election.on_request(sender, shard_message)
             case Kind.PRE_VOTE_RESPONSE | Kind.VOTE:
-                election.on_answer(sender, note)
+                election.on_answer(sender, shard_message)
             case Kind.MEMBERS:
-                election.on_members(note)
+                election.on_members(shard_message)
             case Kind.STATUS if self._ctx.state.manual.accepts_loss and not shard.leads:
                 election.advance()
             case Kind.LEFT:
                 self._shard_configs.on_left(sender)
         if shard.leads:
-            if note.kind is Kind.PRE_VOTE and shard.position[1]:
+            if shard_message.kind is Kind.PRE_VOTE and shard.position[1]:
                 self._lead([sender])
-            elif note.kind is Kind.LEAD and shard.position[1]:
+            elif shard_message.kind is Kind.LEAD and shard.position[1]:
                 shard.tell([sender], Kind.NEWS)
-        elif note.term < shard.term or note.shard_config.position < shard.shard_config.position:
+        elif shard_message.term < shard.term or shard_message.shard_config.position < shard.shard_config.position:
             shard.tell([sender], Kind.NEWS)

@@ -25,7 +25,7 @@ _NUMBER: Final = r"(\d{1,18})"
 _PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
 _SAVED_POSITION: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_PLACE}:{_PLACE}:{_NUMBER})?", re.ASCII)
 _WITH_CLUSTER: Final = "all:"
-"""The prefix of ``Shard.farewell`` after a cluster-wide shutdown."""
+"""The prefix of ``Shard.shutdown_record`` after a cluster-wide shutdown."""
 
 
 class Files:
@@ -94,7 +94,7 @@ class Files:
         """
         if self._shard.has_data:
             trust = LogIntegrity.INTACT if self._shard.ctx.settings.cluster_members else LogIntegrity.WRITTEN
-            self._shard.farewell = f"{_WITH_CLUSTER if with_cluster else ''}{name}={self._format(trust)}"
+            self._shard.shutdown_record = f"{_WITH_CLUSTER if with_cluster else ''}{name}={self._format(trust)}"
             self._shard.save()
 
     @property
@@ -115,13 +115,13 @@ class Files:
         shard, storage = self._shard, self._shard.storage
         if not shard.is_active:
             return
-        name, _, last_saved_position = shard.farewell.removeprefix(_WITH_CLUSTER).partition("=")
+        name, _, last_saved_position = shard.shutdown_record.removeprefix(_WITH_CLUSTER).partition("=")
         if snapshot_name and name == snapshot_name:
             saved_position, storage = last_saved_position, LogIntegrity.WRITTEN
         elif snapshot_name:
             storage = LogIntegrity.LOST
-        shard.returned_ms = now_ms if shard.farewell.startswith(_WITH_CLUSTER) else 0
-        shard.farewell = ""  # The snapshot is outdated with the next acknowledgement.
+        shard.returned_ms = now_ms if shard.shutdown_record.startswith(_WITH_CLUSTER) else 0
+        shard.shutdown_record = ""  # The snapshot is outdated with the next acknowledgement.
         shard.save()
         if (found := self._parse(saved_position.partition(" ")[0])) is None:
             return

@@ -155,28 +155,28 @@ class Lineage:
             self._polled_ms = shard.ctx.now_ms
             shard.tell(shard.peers(), Kind.PRE_VOTE)
 
-    def takes(self, link: Link, sender: Node | None, header: Header, note: ShardMessage) -> bool:
+    def takes(self, link: Link, sender: Node | None, header: Header, message: ShardMessage) -> bool:
         """Process a message, also of an unknown node. Return False if the rules inside of a shard go on with it."""
-        shard, mine, theirs = self._shard, self._shard.shard_config, note.shard_config
+        shard, mine, theirs = self._shard, self._shard.shard_config, message.shard_config
         common_id = _common_id(mine, theirs)
-        if note.kind is Kind.PRE_VOTE:
-            self._answer(link, sender, header, note, common_id)
+        if message.kind is Kind.PRE_VOTE:
+            self._answer(link, sender, header, message, common_id)
         if sender is None or not shard.is_active:
             return sender is None
         claimed = int.from_bytes(header.slots, "little")
-        if note.kind is Kind.LEFT:
+        if message.kind is Kind.LEFT:
             self._takeover.on_outsider(sender)
             self._takeover.slots.on_outsider(sender)
         elif common_id and theirs.shard_id != mine.shard_id:
-            return self._on_relative(sender, note, common_id, claimed)
+            return self._on_relative(sender, message, common_id, claimed)
         # From here on, a message with a common id is of this node's own shard.
-        if note.kind is Kind.REMOVED:
+        if message.kind is Kind.REMOVED:
             if self._is_removed_by(theirs, common_id):
                 self._stop(FenceReason.REMOVED, sender, claimed)
             return True
         if shard.fence_reason and common_id:
-            self._takeover.on_note(sender, note)
-            if self._is_called_back(note):
+            self._takeover.on_shard_message(sender, message)
+            if self._is_called_back(message):
                 shard.log("my shard has a master, and I take part again.")
                 shard.fence_reason = None
                 shard.save()
@@ -192,26 +192,26 @@ class Lineage:
         # The shard has begun anew under another id, so positions prove nothing. A master with a majority counts more.
         return self._is_adrift()
 
-    def _is_called_back(self, note: ShardMessage) -> bool:
+    def _is_called_back(self, message: ShardMessage) -> bool:
         """Return whether a message of its own shard lets this fenced node go on."""
-        if note.kind is Kind.LEAD:
-            return note.term >= self._shard.term
+        if message.kind is Kind.LEAD:
+            return message.term >= self._shard.term
         # No LEAD comes after durable writes end. A superseded node still has writes to keep, and stays fenced.
         return (
-            note.kind is Kind.NEWS
-            and note.shard_config.mode == "no"
+            message.kind is Kind.NEWS
+            and message.shard_config.mode == "no"
             and self._shard.fence_reason is FenceReason.REMOVED
         )
 
-    def _answer(self, link: Link, sender: Node | None, header: Header, note: ShardMessage, common_id: str) -> None:
+    def _answer(self, link: Link, sender: Node | None, header: Header, message: ShardMessage, common_id: str) -> None:
         """Answer a PreVote that no election of this node's shard will see."""
-        shard, mine, asking_id = self._shard, self._shard.shard_config, note.shard_config.shard_id
+        shard, mine, asking_id = self._shard, self._shard.shard_config, message.shard_config.shard_id
         pre_vote = PreVote(
             is_known=sender is not None,
             is_removed=sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended),
             is_from_parent_or_sibling=common_id not in ("", mine.shard_id),
             is_from_child=common_id == mine.shard_id != asking_id,
-            is_manual=note.is_manual,
+            is_manual=message.is_manual,
             leads=shard.leads and shard.position[1] > 0,
             is_shard_config_committed=self._commits.committed >= mine.position[1],
             serves_ended_shard=shard.has_ended and shard.ctx.state.myself.slot_count > 0,
@@ -228,7 +228,7 @@ class Lineage:
                 assert sender is not None
                 self._prove_majority(sender, asking_id)
             case Reply.OWN_STATE:
-                self._answer_initiator(link, note, common_id)
+                self._answer_initiator(link, message, common_id)
 
     def _prove_majority(self, sender: Node, child_id: str) -> None:
         """Tell a child that this master lives, after a majority has followed it since the child's first PreVote."""
@@ -238,38 +238,38 @@ class Lineage:
         if self._commits.has_majority_since(max(self._child[1], ctx.now_ms - ctx.node_timeout_ms)):
             shard.tell([sender], Kind.LIVES)
 
-    def _answer_initiator(self, link: Link, note: ShardMessage, common_id: str) -> None:
+    def _answer_initiator(self, link: Link, message: ShardMessage, common_id: str) -> None:
         """Tell the initiator of a takeover what data this node has, if it is fenced, or that it is not a member."""
         shard = self._shard
-        is_my_shard = note.shard_config.shard_id == shard.shard_config.shard_id
+        is_my_shard = message.shard_config.shard_id == shard.shard_config.shard_id
         if shard.fence_reason and is_my_shard:
             shard.reply(
                 link, ShardMessage(Kind.STATUS, shard.term, shard.shard_config, shard.position, flag=shard.has_data)
             )
         elif not (shard.is_active and common_id and (is_my_shard or shard.has_data)):
-            shard.reply(link, ShardMessage(Kind.LEFT, note.term, note.shard_config))
+            shard.reply(link, ShardMessage(Kind.LEFT, message.term, message.shard_config))
 
-    def _on_relative(self, sender: Node, note: ShardMessage, common_id: str, claimed: int) -> bool:
+    def _on_relative(self, sender: Node, message: ShardMessage, common_id: str, claimed: int) -> bool:
         """Join the sender's shard, fence this node, or stay.
 
         Return False if it has joined and must handle the message.
         """
-        theirs = note.shard_config
-        match meaning_of(note.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
+        theirs = message.shard_config
+        match meaning_of(message.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
             case Meaning.PARENT_CLAIMS:
                 self._shard.tell([sender], Kind.PRE_VOTE)
             case Meaning.PARENT_LIVES:
-                self._give_way_to_parent(sender, note, claimed)
+                self._give_way_to_parent(sender, message, claimed)
             case Meaning.CALL:
-                return self._on_call(sender, note, common_id, claimed)
+                return self._on_call(sender, message, common_id, claimed)
         return True
 
-    def _on_call(self, sender: Node, note: ShardMessage, common_id: str, claimed: int) -> bool:
+    def _on_call(self, sender: Node, message: ShardMessage, common_id: str, claimed: int) -> bool:
         """React to the master of a child or a sibling. Return False if this node has joined a durable shard."""
         shard = self._shard
-        resolution = self._resolution(sender, _rank(note.shard_config, common_id), common_id)
+        resolution = self._resolution(sender, _rank(message.shard_config, common_id), common_id)
         if resolution is Resolution.JOIN:
-            resolution = resolution_of_joiner(is_forgotten=note.kind is Kind.REMOVED, is_loading=shard.is_loading)
+            resolution = resolution_of_joiner(is_forgotten=message.kind is Kind.REMOVED, is_loading=shard.is_loading)
         if resolution not in (Resolution.STAY, Resolution.AHEAD):
             self._takeover.refuse(f"node {sender.node_id} has taken over already")
         match resolution:
@@ -283,7 +283,7 @@ class Lineage:
             case Resolution.FORGOTTEN:
                 self._stop(FenceReason.REMOVED, sender, claimed)
             case Resolution.JOIN:
-                return not self._join(sender, note, claimed)
+                return not self._join(sender, message, claimed)
         return True
 
     def _resolution(self, sender: Node, theirs: Rank, common_id: str) -> Resolution:
@@ -298,28 +298,28 @@ class Lineage:
             my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_adrift=self._is_adrift()
         )
 
-    def _join(self, master: Node, note: ShardMessage, claimed: int) -> bool:
+    def _join(self, master: Node, message: ShardMessage, claimed: int) -> bool:
         """Become a replica of a master that has all data of this node. Return whether its shard is durable."""
         shard = self._shard
         shard.log(f"node {master.node_id} has taken over, and has all my data. I join its shard.")
         self._follow(master, claimed)
-        if note.kind is Kind.NEWS:
+        if message.kind is Kind.NEWS:
             shard.want_mode("no")
             shard.leave()
         else:
-            shard.join(note.shard_config)
+            shard.join(message.shard_config)
         return shard.is_active
 
-    def _give_way_to_parent(self, master: Node, note: ShardMessage, claimed: int) -> None:
+    def _give_way_to_parent(self, master: Node, message: ShardMessage, claimed: int) -> None:
         """Rejoin a parent that has a majority, or fence this node if its shard may have acknowledged writes."""
         shard = self._shard
-        if _rank(shard.shard_config, note.shard_config.shard_id).has_served:
+        if _rank(shard.shard_config, message.shard_config.shard_id).has_served:
             self._stop(FenceReason.SUPERSEDED, master, claimed)
             return
         shard.log(f"the majority around node {master.node_id} lives, so I undo the takeover and return to it.")
         term = shard.term - 1  # The last term of the initiator in the parent.
         self._follow(master, claimed)
-        shard.join(note.shard_config)
+        shard.join(message.shard_config)
         shard.enter_term(term)
         if shard.term == term:
             shard.voted_for = shard.my_id  # This node may have voted in that term.
@@ -328,7 +328,7 @@ class Lineage:
     def _is_adrift(self) -> bool:
         """Return whether this node knows no master of its shard that has a majority."""
         shard = self._shard
-        return shard.has_resigned if shard.leads else shard.fence_reason is not None or self._misses_master()
+        return shard.is_stepping_down if shard.leads else shard.fence_reason is not None or self._misses_master()
 
     def _stop(self, fence_reason: FenceReason, master: Node, claimed: int) -> None:
         """Keep the data, and redirect clients to ``master``. A repeated message only renews the time."""

@@ -160,10 +160,10 @@ def parse_shard_config(text: str) -> ShardConfig:
     return ShardConfig(_parse_id(shard_id), position, mode, members, slots, parents, removed)
 
 
-def encode_shard_message(note: ShardMessage) -> bytes:
+def encode_shard_message(message: ShardMessage) -> bytes:
     """Return the payload of a bus message."""
-    numbers = (note.kind, note.term, *note.position, note.memory, note.flag)
-    return b"%d %d %d %d %d %d " % numbers + f"{note.replid} {format_shard_config(note.shard_config)}".encode()
+    numbers = (message.kind, message.term, *message.position, message.memory, message.flag)
+    return b"%d %d %d %d %d %d " % numbers + f"{message.replid} {format_shard_config(message.shard_config)}".encode()
 
 
 def decode_shard_message(payload: bytes) -> ShardMessage:

@@ -67,7 +67,7 @@ class Shard:
         self.voted_for = ""
         self.storage = LogIntegrity.LOST
         """The log integrity that this node will have after a restart, given its append-only file settings."""
-        self.farewell = ""
+        self.shutdown_record = ""
         """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
         self.returned_ms = 0
         """The time of a start after a cluster-wide shutdown, until the shard has a master again; otherwise 0."""
@@ -81,14 +81,14 @@ class Shard:
         """True on the elected master of ``term``."""
         self.is_halted = False
         """True after a violated invariant, until the process ends. See invariants.py."""
-        self.has_resigned = False
+        self.is_stepping_down = False
         """True on a master that asks for a successor (step_down.py)."""
         self.yields_to_successors = False
         """True if the reason is its disk.
 
         It only answers greetings then, because a log marker delays the members' votes.
         """
-        self.resigned_ms = self.successors_since_ms = 0
+        self.step_down_ms = self.successors_since_ms = 0
         self.heard_ms = 0
         """The last sign of life of the master of ``term``; 0: no such master is known."""
         self.term_began_ms = 0
@@ -224,7 +224,9 @@ class Shard:
         if self.fence_reason:
             state.durable_members = (self.my_id,)  # So CLUSTER REPLICATE with any master takes this node out.
         numbers = f"{int(self.fence_reason or self.is_active + self.is_new)};{self.term};{int(self.storage)}"
-        state.durable_record = f"{numbers};{self.voted_for};{self.farewell};{format_shard_config(self.shard_config)}"
+        state.durable_record = (
+            f"{numbers};{self.voted_for};{self.shutdown_record};{format_shard_config(self.shard_config)}"
+        )
         # With an odd number of members, `is_enough` does not depend on this position.
         if len(self.shard_config.members) % 2 == 0 and self.members_since < self.shard_config.position:
             state.durable_record += f";{self.members_since[0]};{self.members_since[1]}"
@@ -232,7 +234,7 @@ class Shard:
 
     def load(self, record: str) -> None:
         """Read what :meth:`save` has written. Raises ValueError."""
-        is_active, term, storage, self.voted_for, self.farewell, shard_config, *since = record.split(";")
+        is_active, term, storage, self.voted_for, self.shutdown_record, shard_config, *since = record.split(";")
         self.is_active, self.is_new = parse_number(is_active) > 0, is_active == "2"
         self.fence_reason = FenceReason(int(is_active)) if int(is_active) > 2 else None
         self.term, self.storage = parse_number(term), LogIntegrity(parse_number(storage))
@@ -270,21 +272,21 @@ class Shard:
         flag, replid = is_manual or has_consent or has_data or is_restarted, self.replication.state.replid
         self.send(nodes, ShardMessage(kind, self.term, self.shard_config, self.position, self.memory, flag, replid))
 
-    def send(self, nodes: Iterable[Node], note: ShardMessage) -> None:
+    def send(self, nodes: Iterable[Node], message: ShardMessage) -> None:
         """Send a message to those of ``nodes`` to which a connection exists.
 
         Shard messages are repeated, so none is queued.
         """
-        self._send([node.link for node in nodes if node.link is not None and node.link.peer_ip], note)
+        self._send([node.link for node in nodes if node.link is not None and node.link.peer_ip], message)
 
-    def reply(self, link: Link, note: ShardMessage) -> None:
+    def reply(self, link: Link, message: ShardMessage) -> None:
         """Send a message over the connection that has brought another one. That reaches an unknown node too."""
-        self._send([link], note)
+        self._send([link], message)
 
-    def _send(self, links: list[Link], note: ShardMessage) -> None:
+    def _send(self, links: list[Link], message: ShardMessage) -> None:
         if links and not self.is_halted:
             header = outgoing.build_header(self.ctx, MessageType.MODULE)
-            outgoing.send(self.ctx, links, header, Module(MODULE_ID, 0, encode_shard_message(note)))
+            outgoing.send(self.ctx, links, header, Module(MODULE_ID, 0, encode_shard_message(message)))
 
     def log(self, text: str) -> None:
         self.ctx.log(LogLevel.WARNING, f"Durable shard: {text}")

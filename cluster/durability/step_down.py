@@ -28,18 +28,18 @@ def review(shard: Shard, commits: Commits) -> bool:
     """Step down, or resume as the master. Return True if that has changed."""
     ctx = shard.ctx
     is_late = ctx.age_ms(max(commits.answered_ms, shard.term_began_ms)) > ctx.node_timeout_ms
-    has_resigned = is_late and _count_fed_members(shard) + 1 < shard.shard_config.quorum
-    is_replaceable = bool(ctx.state.failing_files) and not has_resigned and _has_successors(shard, commits)
+    is_stepping_down = is_late and _count_fed_members(shard) + 1 < shard.shard_config.quorum
+    is_replaceable = bool(ctx.state.failing_files) and not is_stepping_down and _has_successors(shard, commits)
     shard.successors_since_ms = (shard.successors_since_ms or ctx.now_ms) if is_replaceable else 0
     shard.yields_to_successors = is_replaceable and ctx.age_ms(shard.successors_since_ms) >= SUCCESSORS_MS
-    has_resigned |= shard.yields_to_successors
-    if has_resigned:
-        shard.resigned_ms = ctx.now_ms
-    if has_resigned == shard.has_resigned:
+    is_stepping_down |= shard.yields_to_successors
+    if is_stepping_down:
+        shard.step_down_ms = ctx.now_ms
+    if is_stepping_down == shard.is_stepping_down:
         return False
-    shard.has_resigned = has_resigned
+    shard.is_stepping_down = is_stepping_down
     reason = "my disk fails" if shard.yields_to_successors else "no majority replicates from me"
-    shard.log(f"{reason}, so I step down." if has_resigned else "I go on as the master.")
+    shard.log(f"{reason}, so I step down." if is_stepping_down else "I go on as the master.")
     return True
 
 

@@ -27,7 +27,7 @@ class StreamWatchdog:
         self._suspected_ms = 0
         self._applied_offset = 0
 
-    def tend(self, now_ms: int, *, is_retransmitting: bool) -> None:
+    def tick(self, now_ms: int, *, is_retransmitting: bool) -> None:
         """Connect anew if that helps. ``is_retransmitting``: the master's kernel does not confirm this node's bytes."""
         replication = self._shard.replication
         if not self._is_stuck(now_ms, is_retransmitting):

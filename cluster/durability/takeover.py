@@ -65,18 +65,18 @@ class Takeover:
             self._shard.log(f"no takeover: {reason}.")
             manual.reset(self._shard.ctx)
 
-    def on_note(self, sender: Node, note: ShardMessage) -> None:
+    def on_shard_message(self, sender: Node, message: ShardMessage) -> None:
         """Note the state of a member. If the member sends no STATUS, its position stands for its data."""
-        if note.kind in (Kind.LEFT, Kind.MEMBERS):
+        if message.kind in (Kind.LEFT, Kind.MEMBERS):
             return  # Their position is not that of the sender's data.
-        if note.kind is Kind.STATUS:
-            has_data = note.has_data
+        if message.kind is Kind.STATUS:
+            has_data = message.has_data
         elif known := self._answers.get(sender.node_id):
             has_data = known.has_data
         else:
-            has_data = note.memory is not LogIntegrity.LOST
-        leads = note.kind is Kind.LEAD and note.term >= self._shard.term
-        self._answers[sender.node_id] = _Answer(note.position, note.memory, has_data, leads)
+            has_data = message.memory is not LogIntegrity.LOST
+        leads = message.kind is Kind.LEAD and message.term >= self._shard.term
+        self._answers[sender.node_id] = _Answer(message.position, message.memory, has_data, leads)
 
     def decide(self) -> bool:
         """Return True if this node must take over alone now. Otherwise wait, cancel, or start a manual failover."""

@@ -111,7 +111,7 @@ def reply_to(pre_vote: PreVote) -> Reply:
     return Reply.OWN_STATE if pre_vote.is_manual and not pre_vote.is_removed else Reply.NONE
 
 
-# -- the node that gets a note from a related shard -----------------------------------------------------
+# -- the node that gets a message from a related shard --------------------------------------------------
 
 
 class Meaning(enum.Enum):

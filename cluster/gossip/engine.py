@@ -383,8 +383,8 @@ class GossipEngine:
 
     def _news_wait_ms(self) -> int:
         state = self.ctx.state
-        is_calm_move = state.former_epoch and not any(node.is_suspected for node in state.watched)
-        return MOVES_SAVE_MS if is_calm_move else NEWS_SAVE_MS
+        is_healthy_migration = state.former_epoch and not any(node.is_suspected for node in state.watched)
+        return MOVES_SAVE_MS if is_healthy_migration else NEWS_SAVE_MS
 
     def next_tick_ms(self) -> int:
         """Return the time up to which ticks have nothing to do but the random ping, if no input changes that.

@@ -31,7 +31,7 @@ FOREVER_MS: Final = 1 << 60
 
 
 class Backup(enum.Enum):
-    """This node's knowledge of whether it has started with a backup (failover/failback.py)."""
+    """Whether this node was started from a restored backup (failover/failback.py)."""
 
     NONE = enum.auto()
     POSSIBLE = enum.auto()
@@ -130,7 +130,7 @@ class HealthClock:
 
     started_ms: int = 0
     first_evaluated_ms: int = 0
-    is_newborn: bool = False
+    started_without_owners: bool = False
     """True if the first evaluation knew no owner of any slot. Then this node has no slots that it could have lost."""
     may_be_suspected: bool = True
     """False if this node has only ever been down for other shards' uncovered slots since it last began to serve."""
@@ -191,7 +191,7 @@ class ClusterState:
     has_foreign_master: bool = False
     """True on a replica whose master does not announce its imports, as Redis (ownership/stale_keys.py). It is saved."""
     grants: str = ""
-    """The unfinished migration ledger entries that nodes.conf duplicates, as one word (slots/stale_files.py)."""
+    """The unfinished migration ledger entries that nodes.conf duplicates, serialised (slots/stale_files.py)."""
     possible_successor: Node | None = field(default=None, repr=False)
     """A master that has taken all of this shard's slots, until ownership/successor_by_shard_id.py has checked it."""
     current_epoch: int = 0
@@ -229,7 +229,7 @@ class ClusterState:
     failback_master_id: str = ""
     """The former master of this shard that handed over its role in a graceful shutdown, and may fail back."""
     stop_record: str = ""
-    """The time of this node's shutdown and digests of its data files, as one word for nodes.conf."""
+    """The time of this node's shutdown and digests of its data files, serialised for nodes.conf."""
     in_sync_files: tuple[str, ...] = ()
     """Digests of the files that this replica left in sync at a cluster-wide shutdown (failover/cluster_shutdown.py).
 
@@ -244,11 +244,11 @@ class ClusterState:
     probed: tuple[Node, ...] = ()
     """The nodes whose hosts the adapter must probe before each tick (failure_detection/unresponsive_hosts.py)."""
     is_in_command: bool = False
-    """True while a busy script reads the bus. A durable shard does not change this node's role then."""
+    """True while the bus is polled during a busy script. A durable shard does not change this node's role then."""
     durable_record: str = ""
-    """The state of cluster.durability, as one word for nodes.conf."""
+    """The state of cluster.durability, serialised for nodes.conf."""
     members_record: str = ""
-    """The state of cluster.bootstrap, as one word for nodes.conf."""
+    """The state of cluster.bootstrap, serialised for nodes.conf."""
     is_held: bool = False
     """True while this node must not serve, because it is new in its cluster or was replaced (cluster.bootstrap)."""
     health_clock: HealthClock = field(factory=HealthClock)

@@ -236,8 +236,8 @@ class Observer:
             return self.stop_trigger._replace(cause=Cause.GRACEFUL_SHUTDOWN)
         if self._lacked_data:
             return Trigger(Cause.EMPTY_MASTER)
-        if shard is not None and shard.is_active and (shard.has_resigned or not self._has_led):
-            return Trigger(Cause.NO_MAJORITY if shard.has_resigned else Cause.RESTART)
+        if shard is not None and shard.is_active and (shard.is_stepping_down or not self._has_led):
+            return Trigger(Cause.NO_MAJORITY if shard.is_stepping_down else Cause.RESTART)
         return NO_TRIGGER
 
 

@@ -51,7 +51,7 @@ class PeerRequests:
     async def _run(
         self, scope: trio.CancelScope, address: tuple[str, int], words: Sequence[bytes], done: Callable[[Reply], None]
     ) -> None:
-        self._server.reactor.tasks_at_work += 1
+        self._server.reactor.busy_tasks += 1
         try:
             with scope:
                 async with self._time_slices[address]:
@@ -65,7 +65,7 @@ class PeerRequests:
         except Exception:
             self._server.report_exception()
         finally:
-            self._server.reactor.tasks_at_work -= 1
+            self._server.reactor.busy_tasks -= 1
 
     async def _exchange(self, address: tuple[str, int], words: Sequence[bytes]) -> Reply:
         server, commands = self._server, [words]

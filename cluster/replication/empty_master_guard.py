@@ -40,10 +40,12 @@ SENTINELS_MS: Final = 3000
 class EmptyMasterGuard:
     """Both sides of the protection, for one server."""
 
-    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerView, effects: list[Effect]) -> None:
+    def __init__(
+        self, state: ReplicationState, settings: Settings, server_view: ServerView, effects: list[Effect]
+    ) -> None:
         self._state = state
         self._settings = settings
-        self._facts = facts
+        self._server_view = server_view
         self._effects = effects
         self._started_ms = 0
         self._first_offer_ms: int | None = None
@@ -65,7 +67,7 @@ class EmptyMasterGuard:
         self._emptied_offset = state.master_repl_offset if was_emptied else None
         self._started_ms, self._has_log = now_ms, has_log
         is_master = not state.is_replica and not self._settings.cluster_enabled
-        is_empty = (was_emptied or not has_log) and not self._facts.has_keys()
+        is_empty = (was_emptied or not has_log) and not self._server_view.has_keys()
         state.started_empty = is_master and (is_empty or has_lost_log)
 
     # --- the master --------------------------------------------------------------------------------------------------
@@ -90,7 +92,7 @@ class EmptyMasterGuard:
     def _may_yield(self, now_ms: int) -> bool:
         if self._first_offer_ms is not None and now_ms - self._first_offer_ms >= YIELD_MS:
             return False
-        return self._state.is_yielding or now_ms - self._started_ms < YOUNG_MS or not self._facts.has_keys()
+        return self._state.is_yielding or now_ms - self._started_ms < YOUNG_MS or not self._server_view.has_keys()
 
     def _yield_to(self, name: str, now_ms: int) -> None:
         self._last_offer_ms = now_ms
@@ -106,7 +108,7 @@ class EmptyMasterGuard:
 
     def leave_role(self) -> None:
         """Save the keys that this master has accepted since its start, if it has yielded and becomes a replica."""
-        if self._state.started_empty and self._first_offer_ms is not None and self._facts.has_keys():
+        if self._state.started_empty and self._first_offer_ms is not None and self._server_view.has_keys():
             text = "This master has accepted writes since it started without data. The new master does not have them."
             self._effects += [Log("warning", text), SaveReplacedData()]
 
@@ -116,7 +118,7 @@ class EmptyMasterGuard:
         if state.is_yielding and now_ms - self._last_offer_ms > OFFER_MS:
             state.is_yielding = False
             self._effects += [Log("warning", "No replica waits to take over. Accepting writes again."), RoleChanged()]
-        if state.started_empty and now_ms - self._started_ms >= PROTECTION_MS and self._facts.has_keys():
+        if state.started_empty and now_ms - self._started_ms >= PROTECTION_MS and self._server_view.has_keys():
             state.started_empty = False
             self._served.clear()
 
@@ -124,9 +126,9 @@ class EmptyMasterGuard:
 
     def capabilities(self) -> tuple[bytes, ...]:
         """Return the values of REPLCONF capa by which this replica asks for the protection."""
-        if self._state.accepts_empty_master or self._settings.cluster_enabled or not self._facts.has_keys():
+        if self._state.accepts_empty_master or self._settings.cluster_enabled or not self._server_view.has_keys():
             return ()
-        can_take_over = self._settings.replica_priority != 0 and self._facts.is_monitored()
+        can_take_over = self._settings.replica_priority != 0 and self._server_view.is_monitored()
         return (HAS_DATA, TAKES_OVER) if can_take_over else (HAS_DATA,)
 
     def refused(self, error: bytes, now_ms: int) -> bool:

@@ -74,10 +74,12 @@ _GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 class ReplicationFeed:
     """The replication stream of a server, and the replicas that read it."""
 
-    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerView, effects: list[Effect]) -> None:
+    def __init__(
+        self, state: ReplicationState, settings: Settings, server_view: ServerView, effects: list[Effect]
+    ) -> None:
         self.state = state
         self.settings = settings
-        self._facts = facts
+        self._server_view = server_view
         self._effects = effects
         self.backlog: Backlog | None = None
         self.replicas: list[Replica] = []
@@ -247,7 +249,7 @@ class ReplicationFeed:
         waits = self.waits
         if waits.waiters:
             waits.answer()
-        if waits.requests_acks and not self._facts.writes_paused():
+        if waits.requests_acks and not self._server_view.writes_paused():
             waits.requests_acks = False
             if self.replicas:
                 self.feed_without_database(_GETACK)
@@ -271,7 +273,7 @@ class ReplicationFeed:
                 continue
             if has_grown and self.exceeds_limits(replica, now_ms):
                 replica.is_too_slow = True
-                client = self._facts.describe_session(replica.session)
+                client = self._server_view.describe_session(replica.session)
                 self.drop(replica, f"Client {client} scheduled to be closed ASAP for {OVERCOMING}")
                 continue
             if replica.state is ReplicaState.ONLINE and not replica.start_stream_on_ack and not replica.session.unsent:
@@ -495,7 +497,7 @@ class ReplicationFeed:
         elif replica.state is ReplicaState.WAIT_BGSAVE_END:
             replica.acknowledged_early = True
         is_empty = not self.state.master_repl_offset
-        if is_empty and self.settings.compat_mode.pings_empty_stream and not self._facts.writes_paused():
+        if is_empty and self.settings.compat_mode.pings_empty_stream and not self._server_view.writes_paused():
             self.feed_without_database(PING)  # CLUSTER SLOTS omits a replica while its offset is 0.
 
     def acknowledge_sync(self, replica: Replica, offset: int) -> None:

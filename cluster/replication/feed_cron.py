@@ -21,10 +21,10 @@ class FeedCron:
     """The cron of one feed, which runs once a second."""
 
     def __init__(
-        self, feed: ReplicationFeed, facts: ServerView, effects: list[Effect], report_exception: ReportException
+        self, feed: ReplicationFeed, server_view: ServerView, effects: list[Effect], report_exception: ReportException
     ) -> None:
         self._feed = feed
-        self._facts = facts
+        self._server_view = server_view
         self._effects = effects
         self._report_exception = report_exception
         # Start at 1, so that the first ping is not sent at once.
@@ -39,7 +39,7 @@ class FeedCron:
             self._ping()
         self._cron_loops += 1
         if not stood_still:
-            is_streaming = self._facts.stream_snapshot_is_running()
+            is_streaming = self._server_view.stream_snapshot_is_running()
             for replica in self._feed.replicas:
                 attempt(self._report_exception, self._keep_alive_or_drop, replica, now_ms, is_streaming)
             self._feed.refresh_good_replicas(now_ms)
@@ -49,15 +49,17 @@ class FeedCron:
 
     def _ping(self) -> None:
         # During the last phase of a failover, master and replica compare their offsets, which must not change.
-        holding_still = self._facts.manual_failover_in_progress() or self._feed.state.failover_deadline_ms is not None
-        if not (holding_still and self._facts.writes_paused()):
+        holding_still = (
+            self._server_view.manual_failover_in_progress() or self._feed.state.failover_deadline_ms is not None
+        )
+        if not (holding_still and self._server_view.writes_paused()):
             self._feed.feed_without_database(PING)
 
     def _keep_alive_or_drop(self, replica: Replica, now_ms: int, streaming: bool) -> None:
         if replica.leaving:
             return
         if self._feed.exceeds_limits(replica, now_ms):
-            client = self._facts.describe_session(replica.session)
+            client = self._server_view.describe_session(replica.session)
             replica.leaving = replica.is_too_slow = True
             self._effects.append(CloseReplica(replica))
             self._effects.append(Log("warning", f"Client {client} closed for {OVERCOMING}"))

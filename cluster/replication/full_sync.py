@@ -44,13 +44,13 @@ class FullSync:
         state: ReplicationState,
         feed: ReplicationFeed,
         settings: Settings,
-        facts: ServerView,
+        server_view: ServerView,
         effects: list[Effect],
     ) -> None:
         self.state = state
         self.feed = feed
         self.settings = settings
-        self._facts = facts
+        self._server_view = server_view
         self._effects = effects
         self.count = 0
         """The number of requested full synchronisations (``sync_full`` in INFO)."""
@@ -90,14 +90,14 @@ class FullSync:
                 "Replication backlog created, my new replication IDs are "
                 f"'{self.state.replid}' and '{self.state.replid2}'",
             )
-        if self._facts.disk_snapshot_is_running():
+        if self._server_view.disk_snapshot_is_running():
             self._join_disk_snapshot(replica)
-        elif self._facts.stream_snapshot_is_running():
+        elif self._server_view.stream_snapshot_is_running():
             self._log("notice", "Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC")
         elif self.settings.repl_diskless_sync and Capability.EOF in replica.announced.capabilities and self._delay_s():
             # More replicas may arrive during the delay, and one stream serves all that are there when it begins.
             self._log("notice", "Delay next BGSAVE for diskless SYNC")
-        elif self._facts.child_is_active():
+        elif self._server_view.child_is_active():
             self._log(
                 "notice",
                 "No BGSAVE in progress, but another BG operation is active. BGSAVE for replication delayed",
@@ -145,7 +145,7 @@ class FullSync:
     def start_if_due(self, now_ms: int) -> None:
         """Start the snapshot for waiting replicas if it is due. Call this once a second and when a child ends."""
         waiting = self._waiting()
-        if not waiting or self._facts.child_is_active():
+        if not waiting or self._server_view.child_is_active():
             return
         kind = self._kind(waiting[0])
         group = [replica for replica in waiting if self._kind(replica) == kind]
@@ -239,7 +239,7 @@ class FullSync:
             was is ReplicaState.WAIT_BGSAVE_END
             and not others
             and not self.settings.save
-            and self._facts.disk_snapshot_is_running()
+            and self._server_view.disk_snapshot_is_running()
         ):
             self._effects.append(KillSnapshotChild())
 

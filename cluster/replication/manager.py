@@ -37,19 +37,19 @@ class Replication:
     """The replication engine of one server. Adapter and commands may read its state; only the engine writes it."""
 
     def __init__(
-        self, settings: Settings, facts: ServerView, random: Random, report_exception: ReportException = reraise
+        self, settings: Settings, server_view: ServerView, random: Random, report_exception: ReportException = reraise
     ) -> None:
         self.settings = settings
-        self.facts = facts
+        self.server_view = server_view
         self.state = ReplicationState(random=random)
         self.effects: list[Effect] = []
         """The effects that the rules have collected during this input; :meth:`take` returns them."""
-        self.feed = ReplicationFeed(self.state, settings, facts, self.effects)
-        self.feed_cron = FeedCron(self.feed, facts, self.effects, report_exception)
-        self.full_sync = FullSync(self.state, self.feed, settings, facts, self.effects)
-        self.role = Role(self.state, self.feed, settings, facts, self.effects)
+        self.feed = ReplicationFeed(self.state, settings, server_view, self.effects)
+        self.feed_cron = FeedCron(self.feed, server_view, self.effects, report_exception)
+        self.full_sync = FullSync(self.state, self.feed, settings, server_view, self.effects)
+        self.role = Role(self.state, self.feed, settings, server_view, self.effects)
         self.failover = CoordinatedFailover(self.state, self.feed, self.role, self.effects)
-        self.guard = EmptyMasterGuard(self.state, settings, facts, self.effects)
+        self.guard = EmptyMasterGuard(self.state, settings, server_view, self.effects)
         self.sync_partial_ok = 0
         self.sync_partial_err = 0
         self._report_exception = report_exception
@@ -179,7 +179,8 @@ class Replication:
         that has no more than the snapshot can continue with it.
         """
         state = self.state
-        state.has_complete_data = self.facts.has_keys()  # A new shard's first snapshot is empty, and stays for long.
+        # A new shard's first snapshot is empty, and stays for long.
+        state.has_complete_data = self.server_view.has_keys()
         if state.is_replica if as_replica is None else as_replica:
             state.replid = replid
             state.master_repl_offset = offset
@@ -210,7 +211,7 @@ class Replication:
         steps: list[Callable[[], None]] = [
             lambda: self.failover.update(now_ms),
             lambda: self.guard.cron(now_ms),
-            lambda: self.role.tend_link(now_ms, stood_still=stood_still),
+            lambda: self.role.maintain_link(now_ms, stood_still=stood_still),
             lambda: self.feed_cron.run(now_ms, stood_still=stood_still),
             lambda: self.full_sync.start_if_due(now_ms),
             self.full_sync.remove_file_if_unneeded,

@@ -73,7 +73,7 @@ class MasterConnection:
                 return [Log("notice", "This server is not known as the elected master of the durable shard."), GiveUp()]
         if (
             any(isinstance(each, ExpectSnapshot) for each in actions)
-            and self._replication.facts.is_master_unconfirmed()
+            and self._replication.server_view.is_master_unconfirmed()
         ):
             return [Log("notice", "Keeping my data until my master answers on the cluster bus."), GiveUp()]
         return actions

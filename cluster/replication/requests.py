@@ -37,7 +37,7 @@ def take_over(replication: Replication, session: ReplicaSession, replid: str, no
     if state.failed_command:
         raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a replica that could not run a command of its master.")
     replication.role.unset_master(now_ms)
-    client = replication.facts.describe_session(session)
+    client = replication.server_view.describe_session(session)
     replication.effects.append(Log("notice", f"MASTER MODE enabled (failover request from '{client}')"))
     return replication.take()
 

@@ -38,13 +38,13 @@ class Role:
         state: ReplicationState,
         feed: ReplicationFeed,
         settings: Settings,
-        facts: ServerView,
+        server_view: ServerView,
         effects: list[Effect],
     ) -> None:
         self.state = state
         self.feed = feed
         self.settings = settings
-        self._facts = facts
+        self._server_view = server_view
         self._effects = effects
 
     def _log(self, level: LogLevel, text: str) -> None:
@@ -77,7 +77,7 @@ class Role:
         self.cancel_link()
         if was_master:
             # An empty master may have lost its data in a restart.
-            state.has_complete_data = state.has_complete_data or self._facts.has_keys()
+            state.has_complete_data = state.has_complete_data or self._server_view.has_keys()
             # A replica of a cluster starts as a master, with the position and the database of its snapshot.
             database = 0 if state.cached_master is None else state.cached_master.database
             self._discard_cached_master()
@@ -251,7 +251,7 @@ class Role:
         """Send the applied offset to the master."""
         client = self.state.master
         if client is not None:
-            synced_offset = self._facts.synced_offset(client.applied_offset)
+            synced_offset = self._server_view.synced_offset(client.applied_offset)
             on_disk = () if synced_offset is None else (b"FACK", b"%d" % synced_offset)
             words = (b"REPLCONF", b"ACK", b"%d" % client.applied_offset, *on_disk)
             self._effects.append(SendToMaster(encode_command(words)))
@@ -306,7 +306,7 @@ class Role:
 
     # --- once a second -----------------------------------------------------------------------------------------------
 
-    def tend_link(self, now_ms: int, *, stood_still: bool) -> None:
+    def maintain_link(self, now_ms: int, *, stood_still: bool) -> None:
         """Close an unresponsive link, connect if there is no link, and send the applied offset.
 
         ``stood_still``: this process was blocked for a long time, so unread data of the master may be waiting.

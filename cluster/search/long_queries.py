@@ -32,7 +32,7 @@ PAUSED_MAX: Final = 4
 INTERNAL_ERROR: Final = b"ERR The query has failed because of an internal error. See the node's log"
 
 Ground: TypeAlias = Callable[[], object] | None
-"""Returns the facts that must stay equal. None: the request cannot begin again, as after taking a cursor's rows."""
+"""Returns the values that must not change. None: the request cannot restart, as after taking a cursor's rows."""
 
 
 @attrs.define(eq=False)
@@ -45,7 +45,7 @@ class LongQuery:
     """Gets the result, a CommandError, or None if a dependency has changed; and the time of all time slices."""
     budget: Budget
     work: Work[Any]
-    facts: object = None
+    preconditions: object = None
     now_ms: int = 0
     """The time of the keyspace at the arrival."""
 
@@ -109,7 +109,7 @@ class LongQueries:
             return result
         budget.pause()
         query = LongQuery(begin, ground, end, budget, work, now_ms=self._server.keyspace.now_ms)
-        query.facts = self._facts(query)
+        query.preconditions = self._preconditions(query)
         if len(self.paused) < PAUSED_MAX and not self.waiting:
             self.paused.append(query)
         else:
@@ -122,7 +122,7 @@ class LongQueries:
         self._start_timer(clock.monotonic_ms() + 1)
         return query
 
-    def _facts(self, query: LongQuery) -> object:
+    def _preconditions(self, query: LongQuery) -> object:
         server = self._server
         if query.ground is None:
             return None
@@ -175,7 +175,7 @@ class LongQueries:
         script_ms, keyspace.now_ms = keyspace.now_ms, query.now_ms
         query.budget.resume()
         try:
-            if self._facts(query) == query.facts:
+            if self._preconditions(query) == query.preconditions:
                 next(query.work)
                 return
         except StopIteration as finished:

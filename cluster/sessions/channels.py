@@ -41,13 +41,13 @@ Subscribers = dict[Session, None]
 class Subscriptions:
     """The subscriptions of one client, in the order in which it subscribed."""
 
-    __slots__ = ("is_of_guest", "names", "text_bytes")
+    __slots__ = ("is_anonymous", "names", "text_bytes")
 
     def __init__(self) -> None:
         self.names: dict[Kind, dict[bytes, None]] = {Kind.CHANNEL: {}, Kind.PATTERN: {}, Kind.SHARD: {}}
         self.text_bytes = 0
         """The memory of the texts of all names."""
-        self.is_of_guest = False
+        self.is_anonymous = False
         """True if the client subscribed to Sentinel events without authenticating. The channel table omits it."""
 
     def count(self, kind: Kind) -> int:
@@ -105,16 +105,16 @@ class ChannelTable:
 
     # Subscribing ----------------------------------------------------------------------------------------------
 
-    def add(self, client: Session, kind: Kind, name: bytes, *, is_guest: bool = False) -> None:
+    def add(self, client: Session, kind: Kind, name: bytes, *, is_anonymous: bool = False) -> None:
         """Subscribe a client, unless it is subscribed already. An unauthenticated one gets no published messages."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
-            client.subscriptions.is_of_guest = is_guest
+            client.subscriptions.is_anonymous = is_anonymous
         if name in client.subscriptions.names[kind]:
             return
         client.subscriptions.names[kind][name] = None
         client.subscriptions.text_bytes += _text_bytes(kind, name)
-        if client.subscriptions.is_of_guest:
+        if client.subscriptions.is_anonymous:
             return
         table = self.subscribers[kind]
         if name not in table:
@@ -132,7 +132,7 @@ class ChannelTable:
             return
         del held.names[kind][name]
         held.text_bytes -= _text_bytes(kind, name)
-        if not held.is_of_guest:
+        if not held.is_anonymous:
             subscribers = self.subscribers[kind][name]
             del subscribers[client]
             if not subscribers:

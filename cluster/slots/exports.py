@@ -243,12 +243,12 @@ class Export(Job):
         """Pause when link and replicas have caught up, and a restart would find the migration in the AOF."""
         assert self.link is not None
         # In the pause, the target would not hear that a MIGRATE deletes its keys.
-        is_calm = not self._ctx.owners.slots_under_way() & self.entry.slots and not self.link.awaits_replicas
+        is_quiescent = not self._ctx.owners.slots_under_way() & self.entry.slots and not self.link.awaits_replicas
         unsent_bytes, allowed_bytes = self.link.unsent_bytes, self._ctx.settings.slot_migration_max_failover_repl_bytes
         is_drained = allowed_bytes < 0 or unsent_bytes <= max(allowed_bytes, UNSENT_BYTES_MAX)
         if self._ctx.debug.prevents_pause:
             self._entered()
-        elif self._is_stored() and is_drained and is_calm:
+        elif self._is_stored() and is_drained and is_quiescent:
             self._log(f"Pausing writes (remaining_repl_size is {unsent_bytes}) to allow slot migration to finish.")
             self._send(wire.PAUSED)
             self.link.takes_data, self._paused_ms = False, self._ctx.now_ms

@@ -113,7 +113,7 @@ def test_a_master_that_has_resigned_goes_on_when_its_replicas_return_empty() -> 
     master, *replicas = shard.nodes
     for node in replicas:
         node.kill()
-    shard.until(lambda: master.shard.has_resigned)
+    shard.until(lambda: master.shard.is_stepping_down)
     restart(*replicas)
     shard.settle()
     assert master.shard.term == 1 and [shard.values(node) for node in replicas] == [[1], [1]]
@@ -127,7 +127,7 @@ def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
     assert len(master.shard.shard_config.members) == 3
     for node in members:
         node.kill()
-    shard.until(lambda: master.shard.has_resigned, 3 * TIMEOUT_MS)
+    shard.until(lambda: master.shard.is_stepping_down, 3 * TIMEOUT_MS)
     assert forgotten.replication.state.link_up
 
 
@@ -141,7 +141,7 @@ def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
     restart(replica)
     shard.until(lambda: master.replication.feed.replicas)
     shard.run(2 * TIMEOUT_MS)
-    assert not replica.shard.has_data and not master.shard.has_resigned
+    assert not replica.shard.has_data and not master.shard.is_stepping_down
     shard.settle()
 
 

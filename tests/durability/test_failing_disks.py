@@ -79,7 +79,7 @@ def test_no_role_changes_without_a_majority_of_working_disks(count: int) -> None
         node.disk.is_failing = True
     reply = shard.write(master, 1)
     shard.run(3000)
-    assert not reply.has_left and not master.shard.has_resigned
+    assert not reply.has_left and not master.shard.is_stepping_down
     assert "durable_state:disk-error" in adapter_of(master).info()
     repair(shard, *shard.nodes)
     shard.until(lambda: reply.has_left)

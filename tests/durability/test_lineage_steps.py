@@ -89,7 +89,7 @@ class Harness(MemberHarness):
 
 _FACTS: dict[str, Any] = {
     "leads": Harness.lead,
-    "resigned": lambda bench: setattr(bench.shard, "has_resigned", True),
+    "resigned": lambda bench: setattr(bench.shard, "is_stepping_down", True),
     "unmarked": lambda bench: setattr(bench.shard, "position", (TERM, 0)),
     "uncommitted": lambda bench: setattr(bench.commits, "committed", 0),
     "led": lambda bench: setattr(bench, "misses_master", False),

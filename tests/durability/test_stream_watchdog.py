@@ -20,7 +20,7 @@ def keeps_link(shard: ShardHarness, *, is_retransmitting: bool = False) -> bool:
     replica = shard.nodes[1]
     for now_ms in (replica.now_ms, replica.now_ms + CONFIRM_MS):
         assert replica.replication.state.link_up
-        replica.durability.stream_watchdog.tend(now_ms, is_retransmitting=is_retransmitting)
+        replica.durability.stream_watchdog.tick(now_ms, is_retransmitting=is_retransmitting)
     return replica.replication.state.link_up
 
 
@@ -63,6 +63,6 @@ def test_a_replica_without_a_link_tries_early_only_after_the_bus_has_connected_a
     for later_ms in (-1, 1):
         bus.created_ms = replica.now_ms + later_ms
         for now_ms in (replica.now_ms, replica.now_ms + CONFIRM_MS):
-            replica.durability.stream_watchdog.tend(now_ms, is_retransmitting=False)
+            replica.durability.stream_watchdog.tick(now_ms, is_retransmitting=False)
         states.append(stream.link)
     assert [state is LinkState.CONNECT for state in states] == [True, False]

@@ -26,7 +26,7 @@ class Initiator(MemberHarness):
         assert not self.takeover.decide()
 
     def answers(self, letter: str, answer: ShardMessage) -> None:
-        self.takeover.on_note(self.find(letter), answer)
+        self.takeover.on_shard_message(self.find(letter), answer)
 
     def outcome(self, duration_ms: int = 0) -> str:
         """Decide now and with each tick of this time. Return the first result, or ``open`` if the order goes on."""

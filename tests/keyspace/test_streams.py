@@ -56,10 +56,10 @@ class _Model:
         self.added += 1
 
     def delete(self, ids: list[IdPair]) -> int:
-        doomed = {entry_id for entry_id, _pairs in self.entries} & set(ids)
-        self.entries = [entry for entry in self.entries if entry[0] not in doomed]
-        self.max_deleted_id = max(self.max_deleted_id, *doomed, (0, 0))
-        return len(doomed)
+        to_delete = {entry_id for entry_id, _pairs in self.entries} & set(ids)
+        self.entries = [entry for entry in self.entries if entry[0] not in to_delete]
+        self.max_deleted_id = max(self.max_deleted_id, *to_delete, (0, 0))
+        return len(to_delete)
 
     def between(self, start: IdPair, end: IdPair) -> list[tuple[IdPair, list[bytes]]]:
         return [entry for entry in self.entries if start <= entry[0] <= end]

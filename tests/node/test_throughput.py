@@ -131,9 +131,9 @@ def test_a_busy_target_of_a_migration_reads_in_proportion_to_its_clients(
     serve_clients(bench, 3)
     connection._continue()
     assert server.statistics.reads_processed - before == reads
-    while session.is_set_aside:
+    while session.is_polling_paused:
         connection._continue()
-    assert not (sock.unread or move.failure or server.reactor.tasks_at_work)
+    assert not (sock.unread or move.failure or server.reactor.busy_tasks)
 
 
 def test_a_busy_source_of_a_migration_sends_its_snapshot_for_as_long_as_clients_have_run(

@@ -112,7 +112,7 @@ class World:
     """The replication of one server, with fake surroundings and a clock that the test sets."""
 
     settings: Settings = attrs.field(factory=Settings)
-    facts: FakeServerView = attrs.field(factory=FakeServerView)
+    server_view: FakeServerView = attrs.field(factory=FakeServerView)
     now_ms: int = 1_000_000
     replication: Replication = attrs.field(init=False)
     effects: list[Effect] = attrs.field(factory=list)
@@ -123,7 +123,7 @@ class World:
     _session_ids: int = 0
 
     def __attrs_post_init__(self) -> None:
-        self.replication = Replication(self.settings, self.facts, Random(7), self.report_exception)
+        self.replication = Replication(self.settings, self.server_view, Random(7), self.report_exception)
 
     # --- inputs --------------------------------------------------------------------------------------------------
 
@@ -196,14 +196,14 @@ class World:
                         self.disconnect(replica)
                 case StartSnapshot():
                     if not self.fork_fails:
-                        self.facts.child = "stream" if effect.is_streamed else "disk"
+                        self.server_view.child = "stream" if effect.is_streamed else "disk"
                     self.input(self.replication.snapshot_started, effect, not self.fork_fails)
                 case KillSnapshotChild():
-                    self.facts.child = ""
+                    self.server_view.child = ""
                 case PauseWrites():
-                    self.facts.paused = True
+                    self.server_view.paused = True
                 case ResumeWrites():
-                    self.facts.paused = False
+                    self.server_view.paused = False
                 case Log() | AttachReplica() | DelaySmallPackets() | AnswerWait() | CollectEffects():
                     pass
                 case SendSnapshotFile() | RemoveSnapshotFile() | UnblockClients() | RoleChanged():

@@ -45,7 +45,7 @@ def test_the_first_replica_that_has_everything_takes_over() -> None:
     assert (state.master_host, state.master_port) == ("10.0.0.9", 7002)
     assert effects[0] == Log("notice", "Failover target 10.0.0.9:7002 is synced, failing over.")
     assert effects[-1] == ConnectToMaster("10.0.0.9", 7002)
-    assert world.facts.paused
+    assert world.server_view.paused
     assert world.input(world.replication.failover.finish) == [ResumeWrites()]
     assert state.failover is FailoverState.NONE
 
@@ -65,9 +65,9 @@ def test_a_timeout_ends_it() -> None:
     world = given_master_with(7001)
     start(world, timeout_ms=2000)
     world.seconds(1)
-    assert world.facts.paused
+    assert world.server_view.paused
     world.seconds(1)
-    assert not world.facts.paused
+    assert not world.server_view.paused
     assert not world.replication.state.is_replica
     assert world.texts[-1] == "FAILOVER to any replica aborted: Replica never caught up before timeout"
 
@@ -88,7 +88,7 @@ def test_abort_after_the_hand_over_makes_us_master_again() -> None:
     assert world.replication.state.is_replica
     world.input(world.replication.abort_failover, "Failover manually aborted")
     assert not world.replication.state.is_replica
-    assert not world.facts.paused
+    assert not world.server_view.paused
     assert "FAILOVER to 10.0.0.9:7001 aborted: Failover manually aborted" in world.texts
 
 
@@ -118,7 +118,7 @@ def test_refusals(target: tuple[str, int] | None, timeout_ms: int, force: bool, 
     replica.state = ReplicaState.SEND_BULK
     with pytest.raises(FailoverRefused, match=text):
         start(world, target, timeout_ms, force)
-    assert not world.facts.paused
+    assert not world.server_view.paused
     assert world.replication.state.failover is FailoverState.NONE
 
 

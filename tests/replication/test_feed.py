@@ -402,11 +402,11 @@ def test_no_getack_while_clients_are_paused() -> None:
     """GETACK would change the offset, which a failover compares."""
     world = World()
     replica = world.online_replica()
-    world.facts.paused = True
+    world.server_view.paused = True
     world.replication.feed.waits.request_acks()
     world.sleep()
     assert sent(replica) == b""
-    world.facts.paused = False
+    world.server_view.paused = False
     world.sleep()
     assert sent(replica) == command(b"REPLCONF", b"GETACK", b"*")
 
@@ -469,7 +469,7 @@ def test_valkey_moves_a_new_replica_past_offset_zero_at_once(mode: str, paused: 
     world = World()
     world.settings.compatible_with = mode
     replica = world.online_replica()
-    world.facts.paused = paused
+    world.server_view.paused = paused
     for _ in range(2):
         world.replication.feed.acknowledge(replica, 0, world.now_ms)
     world.seconds(1)
@@ -479,10 +479,10 @@ def test_valkey_moves_a_new_replica_past_offset_zero_at_once(mode: str, paused: 
 def test_pings_stop_while_a_failover_compares_offsets() -> None:
     world = World()
     replica = world.online_replica()
-    world.facts.paused = world.facts.holding_still = True
+    world.server_view.paused = world.server_view.holding_still = True
     world.seconds(11)
     assert sent(replica) == b""
-    world.facts.paused = False
+    world.server_view.paused = False
     world.seconds(10)
     assert sent(replica) == command(b"PING")
 
@@ -493,7 +493,7 @@ def test_a_waiting_replica_is_kept_alive_by_line_ends_outside_of_the_stream() ->
     replica.state = ReplicaState.WAIT_BGSAVE_START
     replica.cursor = None
     offset = world.replication.state.master_repl_offset
-    world.facts.child = "other"
+    world.server_view.child = "other"
     world.seconds(3)
     assert sent(replica) == b"\n\n\n"
     assert world.replication.state.master_repl_offset == offset
@@ -549,7 +549,7 @@ def test_a_replica_that_loads_keeps_itself_alive_with_line_ends() -> None:
 
 def test_a_replica_that_holds_up_a_streamed_snapshot_is_dropped() -> None:
     world = World()
-    world.facts.child = "stream"
+    world.server_view.child = "stream"
     replica = unresponsive_replica(world, state=ReplicaState.WAIT_BGSAVE_END, partial_write_since_ms=world.now_ms)
     assert session_of(replica).closed
     assert "Disconnecting timedout replica (full sync): 10.0.0.9:7001" in world.texts

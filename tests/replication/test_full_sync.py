@@ -37,8 +37,8 @@ def ask(world: World, port: int = 7001, **announced: object) -> Replica:
 
 
 def child_ends(world: World, success: bool = True) -> None:
-    diskless = world.facts.child == "stream"
-    world.facts.child = ""
+    diskless = world.server_view.child == "stream"
+    world.server_view.child = ""
     world.input(world.replication.snapshot_done, success, diskless)
 
 
@@ -124,7 +124,7 @@ def test_the_delay_gathers_replicas_for_one_stream() -> None:
     world.seconds(3)
     second = ask(world, 7002)
     world.seconds(1)
-    assert world.facts.child == ""
+    assert world.server_view.child == ""
     world.seconds(1)
     [order] = world.snapshots
     assert (order.is_streamed, order.replicas) == (True, (first, second))
@@ -136,7 +136,7 @@ def test_enough_replicas_end_the_delay_early() -> None:
     world.settings.repl_diskless_sync_max_replicas = 2
     ask(world, 7001)
     world.seconds(2)
-    assert world.facts.child == ""
+    assert world.server_view.child == ""
     ask(world, 7002)
     world.seconds(1)
     assert len(world.snapshots[0].replicas) == 2
@@ -145,7 +145,7 @@ def test_enough_replicas_end_the_delay_early() -> None:
 def test_a_replica_without_eof_gets_a_file() -> None:
     world = given_world(delay_s=5)
     replica = ask(world, capabilities=Capability.PSYNC2)
-    assert world.facts.child == "disk"
+    assert world.server_view.child == "disk"
     assert replica.state is ReplicaState.WAIT_BGSAVE_END
     assert "Starting BGSAVE for SYNC with target: disk" in world.texts
 
@@ -188,11 +188,11 @@ def test_a_replica_that_cannot_use_the_file_waits_for_the_next(
 
 def test_a_bgsave_that_nobody_waits_for_cannot_be_joined() -> None:
     world = given_world()
-    world.facts.child = "disk"
+    world.server_view.child = "disk"
     replica = ask(world)
     assert replica.state is ReplicaState.WAIT_BGSAVE_START
     child_ends(world)
-    assert world.facts.child == "stream"
+    assert world.server_view.child == "stream"
 
 
 def test_a_stream_that_has_begun_cannot_be_joined() -> None:
@@ -208,16 +208,16 @@ def test_a_stream_that_has_begun_cannot_be_joined() -> None:
 
 def test_another_child_delays_the_snapshot() -> None:
     world = given_world()
-    world.facts.child = "other"
+    world.server_view.child = "other"
     replica = ask(world)
     assert world.texts[-1] == (
         "No BGSAVE in progress, but another BG operation is active. BGSAVE for replication delayed"
     )
     world.seconds(5)
     assert replica.state is ReplicaState.WAIT_BGSAVE_START
-    world.facts.child = ""
+    world.server_view.child = ""
     world.seconds(1)
-    assert world.facts.child == "stream"
+    assert world.server_view.child == "stream"
 
 
 def test_a_fork_that_fails_is_told_to_the_replica() -> None:
@@ -261,7 +261,7 @@ def test_a_filtered_snapshot_is_streamed_whatever_the_setting() -> None:
     """A file with a part of the data must not replace the real snapshot."""
     world = given_world(diskless=False)
     ask(world, requirement=RdbRequirement.EXCLUDE_DATA)
-    assert world.facts.child == "stream"
+    assert world.server_view.child == "stream"
 
 
 def test_a_replica_of_the_old_protocol_gets_no_reply_line() -> None:
@@ -270,7 +270,7 @@ def test_a_replica_of_the_old_protocol_gets_no_reply_line() -> None:
     replica.pre_psync = True
     world.input(world.replication.full_sync.request, replica)
     assert sent(replica) == b""
-    assert world.facts.child == "disk"
+    assert world.server_view.child == "disk"
 
 
 def test_a_file_for_one_replica_is_abandoned_with_it() -> None:

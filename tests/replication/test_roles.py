@@ -237,7 +237,7 @@ def test_old_data_will_do_when_a_stream_beside_it_dries_up(
 def test_a_master_without_keys_may_have_lost_them(keys_exist: bool) -> None:
     """An empty master may have restarted without its data. As a replica, it must be in sync before a promotion."""
     world = World()
-    world.facts.keys_exist = keys_exist
+    world.server_view.keys_exist = keys_exist
     world.input(world.replication.set_master, "10.0.0.1", 7000)
     assert world.replication.state.has_complete_data is keys_exist
 
@@ -245,7 +245,7 @@ def test_a_master_without_keys_may_have_lost_them(keys_exist: bool) -> None:
 @pytest.mark.parametrize("keys_exist", [True, False])
 def test_a_snapshot_found_on_disk_is_a_whole_data_set_unless_it_is_empty(keys_exist: bool) -> None:
     world = World()
-    world.facts.keys_exist = keys_exist
+    world.server_view.keys_exist = keys_exist
     world.input(world.replication.restore_history, MASTER_ID, 700, 0, as_replica=True)
     world.input(world.replication.set_master, "10.0.0.1", 7000)
     assert world.replication.state.has_complete_data is keys_exist

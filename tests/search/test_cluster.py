@@ -278,7 +278,7 @@ def test_an_unresponsive_master_ends_the_query_at_its_time_limit_and_a_client_ma
     for link in links:
         link.close()
     world.run(50)
-    assert first.server.reactor.tasks_at_work == 0
+    assert first.server.reactor.busy_tasks == 0
 
     began_ms = world.now_ms
     assert ask(first, SEARCH).endswith(f"8192-16383: master {second.ip}:{PORT} has not answered in time")

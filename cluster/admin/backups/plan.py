@@ -59,7 +59,7 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
     by_id = {state.myself.node_id: state for state in states}
     _check_masters(by_id)
     owned = {node_id: state.myself.slots for node_id, state in by_id.items()}
-    guests = {node_id: set(state.myself.importing) for node_id, state in by_id.items()}
+    importing = {node_id: set(state.myself.importing) for node_id, state in by_id.items()}
     for node_id, state in by_id.items():
         for slot, target in state.myself.migrating.items():
             if target not in by_id:
@@ -68,27 +68,27 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
                 )
             if slot in owned[target]:  # A key-by-key migration gives the slot to the target first.
                 owned[node_id].discard(slot)
-                guests[node_id].add(slot)
+                importing[node_id].add(slot)
             else:
-                guests[target].add(slot)
+                importing[target].add(slot)
     _check_coverage(by_id, owned)
     for state in states:
         if state.myself.slot_ranges and (doubt := _doubt_about_data(state)):
             raise InconsistentState(
                 f"{state.address} may lack the keys of the slots {slots_text(state.myself.slots)}: {doubt}"
             )
-    guests = {node_id: slots - owned[node_id] for node_id, slots in guests.items()}
-    open_slots = set[int]().union(*guests.values())
+    importing = {node_id: slots - owned[node_id] for node_id, slots in importing.items()}
+    open_slots = set[int]().union(*importing.values())
     plans = [
         ShardPlan(
             state,
             node_id,
             tuple(slot_ranges(owned[node_id])),
             migrating=tuple(sorted(owned[node_id] & open_slots)),
-            importing=tuple(sorted(guests[node_id])),
+            importing=tuple(sorted(importing[node_id])),
         )
         for node_id, state in by_id.items()
-        if owned[node_id] or guests[node_id]
+        if owned[node_id] or importing[node_id]
     ]
     return sorted(plans, key=lambda plan: (not plan.slots, plan.slots))
 

@@ -182,13 +182,13 @@ class Series:
         """Delete a directory. It is renamed first, so that the next run finishes an interrupted deletion."""
         if not self._has_only_our_files(name):
             return
-        files, doomed = MACHINE.files, name
+        files, to_delete = MACHINE.files, name
         if not _REMAINS.fullmatch(name):
-            doomed = f".{name}.old.partial"
-            files.rename(self._at(name), self._at(doomed))
-        for file in files.listdir(self._at(doomed)):
-            files.unlink(self._at(doomed, file))
-        files.rmdir(self._at(doomed))
+            to_delete = f".{name}.old.partial"
+            files.rename(self._at(name), self._at(to_delete))
+        for file in files.listdir(self._at(to_delete)):
+            files.unlink(self._at(to_delete, file))
+        files.rmdir(self._at(to_delete))
 
     @contextlib.contextmanager
     def _naming_failures(self) -> Iterator[None]:

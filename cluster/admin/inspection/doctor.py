@@ -1,6 +1,6 @@
 """``doctor``: find present and future problems of a cluster, and advise what to do.
 
-The command changes nothing. Every examination is a function from facts to findings; only ``gather`` connects to nodes.
+The command changes nothing. Every examination is a function from diagnostics to findings; only ``gather`` connects.
 The comparisons between nodes are in doctor_differences.py.
 A finding states a problem, usually with advice. An ERROR makes the command fail, a WARNING does not.
 """
@@ -44,98 +44,99 @@ def node_timeout_ms(node: ClusterNode) -> int | None:
 
 
 def examine(
-    facts: Sequence[Diagnostics], unreachable_masters: int = 0, certificate_days: int = CERTIFICATE_DAYS
+    reports: Sequence[Diagnostics], unreachable_masters: int = 0, certificate_days: int = CERTIFICATE_DAYS
 ) -> list[Finding]:
     """Run all examinations, and return their findings with the errors first."""
-    findings = _one_sided(facts) + [finding for examination in _EXAMINATIONS for finding in examination(facts)]
-    findings += _certificates(facts, certificate_days)
+    findings = _one_sided(reports) + [finding for examination in _EXAMINATIONS for finding in examination(reports)]
+    findings += _certificates(reports, certificate_days)
     if unreachable_masters:
         advice = "start them, or see the findings about their replicas"
         findings.append(Finding(Severity.ERROR, f"{unreachable_masters} masters do not answer", advice))
     return sorted(findings, key=lambda finding: finding.severity is not Severity.ERROR)
 
 
-def _one_sided(facts: Sequence[Diagnostics]) -> list[Finding]:
+def _one_sided(reports: Sequence[Diagnostics]) -> list[Finding]:
     """Find one-sided membership. Replaced and empty nodes of cluster-members have findings of their own."""
-    if any(_is_replaced(fact) or _has_no_place(fact) for fact in facts):
+    if any(_is_replaced(report) or _has_no_place(report) for report in reports):
         return []
-    tables = {fact.node: fact.rows for fact in facts}
+    tables = {report.node: report.rows for report in reports}
     return [Finding(Severity.ERROR, problem, advice) for problem, advice in one_sided.find(tables)]
 
 
-def _is_replaced(fact: Diagnostics) -> bool:
-    return fact.text("cluster_members_state") == "replaced"
+def _is_replaced(report: Diagnostics) -> bool:
+    return report.text("cluster_members_state") == "replaced"
 
 
-def _replaced_members(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    for fact in filter(_is_replaced, facts):
+def _replaced_members(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    for report in filter(_is_replaced, reports):
         yield Finding(
             Severity.ERROR,
-            f"{fact.node.address} has been replaced by an empty node: it keeps its old data, and does not serve",
+            f"{report.node.address} has been replaced by an empty node: it keeps its old data, and does not serve",
             "stop it, copy its files if you need them, empty its directory and start it; then run doctor again",
         )
 
 
-def _has_no_place(fact: Diagnostics) -> bool:
-    return fact.text("cluster_members_state") == "empty"
+def _has_no_place(report: Diagnostics) -> bool:
+    return report.text("cluster_members_state") == "empty"
 
 
-def _members_without_place(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    for fact in filter(_has_no_place, facts):
+def _members_without_place(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    for report in filter(_has_no_place, reports):
         yield Finding(
             Severity.ERROR,
-            f"{fact.node.address} has no place in a cluster yet: {fact.text('cluster_members_waits') or 'it looks'}",
+            f"{report.node.address} has no place in a cluster yet: "
+            f"{report.text('cluster_members_waits') or 'it looks'}",
             "if the other nodes of cluster-members are in a cluster, run doctor on one of them",
         )
 
 
-def _coverage(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    if facts and all(map(_has_no_place, facts)):
+def _coverage(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    if reports and all(map(_has_no_place, reports)):
         return  # Such a node knows no owner, although its cluster may have one for each slot.
-    missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots | fact.moving}
+    missing = ALL_SLOTS - {slot for report in reports for slot in report.node.slots | report.moving}
     if missing:
-        advice = _MEMBERSHIP_FIRST if _one_sided(facts) else "fix"
+        advice = _MEMBERSHIP_FIRST if _one_sided(reports) else "fix"
         yield Finding(Severity.ERROR, f"{len(missing)} slots have no owner: {slots_text(missing)}", advice)
 
 
-def _agreement(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    if len({ownership(fact.rows) for fact in facts}) > 1:
+def _agreement(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    if len({ownership(report.rows) for report in reports}) > 1:
         yield Finding(
             Severity.ERROR,
             "the nodes name different owners for some slots",
             _MEMBERSHIP_FIRST
-            if _one_sided(facts)
+            if _one_sided(reports)
             else "wait some seconds; if it stays so, look for nodes that cannot reach each other's bus port",
         )
 
 
-def _open_slots(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    open_slots = {slot for fact in facts for slot in (*fact.node.migrating, *fact.node.importing)}
+def _open_slots(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    open_slots = {slot for report in reports for slot in (*report.node.migrating, *report.node.importing)}
     if open_slots:
         yield Finding(Severity.ERROR, f"slots are left open by a migration: {slots_text(open_slots)}", "fix")
 
 
-def _state(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    for fact in facts:
-        if fact.text("cluster_state") != "ok" and not _is_replaced(fact) and not _has_no_place(fact):
+def _state(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    for report in reports:
+        if report.text("cluster_state") != "ok" and not _is_replaced(report) and not _has_no_place(report):
             yield Finding(
                 Severity.ERROR,
-                f"{fact.node.address} refuses queries: cluster_state is {fact.text('cluster_state') or 'unknown'}",
+                f"{report.node.address} refuses queries: cluster_state is {report.text('cluster_state') or 'unknown'}",
                 "see the errors about slots and failed masters; a node that has just started needs two seconds",
             )
 
 
-def _links(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def _links(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find nodes that others report as failed or suspected, or to which they have no link."""
-    failed = Counter(_name(row) for fact in facts for row in fact.rows if "fail" in row.flags)
-    suspected = Counter(_name(row) for fact in facts for row in fact.rows if "fail?" in row.flags)
+    failed = Counter(_name(row) for report in reports for row in report.rows if "fail" in row.flags)
+    suspected = Counter(_name(row) for report in reports for row in report.rows if "fail?" in row.flags)
     cut_off = Counter(
         _name(row)
-        for fact in facts
-        for row in fact.rows
-        if not (_has_link(fact, row) or row.is_myself or {"fail", "fail?", "handshake", "noaddr"} & set(row.flags))
+        for report in reports
+        for row in report.rows
+        if not (_has_link(report, row) or row.is_myself or {"fail", "fail?", "handshake", "noaddr"} & set(row.flags))
     )
-    owners = {_name(row) for fact in facts for row in fact.rows if row.slot_ranges}
+    owners = {_name(row) for report in reports for row in report.rows if row.slot_ranges}
     for name, count in failed.items():
         advice = "start it, or let a replica take its slots" if name in owners else "start it, or del-node it"
         yield Finding(Severity.ERROR, f"{name} is marked as failed by {count} nodes", advice)
@@ -147,10 +148,10 @@ def _links(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
         )
 
 
-def _has_link(fact: Diagnostics, row: NodeRow) -> bool:
+def _has_link(report: Diagnostics, row: NodeRow) -> bool:
     """Return whether a bus link works. CLUSTER NODES also says ``connected`` while a firewall drops the attempt."""
-    timeout = fact.settings.get("cluster-node-timeout", "")
-    waited_ms = fact.number("server_time_usec") // 1000 - row.ping_sent_ms if row.ping_sent_ms else 0
+    timeout = report.settings.get("cluster-node-timeout", "")
+    waited_ms = report.number("server_time_usec") // 1000 - row.ping_sent_ms if row.ping_sent_ms else 0
     return row.is_connected and not (timeout.isdecimal() and waited_ms > int(timeout))
 
 
@@ -158,8 +159,8 @@ def _name(row: NodeRow) -> str:
     return f"{row.host}:{row.port}" if row.host else row.node_id
 
 
-def _epochs(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    epochs = Counter(fact.node.config_epoch for fact in facts if fact.node.is_master and fact.node.slots)
+def _epochs(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    epochs = Counter(report.node.config_epoch for report in reports if report.node.is_master and report.node.slots)
     for epoch, count in epochs.items():
         if count > 1:
             yield Finding(
@@ -167,12 +168,12 @@ def _epochs(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
             )
 
 
-def _missing_replicas(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def _missing_replicas(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find masters with too few working replicas. That is no error in a cluster that has no replicas by intent."""
-    wanted = max((fact.wanted_replicas for fact in facts), default=0)
-    has_replicas = wanted > 0 or any(row.is_replica for fact in facts for row in fact.rows)
-    counts = Counter(fact.node.master_id for fact in facts)
-    for node in (fact.node for fact in facts if fact.node.is_master and fact.node.slots):
+    wanted = max((report.wanted_replicas for report in reports), default=0)
+    has_replicas = wanted > 0 or any(row.is_replica for report in reports for row in report.rows)
+    counts = Counter(report.node.master_id for report in reports)
+    for node in (report.node for report in reports if report.node.is_master and report.node.slots):
         advice = f"add-node <new node> {node.address} --master-id {node.address}"
         if not counts[node.node_id]:
             text = f"{node.address} has no replica: if it dies, its {len(node.slots)} slots are gone"
@@ -182,17 +183,19 @@ def _missing_replicas(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
             yield Finding(Severity.ERROR, text, advice)
 
 
-def _zones(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    zones = {fact.text(ZONE_FIELD) for fact in facts}
+def _zones(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    zones = {report.text(ZONE_FIELD) for report in reports}
     if len(zones) < 2:
         return
     if "" in zones:
-        unset = ", ".join(str(fact.node.address) for fact in facts if not fact.text(ZONE_FIELD))
+        unset = ", ".join(str(report.node.address) for report in reports if not report.text(ZONE_FIELD))
         yield Finding(Severity.WARNING, f"zones are not examined, because {unset} have no availability-zone")
         return
-    masters = {fact.node: fact.text(ZONE_FIELD) for fact in facts if fact.node.is_master and fact.node.slots}
+    masters = {
+        report.node: report.text(ZONE_FIELD) for report in reports if report.node.is_master and report.node.slots
+    }
     for master, zone in masters.items():
-        if {fact.text(ZONE_FIELD) for fact in facts if fact.node.master_id == master.node_id} == {zone}:
+        if {report.text(ZONE_FIELD) for report in reports if report.node.master_id == master.node_id} == {zone}:
             yield Finding(
                 Severity.WARNING,
                 f"{master.address} and all its replicas are in zone {zone}",
@@ -209,31 +212,31 @@ def _zones(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
             )
 
 
-def _certificates(facts: Sequence[Diagnostics], days: int) -> Iterator[Finding]:
-    for fact in facts:
-        if (left_s := fact.certificate_left_s) is not None and left_s <= days * _DAY_S:
+def _certificates(reports: Sequence[Diagnostics], days: int) -> Iterator[Finding]:
+    for report in reports:
+        if (left_s := report.certificate_left_s) is not None and left_s <= days * _DAY_S:
             when = f"ends in {left_s / _DAY_S:.1f} days" if left_s > 0 else "has ended"
             advice = "renew the files, and load them with CONFIG SET tls-cert-file <path>"
-            yield Finding(Severity.ERROR, f"a certificate of {fact.node.address} {when}", advice)
+            yield Finding(Severity.ERROR, f"a certificate of {report.node.address} {when}", advice)
 
 
-def _replicas(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    hosts = {fact.node.address.host for fact in facts}
-    by_id = {fact.node.node_id: fact.node for fact in facts}
-    for fact in facts:
-        node = fact.node
-        if node.is_master or _is_replaced(fact):
+def _replicas(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    hosts = {report.node.address.host for report in reports}
+    by_id = {report.node.node_id: report.node for report in reports}
+    for report in reports:
+        node = report.node
+        if node.is_master or _is_replaced(report):
             continue
         master = by_id.get(node.master_id or "")
         if master is not None and master.address.host == node.address.host and len(hosts) > 1:
             yield Finding(Severity.WARNING, f"{node.address} is on the same host as its master {master.address}")
-        if failure := failing_replicas.failure_of(info_fields(fact.info)):
+        if failure := failing_replicas.failure_of(info_fields(report.info)):
             yield Finding(Severity.ERROR, f"{node.address} {failure}", failing_replicas.ADVICE)
-        elif fact.text("master_link_status") != "up" and not durable_shards.has_stopped(fact):
-            yield _link_down(fact, facts)
+        elif report.text("master_link_status") != "up" and not durable_shards.has_stopped(report):
+            yield _link_down(report, reports)
 
 
-def _link_down(replica: Diagnostics, facts: Sequence[Diagnostics]) -> Finding:
+def _link_down(replica: Diagnostics, reports: Sequence[Diagnostics]) -> Finding:
     """Tell a new replica, which only needs time, from one that has lost its master or cannot reach it."""
     address = replica.node.address
     is_new = replica.number("master_link_down_since_seconds") == -1
@@ -245,10 +248,10 @@ def _link_down(replica: Diagnostics, facts: Sequence[Diagnostics]) -> Finding:
             "start that master. If it cannot return, give up the writes that this replica lacks: "
             + redis_cli(address, "CLUSTER", "FAILOVER", "FORCE"),
         )
-    if durable_shards.has_lost_master(replica, facts):
+    if durable_shards.has_lost_master(replica, reports):
         text = f"the durable shard of {address} has no majority that replaces its failed master"
         return Finding(Severity.ERROR, text, durable_shards.NO_MAJORITY_ADVICE)
-    if is_new and (replica.number("master_sync_in_progress") or _is_listed_by_its_master(replica, facts)):
+    if is_new and (replica.number("master_sync_in_progress") or _is_listed_by_its_master(replica, reports)):
         return Finding(
             Severity.WARNING,
             f"{address} waits for its first copy of the data, and cannot take over yet",
@@ -258,42 +261,44 @@ def _link_down(replica: Diagnostics, facts: Sequence[Diagnostics]) -> Finding:
     return Finding(Severity.ERROR, f"{address} is not connected to its master", advice)
 
 
-def _is_listed_by_its_master(replica: Diagnostics, facts: Sequence[Diagnostics]) -> bool:
+def _is_listed_by_its_master(replica: Diagnostics, reports: Sequence[Diagnostics]) -> bool:
     """Return whether the master has accepted the replica. It may see another IP address than the cluster does."""
     port = replica.node.address.port
-    siblings = [fact.node for fact in facts if fact is not replica and fact.node.master_id == replica.node.master_id]
+    siblings = [
+        report.node for report in reports if report is not replica and report.node.master_id == replica.node.master_id
+    ]
     taken_hosts = {node.address.host for node in siblings if node.address.port == port}
     return any(
         host not in taken_hosts
-        for master in facts
+        for master in reports
         if master.node.node_id == replica.node.master_id
         for host in re.findall(rf"^slave\d+:ip=([^,]*),port={port},", master.info, re.MULTILINE)
     )
 
 
-def _lag(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    by_id = {fact.node.node_id: fact for fact in facts}
-    for fact in facts:
-        master = by_id.get(fact.node.master_id or "")
+def _lag(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    by_id = {report.node.node_id: report for report in reports}
+    for report in reports:
+        master = by_id.get(report.node.master_id or "")
         if master is not None:
-            lag_bytes = master.number("master_repl_offset") - fact.number("slave_repl_offset")
+            lag_bytes = master.number("master_repl_offset") - report.number("slave_repl_offset")
             if lag_bytes > _LAG_REPORTED_BYTES:
-                yield Finding(Severity.WARNING, f"{fact.node.address} is {lag_bytes >> 20} MB behind its master")
+                yield Finding(Severity.WARNING, f"{report.node.address} is {lag_bytes >> 20} MB behind its master")
 
 
-def _unexamined(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def _unexamined(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find replicas that work for the cluster, but do not answer the CLI. Such masters are counted elsewhere."""
-    examined = {fact.node.node_id for fact in facts}
-    for row in facts[0].rows if facts else ():
+    examined = {report.node.node_id for report in reports}
+    for row in reports[0].rows if reports else ():
         if row.is_replica and row.node_id not in examined and not {"fail", "fail?"} & set(row.flags):
             yield Finding(Severity.WARNING, f"{_name(row)} was not examined", "does it run, with the same password?")
 
 
-def _bus(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    ports = sorted({fact.node.bus_port for fact in facts if fact.has_open_bus})
+def _bus(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    ports = sorted({report.node.bus_port for report in reports if report.has_open_bus})
     if not ports:
         return
-    if len({fact.node.address.host for fact in facts}) == 1:
+    if len({report.node.address.host for report in reports}) == 1:
         advice = "if all nodes stay on this machine, set in each redis.conf: bind 127.0.0.1 -::1"
     else:
         dports = ",".join(map(str, ports))
@@ -308,25 +313,27 @@ def _bus(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     )
 
 
-def _resources(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    for fact in facts:
-        limit_bytes = fact.number("maxmemory")
-        if limit_bytes and fact.number("used_memory") > _MEMORY_NEARLY_FULL * limit_bytes:
-            share = 100 * fact.number("used_memory") // limit_bytes
-            yield Finding(Severity.WARNING, f"{fact.node.address} uses {share}% of its maxmemory")
+def _resources(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    for report in reports:
+        limit_bytes = report.number("maxmemory")
+        if limit_bytes and report.number("used_memory") > _MEMORY_NEARLY_FULL * limit_bytes:
+            share = 100 * report.number("used_memory") // limit_bytes
+            yield Finding(Severity.WARNING, f"{report.node.address} uses {share}% of its maxmemory")
         for field in ("rdb_last_bgsave_status", "aof_last_write_status", "aof_last_bgrewrite_status"):
-            if fact.text(field) not in ("", "ok"):
+            if report.text(field) not in ("", "ok"):
                 yield Finding(
-                    Severity.WARNING, f"{fact.node.address} could not save: {field} is {fact.text(field)}", "disk full?"
+                    Severity.WARNING,
+                    f"{report.node.address} could not save: {field} is {report.text(field)}",
+                    "disk full?",
                 )
 
 
-def _erased_keys(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def _erased_keys(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find safety snapshots with keys that the cluster lacks."""
-    for fact in facts:
-        for file in listed_in(fact.info):
+    for report in reports:
+        for file in listed_in(report.info):
             if file.state is State.MISSING:
-                address, path = fact.node.address, os.path.join(fact.settings.get("dir", ""), file.name)
+                address, path = report.node.address, os.path.join(report.settings.get("dir", ""), file.name)
                 lack = f"lacks {file.missing} keys" if file.missing else "may lack keys"
                 yield Finding(
                     Severity.ERROR,
@@ -379,29 +386,29 @@ def examine_installation() -> list[Finding]:
 # Printing
 
 
-def table(facts: Sequence[Diagnostics]) -> list[str]:
+def table(reports: Sequence[Diagnostics]) -> list[str]:
     """Return a line for each node, in columns, with replicas below their masters."""
-    masters = [fact for fact in facts if fact.node.is_master]
+    masters = [report for report in reports if report.node.is_master]
     ordered = [
-        fact
+        report
         for master in masters
-        for fact in (master, *(other for other in facts if other.node.master_id == master.node.node_id))
+        for report in (master, *(other for other in reports if other.node.master_id == master.node.node_id))
     ]
-    ordered += [fact for fact in facts if fact not in ordered]
+    ordered += [report for report in reports if report not in ordered]
     rows = [("NODE", "ID", "ROLE", "STATE", "SLOTS", "KEYS", "MEMORY", "VERSION")]
-    for fact in ordered:
-        node = fact.node
+    for report in ordered:
+        node = report.node
         rows.append(
             (
                 str(node.address) if node.is_master else f"  {node.address}",
                 node.node_id[:8],
-                "master" if node.is_master else f"replica ({fact.text('master_link_status') or 'unknown'})",
-                fact.text("cluster_state"),
+                "master" if node.is_master else f"replica ({report.text('master_link_status') or 'unknown'})",
+                report.text("cluster_state"),
                 str(len(node.slots)) if node.is_master else "-",
-                str(total_keys(info_fields(fact.info))),
-                fact.text("used_memory_human"),
-                version_text(info_fields(fact.info))
-                + (f" (Hashslot {own})" if (own := fact.text("hashslot_version")) else ""),
+                str(total_keys(info_fields(report.info))),
+                report.text("used_memory_human"),
+                version_text(info_fields(report.info))
+                + (f" (Hashslot {own})" if (own := report.text("hashslot_version")) else ""),
             )
         )
     widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
@@ -411,11 +418,11 @@ def table(facts: Sequence[Diagnostics]) -> list[str]:
 def run_doctor(context: Context, view: ClusterView, certificate_days: int = CERTIFICATE_DAYS) -> bool:
     """Run the command ``doctor``. Return False if a finding is an error."""
     console = context.console
-    facts = gather(context, view)
-    console.info(f">>> {len(facts)} nodes, seen from {view.contact.address}")
-    for line in table(facts):
+    reports = gather(context, view)
+    console.info(f">>> {len(reports)} nodes, seen from {view.contact.address}")
+    for line in table(reports):
         console.line(line)
-    findings = examine(facts, view.unreachable_masters, certificate_days) + examine_installation()
+    findings = examine(reports, view.unreachable_masters, certificate_days) + examine_installation()
     console.info(">>> Findings")
     for finding in findings:
         console.finding(f"[{finding.severity.value}] {finding.text}", is_error=finding.severity is Severity.ERROR)
@@ -423,7 +430,7 @@ def run_doctor(context: Context, view: ClusterView, certificate_days: int = CERT
             console.line(f"      -> {console.suggestion(advice)}")
     console.result(
         {
-            "nodes": [_node_as_json(fact) for fact in facts],
+            "nodes": [_node_as_json(report) for report in reports],
             "findings": [_finding_as_json(context, view, finding) for finding in findings],
         }
     )
@@ -434,19 +441,19 @@ def run_doctor(context: Context, view: ClusterView, certificate_days: int = CERT
     return not errors
 
 
-def _node_as_json(fact: Diagnostics) -> dict[str, object]:
-    node, info = fact.node, info_fields(fact.info)
+def _node_as_json(report: Diagnostics) -> dict[str, object]:
+    node, info = report.node, info_fields(report.info)
     return {
         "address": str(node.address),
         "id": node.node_id,
         "role": "master" if node.is_master else "replica",
         "master_id": node.master_id,
-        "state": fact.text("cluster_state"),
+        "state": report.text("cluster_state"),
         "slots": slot_ranges(node.slots),
         "keys": total_keys(info),
-        "used_memory": fact.number("used_memory"),
+        "used_memory": report.number("used_memory"),
         "version": version_text(info),
-        "hashslot_version": fact.text("hashslot_version") or None,
+        "hashslot_version": report.text("hashslot_version") or None,
     }
 
 

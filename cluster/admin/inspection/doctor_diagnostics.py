@@ -75,23 +75,23 @@ class Diagnostics:
 
 def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
     """Collect the diagnostics of every node. A node that fails is reported and skipped."""
-    facts: list[Diagnostics] = []
+    reports: list[Diagnostics] = []
     with context.console.progress("Asking the nodes", len(view.nodes)) as bar:
         for index, node in enumerate(view.nodes):
             bar.show(index, str(node.address))
             try:
-                facts.append(_facts_of(view, node))
+                reports.append(_diagnostics_of(view, node))
             except NodeError as error:
                 context.console.left_out("node", str(node.address), str(error))
-    with_users = [fact for fact in facts if fact.users is not None]
-    for oldest in sorted(with_users, key=lambda fact: release(info_fields(fact.info))):
+    with_users = [report for report in reports if report.users is not None]
+    for oldest in sorted(with_users, key=lambda report: release(info_fields(report.info))):
         with contextlib.suppress(NodeError):
-            facts[facts.index(oldest)] = attrs.evolve(oldest, categories=read_categories(oldest.node.link))
+            reports[reports.index(oldest)] = attrs.evolve(oldest, categories=read_categories(oldest.node.link))
             break
-    return facts
+    return reports
 
 
-def _facts_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
+def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
     info = call_text(node.link, "INFO")
     refusals: dict[str, str] = {}
 

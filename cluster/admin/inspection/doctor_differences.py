@@ -1,6 +1,6 @@
 """The comparisons of ``doctor``: settings, users, functions and versions that differ between nodes.
 
-A node takes part in a comparison only if it has the setting and tells it. No finding contains a password or its hash.
+A node takes part in a comparison only if it has the setting and reports it. No finding contains a password or its hash.
 """
 
 from __future__ import annotations
@@ -29,53 +29,53 @@ Variants: TypeAlias = Mapping[ClusterNode, frozenset[tuple[str, Hashable]]]
 """The aspects of a user or a library, with their values, on each node that has it."""
 
 
-def _grouped(facts: Iterable[Diagnostics], key: Callable[[Diagnostics], Hashable]) -> Groups:
+def _grouped(reports: Iterable[Diagnostics], key: Callable[[Diagnostics], Hashable]) -> Groups:
     """Group nodes by a value. The largest group is first, and of equal ones that with most masters."""
     groups: dict[Hashable, list[Diagnostics]] = {}
-    for fact in facts:
-        groups.setdefault(key(fact), []).append(fact)
-    return sorted(groups.values(), key=lambda group: (-len(group), -sum(fact.node.is_master for fact in group)))
+    for report in reports:
+        groups.setdefault(key(report), []).append(report)
+    return sorted(groups.values(), key=lambda group: (-len(group), -sum(report.node.is_master for report in group)))
 
 
 # The nodes that should agree
 
 
-def _all(facts: Sequence[Diagnostics]) -> Groups:
-    return [list(facts)]
+def _all(reports: Sequence[Diagnostics]) -> Groups:
+    return [list(reports)]
 
 
-def _by_rules(facts: Sequence[Diagnostics]) -> Groups:
-    """Keep durable shards apart from ordinary ones, which rightly save less."""
-    return _grouped(facts, lambda fact: rules_in(fact.text))
+def _by_durability(reports: Sequence[Diagnostics]) -> Groups:
+    """Keep durable shards apart from ordinary ones, which need less strict persistence settings."""
+    return _grouped(reports, lambda report: rules_in(report.text))
 
 
-def _with_append_only_file(facts: Sequence[Diagnostics]) -> Groups:
-    return _by_rules([fact for fact in facts if fact.settings.get("appendonly") == "yes"])
+def _with_append_only_file(reports: Sequence[Diagnostics]) -> Groups:
+    return _by_durability([report for report in reports if report.settings.get("appendonly") == "yes"])
 
 
-def _with_plain_port(facts: Sequence[Diagnostics]) -> Groups:
-    return [[fact for fact in facts if fact.text(PLAIN_PORT_FIELD)]]
+def _with_plain_port(reports: Sequence[Diagnostics]) -> Groups:
+    return [[report for report in reports if report.text(PLAIN_PORT_FIELD)]]
 
 
-def _without_plain_port(facts: Sequence[Diagnostics]) -> Groups:
-    return [[fact for fact in facts if not fact.text(PLAIN_PORT_FIELD)]]
+def _without_plain_port(reports: Sequence[Diagnostics]) -> Groups:
+    return [[report for report in reports if not report.text(PLAIN_PORT_FIELD)]]
 
 
-def _by_size(facts: Sequence[Diagnostics]) -> Groups:
+def _by_size(reports: Sequence[Diagnostics]) -> Groups:
     """Keep shards apart that have clearly different numbers of slots."""
-    sizes = {fact.node.node_id: len(fact.node.slots) for fact in facts if fact.node.is_master}
+    sizes = {report.node.node_id: len(report.node.slots) for report in reports if report.node.is_master}
 
-    def size_class(fact: Diagnostics) -> int:
-        own = sizes.get(fact.node.master_id or fact.node.node_id, 0)
+    def size_class(report: Diagnostics) -> int:
+        own = sizes.get(report.node.master_id or report.node.node_id, 0)
         return min((size for size in sizes.values() if size >= _SIMILAR_SIZE * own), default=0)
 
-    return _grouped(facts, size_class)
+    return _grouped(reports, size_class)
 
 
 # The value that the others should get
 
 
-def _usual(_name: str, groups: Groups) -> list[Diagnostics]:
+def _most_common(_name: str, groups: Groups) -> list[Diagnostics]:
     return groups[0]
 
 
@@ -90,9 +90,9 @@ def _safest(name: str, groups: Groups) -> list[Diagnostics]:
     return min(groups, key=risk)
 
 
-def _roomy(name: str, groups: Groups) -> list[Diagnostics]:
+def _without_eviction(name: str, groups: Groups) -> list[Diagnostics]:
     """Choose the usual limit among those that evict no keys at once."""
-    used = max(fact.number("used_memory") for group in groups for fact in group)
+    used = max(report.number("used_memory") for group in groups for report in group)
 
     def room(group: list[Diagnostics]) -> int:
         return min(int(group[0].settings[name]) or used, used)
@@ -106,28 +106,28 @@ def _most(name: str, groups: Groups) -> list[Diagnostics]:
 
 def _working(_name: str, groups: Groups) -> list[Diagnostics]:
     """Choose the login with which most replicas are connected."""
-    return max(groups, key=lambda group: sum(fact.text("master_link_status") == "up" for fact in group))
+    return max(groups, key=lambda group: sum(report.text("master_link_status") == "up" for report in group))
 
 
 # The reason why a node cannot take the value yet
 
 
-def _always_ready(_fact: Diagnostics, _value: str) -> str:
+def _always_ready(_report: Diagnostics, _value: str) -> str:
     return ""
 
 
-def _cannot_save(fact: Diagnostics, _value: str) -> str:
-    is_failing = fact.text("rdb_last_bgsave_status") == "err"
+def _cannot_save(report: Diagnostics, _value: str) -> str:
+    is_failing = report.text("rdb_last_bgsave_status") == "err"
     return "cannot save, and could refuse writes: let a BGSAVE succeed" if is_failing else ""
 
 
-def _lacks_replicas(fact: Diagnostics, value: str) -> str:
-    is_short = fact.node.slots and value.isdecimal() and fact.number("connected_slaves") < int(value)
+def _lacks_replicas(report: Diagnostics, value: str) -> str:
+    is_short = report.node.slots and value.isdecimal() and report.number("connected_slaves") < int(value)
     return "has too few replicas, and would refuse writes: add replicas" if is_short else ""
 
 
-def _lacks_hostname(fact: Diagnostics, value: str) -> str:
-    is_nameless = value == "hostname" and not fact.settings.get("cluster-announce-hostname")
+def _lacks_hostname(report: Diagnostics, value: str) -> str:
+    is_nameless = value == "hostname" and not report.settings.get("cluster-announce-hostname")
     return "has no name for redirections: set cluster-announce-hostname" if is_nameless else ""
 
 
@@ -138,7 +138,7 @@ class Setting:
     name: str
     harm: str
     peers: Callable[[Sequence[Diagnostics]], Groups] = _all
-    choose: Callable[[str, Groups], list[Diagnostics]] = _usual
+    choose: Callable[[str, Groups], list[Diagnostics]] = _most_common
     obstacle: Callable[[Diagnostics, str], str] = _always_ready
     is_secret: bool = False
     needs_restart: bool = False
@@ -151,18 +151,18 @@ _FAILS_OVER: Final = "the nodes judge failures differently"
 _CLIENTS: Final = "clients are treated differently after a failover"
 _LOGS_IN: Final = "a node may be unable to replicate after a failover"
 SETTINGS: Final = (
-    Setting("appendonly", _SAVES, _by_rules, _safest),
+    Setting("appendonly", _SAVES, _by_durability, _safest),
     Setting("appendfsync", _SAVES, _with_append_only_file, _safest),
     Setting("no-appendfsync-on-rewrite", _SAVES, _with_append_only_file),
-    Setting("save", _SAVES, _by_rules, _safest, _cannot_save),
+    Setting("save", _SAVES, _by_durability, _safest, _cannot_save),
     Setting(
         "stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save", obstacle=_cannot_save
     ),
     Setting("shutdown-on-sigterm", "the nodes stop in different ways"),
     Setting("save-lost-writes", _SAVES, choose=_safest),
-    Setting("min-replicas-to-write", _ACCEPTS, _by_rules, obstacle=_lacks_replicas),
-    Setting("min-replicas-max-lag", _ACCEPTS, _by_rules),
-    Setting("maxmemory", _EVICTS, _by_size, _roomy),
+    Setting("min-replicas-to-write", _ACCEPTS, _by_durability, obstacle=_lacks_replicas),
+    Setting("min-replicas-max-lag", _ACCEPTS, _by_durability),
+    Setting("maxmemory", _EVICTS, _by_size, _without_eviction),
     Setting("maxmemory-policy", _EVICTS),
     Setting("maxmemory-clients", _CLIENTS, _by_size),
     Setting("replica-ignore-maxmemory", "some replicas evict keys that their masters have"),
@@ -197,30 +197,30 @@ SETTINGS: Final = (
 _SYNONYMS: Final = {"replica": "slave"}
 
 
-def differences(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def differences(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Run all comparisons."""
     for setting in SETTINGS:
-        for peers in setting.peers(facts):
-            yield from _setting(setting, [fact for fact in peers if setting.name in fact.settings])
-    yield from _durable_writes(facts)
-    yield from _plain_ports(facts)
-    yield from _users([fact for fact in facts if fact.users is not None])
-    yield from _libraries([fact for fact in facts if fact.libraries is not None and fact.node.is_master])
-    yield from _indexes([fact for fact in facts if fact.node.slots])
-    yield from _versions(facts)
-    for fact in facts:
-        for subject, reason in fact.refusals.items():
-            yield Finding(Severity.WARNING, f"the {subject} of {fact.node.address} are not compared: {reason}")
+        for peers in setting.peers(reports):
+            yield from _setting(setting, [report for report in peers if setting.name in report.settings])
+    yield from _durable_writes(reports)
+    yield from _plain_ports(reports)
+    yield from _users([report for report in reports if report.users is not None])
+    yield from _libraries([report for report in reports if report.libraries is not None and report.node.is_master])
+    yield from _indexes([report for report in reports if report.node.slots])
+    yield from _versions(reports)
+    for report in reports:
+        for subject, reason in report.refusals.items():
+            yield Finding(Severity.WARNING, f"the {subject} of {report.node.address} are not compared: {reason}")
 
 
-def _setting(setting: Setting, facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def _setting(setting: Setting, reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     name = setting.name
-    groups = _grouped(facts, lambda fact: comparable(name, fact.settings[name]))
+    groups = _grouped(reports, lambda report: comparable(name, report.settings[name]))
     if len(groups) < 2:
         return
     model = setting.choose(name, groups)
     value = model[0].settings[name]
-    others = [fact for group in groups if group is not model for fact in group]
+    others = [report for group in groups if group is not model for report in group]
     if setting.is_secret:
         text = f"{name} of {_names(others)} differs from that of {_names(model)}"
         yield _finding(f"{text}: {setting.harm}", others, [_copy(model[0], others, "--setting", name)])
@@ -231,24 +231,26 @@ def _setting(setting: Setting, facts: Sequence[Diagnostics]) -> Iterator[Finding
         yield _finding(text, others, advice=f"write '{name} {value}' into the redis.conf of each, and restart it")
         return
     commands, obstacles = [], []
-    for fact in others:
-        if obstacle := setting.obstacle(fact, value):
-            obstacles.append(f"{fact.node.address} {obstacle}, and run doctor again")
+    for report in others:
+        if obstacle := setting.obstacle(report, value):
+            obstacles.append(f"{report.node.address} {obstacle}, and run doctor again")
             continue
-        commands.append(redis_cli(fact.node.address, "CONFIG", "SET", name, value))
-        if fact.text("config_file"):
-            commands.append(redis_cli(fact.node.address, "CONFIG", "REWRITE"))
+        commands.append(redis_cli(report.node.address, "CONFIG", "SET", name, value))
+        if report.text("config_file"):
+            commands.append(redis_cli(report.node.address, "CONFIG", "REWRITE"))
     yield _finding(text, others, commands, "; ".join(obstacles))
 
 
-def _durable_writes(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def _durable_writes(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Name the nodes whose ``durable-writes`` is not their shard's. An operator may count on it, so this is an error.
 
     A node of 0.2 has no ``durable_ignored_setting``. In a durable shard, each member takes its master's value.
     """
-    for master in (fact for fact in facts if fact.node.is_master and not fact.text("durable_writes")):
-        shard = [fact for fact in facts if master.node.node_id in (fact.node.node_id, fact.node.master_id)]
-        others = [fact for fact in shard if _own_durable_writes(fact) != "no" and not fact.text("durable_stopped")]
+    for master in (report for report in reports if report.node.is_master and not report.text("durable_writes")):
+        shard = [report for report in reports if master.node.node_id in (report.node.node_id, report.node.master_id)]
+        others = [
+            report for report in shard if _own_durable_writes(report) != "no" and not report.text("durable_stopped")
+        ]
         if others:
             mode = _own_durable_writes(others[0])
             yield Finding(
@@ -258,24 +260,24 @@ def _durable_writes(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
                 "to make the shard durable, run: "
                 f"{redis_cli(master.node.address, 'CONFIG', 'SET', 'durable-writes', mode)}; to keep it as it is, "
                 "send these nodes CONFIG SET durable-writes no and CONFIG REWRITE",
-                nodes=tuple(fact.node.address for fact in others),
+                nodes=tuple(report.node.address for report in others),
             )
 
 
-def _own_durable_writes(fact: Diagnostics) -> str:
-    mode = fact.text("durable_ignored_setting") or fact.settings.get("durable-writes")
+def _own_durable_writes(report: Diagnostics) -> str:
+    mode = report.text("durable_ignored_setting") or report.settings.get("durable-writes")
     return mode if mode in ("yes", "on-request") else "no"
 
 
-def _plain_ports(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def _plain_ports(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Name the nodes that lack the plain port of their shard. Some servers, such as Redis, have no such directive."""
-    for shard in _grouped(facts, lambda fact: fact.node.master_id or fact.node.node_id):
-        having = [fact for fact in shard if fact.text(PLAIN_PORT_FIELD)]
-        lacking = [fact for fact in shard if not fact.text(PLAIN_PORT_FIELD)]
+    for shard in _grouped(reports, lambda report: report.node.master_id or report.node.node_id):
+        having = [report for report in shard if report.text(PLAIN_PORT_FIELD)]
+        lacking = [report for report in shard if not report.text(PLAIN_PORT_FIELD)]
         if having and lacking:
             yield _finding(
                 f"cluster-plain-port is on for {_names(having)}, but not for "
-                f"{', '.join(str(fact.node.address) for fact in lacking)}: such a node cannot follow all writes of "
+                f"{', '.join(str(each.node.address) for each in lacking)}: such a node cannot follow all writes of "
                 "plain clients, and serves none of them after a failover",
                 lacking,
                 advice="restart each as a present Hashslot with cluster-plain-port, or remove it with del-node",
@@ -293,37 +295,39 @@ def comparable(name: str, value: str) -> Hashable:
     return forms.get(name, value)
 
 
-def _users(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    categories = next((fact.categories for fact in facts if fact.categories), {})
-    for name in sorted({name for fact in facts for name in fact.users or ()}):
-        rules = {fact.node: fact.users[name] for fact in facts if fact.users and name in fact.users}
+def _users(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    categories = next((report.categories for report in reports if report.categories), {})
+    for name in sorted({name for report in reports for name in report.users or ()}):
+        rules = {report.node: report.users[name] for report in reports if report.users and name in report.users}
         meanings = {text: meaning(text, categories) for text in set(rules.values())}
         variants = {node: frozenset(meanings[text].items()) for node, text in rules.items()}
-        yield from _named_thing(facts, "user", "--acl-user", name, variants)
+        yield from _named_thing(reports, "user", "--acl-user", name, variants)
 
 
 def _libraries(masters: Sequence[Diagnostics]) -> Iterator[Finding]:
-    for name in sorted({name for fact in masters for name in fact.libraries or ()}):
-        codes = {fact.node: (fact.libraries or {}).get(name) for fact in masters}
+    for name in sorted({name for report in masters for name in report.libraries or ()}):
+        codes = {report.node: (report.libraries or {}).get(name) for report in masters}
         variants: Variants = {node: frozenset({("code", code)}) for node, code in codes.items() if code is not None}
         yield from _named_thing(masters, "function library", "--library", name, variants)
 
 
 def _indexes(masters: Sequence[Diagnostics]) -> Iterator[Finding]:
-    masters = [fact for fact in masters if "indexes" not in fact.refusals]
-    for name in sorted({name for fact in masters for name in fact.indexes}):
-        usual = next(fact.indexes[name] for fact in masters if name in fact.indexes)
-        if others := [fact for fact in masters if fact.indexes.get(name) != usual]:
+    masters = [report for report in masters if "indexes" not in report.refusals]
+    for name in sorted({name for report in masters for name in report.indexes}):
+        usual = next(report.indexes[name] for report in masters if name in report.indexes)
+        if others := [report for report in masters if report.indexes.get(name) != usual]:
             text = f"search index {name.decode(errors='replace')} is missing or differs on {_names(others)}"
             yield _finding(text, others, advice="its queries fail; upgrade these masters, or mend their cluster bus")
 
 
 def _named_thing(
-    facts: Sequence[Diagnostics], kind: str, option: str, name: str, variants: Variants
+    reports: Sequence[Diagnostics], kind: str, option: str, name: str, variants: Variants
 ) -> Iterator[Finding]:
     """Compare one user or library. The nodes that lack it, or have another variant, should get the usual one."""
-    model, *others = _grouped((fact for fact in facts if fact.node in variants), lambda fact: variants[fact.node])
-    if lacking := [fact for fact in facts if fact.node not in variants]:
+    model, *others = _grouped(
+        (report for report in reports if report.node in variants), lambda report: variants[report.node]
+    )
+    if lacking := [report for report in reports if report.node not in variants]:
         text = f"{kind} {name} is missing on {_names(lacking)}"
         yield _finding(text, lacking, [_copy(model[0], lacking, option, name)])
     for group in others:
@@ -332,8 +336,8 @@ def _named_thing(
         yield _finding(text, group, [_copy(model[0], group, option, name)])
 
 
-def _versions(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    versions = Counter(version_text(info_fields(fact.info)) for fact in facts)
+def _versions(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    versions = Counter(version_text(info_fields(report.info)) for report in reports)
     if len(versions) > 1:
         listed = ", ".join(f"{version or 'unknown'} on {count}" for version, count in sorted(versions.items()))
         yield Finding(
@@ -342,26 +346,28 @@ def _versions(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
             "upgrade the older ones, the replicas first; for Hashslot, this is the version of compatible-with",
         )
     field = "hashslot_version"
-    groups = _grouped((fact for fact in facts if fact.text(field)), lambda fact: fact.text(field))
+    groups = _grouped((report for report in reports if report.text(field)), lambda report: report.text(field))
     if len(groups) > 1:
         groups.sort(key=lambda group: [int(number) for number in re.findall(r"\d{1,9}", group[0].text(field))])
-        older = sorted((fact for group in groups[:-1] for fact in group), key=lambda fact: fact.node.is_master)
+        older = sorted((report for group in groups[:-1] for report in group), key=lambda report: report.node.is_master)
         listed = "; ".join(f"{group[0].text(field)} on {_names(group)}" for group in groups)
         advice = (
             f"install Hashslot {groups[-1][0].text(field)} for the older nodes, and restart one after another: "
-            + ", ".join(str(fact.node.address) for fact in older)
+            + ", ".join(str(report.node.address) for report in older)
         )
         yield _finding(f"the nodes run different versions of Hashslot ({listed})", older, advice=advice)
 
 
 def _finding(text: str, nodes: Sequence[Diagnostics], commands: Sequence[str] = (), advice: str = "") -> Finding:
-    addresses = tuple(fact.node.address for fact in nodes)
+    addresses = tuple(report.node.address for report in nodes)
     return Finding(Severity.WARNING, printable_name(text), advice, tuple(commands), addresses)
 
 
 def _copy(source: Diagnostics, targets: Sequence[Diagnostics], option: str, name: str) -> str:
-    return copy_command(source.node.address, (fact.node.address for fact in targets), option, [name])
+    return copy_command(source.node.address, (report.node.address for report in targets), option, [name])
 
 
-def _names(facts: Sequence[Diagnostics]) -> str:
-    return f"{len(facts)} nodes" if len(facts) > _NAMED_NODES_MAX else ", ".join(str(f.node.address) for f in facts)
+def _names(reports: Sequence[Diagnostics]) -> str:
+    return (
+        f"{len(reports)} nodes" if len(reports) > _NAMED_NODES_MAX else ", ".join(str(f.node.address) for f in reports)
+    )

@@ -13,33 +13,34 @@ from cluster.admin.nodes.indexes import build_percent
 _LOSS_SHOWN_S: Final = 86_400
 
 
-def lost_shards(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def lost_shards(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the nodes that have taken slots without their keys within the last day."""
-    for fact in facts:
-        if fact.text("shard_lost_seconds_ago") and (age_s := fact.number("shard_lost_seconds_ago")) < _LOSS_SHOWN_S:
+    for report in reports:
+        if report.text("shard_lost_seconds_ago") and (age_s := report.number("shard_lost_seconds_ago")) < _LOSS_SHOWN_S:
             yield Finding(
                 Severity.WARNING,
-                f"keys are lost: {fact.node.address} took over its shard {age_s // 60} minutes ago without a full copy",
+                f"keys are lost: {report.node.address} took over its shard "
+                f"{age_s // 60} minutes ago without a full copy",
                 f"'{PROGRAM} history' names the slots; restore them from a backup, with --slots and --missing",
             )
 
 
-def index_builds(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def index_builds(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the nodes that build search indexes."""
-    for fact in facts:
-        if (percent := build_percent(info_fields(fact.info))) is not None:
+    for report in reports:
+        if (percent := build_percent(info_fields(report.info))) is not None:
             yield Finding(
                 Severity.WARNING,
-                f"{fact.node.address} builds search indexes: {percent}% done",
+                f"{report.node.address} builds search indexes: {percent}% done",
                 "queries that need them wait until then, or get LOADING"
-                if fact.node.is_master
+                if report.node.is_master
                 else "wait for that before you stop its master, or let it take over",
             )
 
 
-def unconfigured_users(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def unconfigured_users(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the shared users whose line was removed or changed without effect."""
-    for name in sorted({name for fact in facts for name in fact.text("unconfigured_users").split(",") if name}):
+    for name in sorted({name for report in reports for name in report.text("unconfigured_users").split(",") if name}):
         yield Finding(
             Severity.WARNING,
             f"the shared user {name} is still in effect as it was configured, but no node has that line",

@@ -53,10 +53,12 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
         if loader is None or options.only_checks:
             subject = "The other files are intact" if files.skipped else "The files are intact"
             return _conclude(console, subject + (f", and can be restored to {contact}." if contact else "."))
-        asks = plan.doomed.total() and not options.accept and console.is_terminal and console.answers.isatty()
-        if asks and not console.confirm(f"Delete {plan.doomed.total()} keys of {contact}, and restore the backup?"):
+        asks = plan.keys_to_delete.total() and not options.accept and console.is_terminal and console.answers.isatty()
+        if asks and not console.confirm(
+            f"Delete {plan.keys_to_delete.total()} keys of {contact}, and restore the backup?"
+        ):
             raise Aborted(f"*** {UNCHANGED}")
-        if plan.doomed.total():
+        if plan.keys_to_delete.total():
             _secure(console, files)
         try:
             written = _load(console, files, plan, loader, options)
@@ -97,8 +99,8 @@ def _show_origin(console: Console, files: Files) -> None:
 
 def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
     if options.replace:
-        console.line(f"To delete: {plan.selection}. The target has {plan.doomed.total()}.")
-        for address, count in (+plan.doomed).items():
+        console.line(f"To delete: {plan.selection}. The target has {plan.keys_to_delete.total()}.")
+        for address, count in (+plan.keys_to_delete).items():
             console.line(f"  {address}: {count} keys")
     kept = f" The target keeps its own value for {plan.present} others." if plan.present else ""
     overwritten = " They overwrite the target's keys of the same names." if options.overwrites else ""
@@ -116,7 +118,7 @@ def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
             console.line(f"{title}: {', '.join(names_of(names))}.")
     console.result(
         {
-            "keys_to_delete": plan.doomed.total(),
+            "keys_to_delete": plan.keys_to_delete.total(),
             "kept_keys": plan.present,
             "new_libraries": names_of(plan.new_libraries),
             "differing_libraries": names_of(plan.differing_libraries),
@@ -128,7 +130,7 @@ def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
 def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> int:
     """Write all keys, and return their number. Begin again after a failover, which can lose acknowledged writes."""
     router = loader.router
-    if plan.doomed.total():
+    if plan.keys_to_delete.total():
         loader.require_disk_space()
     indexes = plan.indexes
     if options.replace and plan.selection.is_everything:  # The deletion of all keys drops the target's indexes.

@@ -71,7 +71,7 @@ class Plan:
     databases: set[int] = attrs.field(factory=set)
     misfits: dict[str, list[Entry]] = attrs.field(factory=lambda: defaultdict(list))
     """The keys, without values, for each kind of value that the target cannot hold."""
-    doomed: Counter[Address] = attrs.field(factory=Counter)
+    keys_to_delete: Counter[Address] = attrs.field(factory=Counter)
     """The number of keys that each master deletes."""
     libraries: dict[bytes, bytes] = attrs.field(factory=dict)
     indexes: Indexes = attrs.field(factory=dict)
@@ -221,12 +221,12 @@ def _plan_deletion(files: Files, plan: Plan, loader: KeyLoader, options: Restore
     router, selection = loader.router, plan.selection
     uncovered = uncovered_slots(files, router, trusts_bare_files=options.slots is not None) & selection.slots
     if selection.is_everything and not uncovered:
-        plan.doomed.update({address: sum(_count_keys(router, [address])) for address in router.masters})
+        plan.keys_to_delete.update({address: sum(_count_keys(router, [address])) for address in router.masters})
         return None
     freed: Counter[Address] = Counter()
     exposed = 0
     for address, database, keys in selected_keys(router, selection):
-        plan.doomed[address] += len(keys)
+        plan.keys_to_delete[address] += len(keys)
         exposed += sum(key_slot(key) in uncovered for key in keys)
         if plan.needs.has_limit and not selection.is_everything:
             sizes = router.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])

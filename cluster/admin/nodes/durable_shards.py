@@ -120,19 +120,19 @@ def check_key_by_key(
     )
 
 
-def has_stopped(fact: Diagnostics) -> bool:
+def has_stopped(report: Diagnostics) -> bool:
     """Return whether a node waits for an operator, and so does not replicate."""
-    return fact.text("durable_stopped") in _STOPS
+    return report.text("durable_stopped") in _STOPS
 
 
-def has_lost_master(replica: Diagnostics, facts: Sequence[Diagnostics]) -> bool:
+def has_lost_master(replica: Diagnostics, reports: Sequence[Diagnostics]) -> bool:
     """Return whether a durable replica's master is unresponsive, and no reachable node owns any of its slots.
 
     If one does, the shard may have continued without this replica, and a takeover would depose that node.
     """
     masters = [row for row in replica.rows if row.node_id == replica.node.master_id]
     slots = {slot for row in masters if {"fail", "fail?"} & set(row.flags) for slot in row.slots}
-    is_unserved = bool(slots) and all(slots.isdisjoint(fact.node.slots) for fact in facts)
+    is_unserved = bool(slots) and all(slots.isdisjoint(report.node.slots) for report in reports)
     return is_unserved and rules_in(replica.text).is_durable
 
 
@@ -191,31 +191,33 @@ def _stop_advice(node: ClusterNode, stop: _Stop, serving: Sequence[ClusterNode])
     return stop.beside_master if has_master else stop.without_master
 
 
-def findings(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
+def findings(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Examine the durable shards for ``doctor``."""
     from cluster.admin.inspection.doctor_diagnostics import Finding, Severity  # noqa: PLC0415 - Only doctor needs them.
 
-    with_bad_disk = {fact.node.node_id for fact in facts if fact.text("durable_failing_files")}
-    serving = [fact.node for fact in facts if _serves(fact.node, fact.text("durable_state"))]
-    ahead = [fact.node for fact in facts if fact.text("durable_stopped") == "ahead"]
-    for fact in facts:
-        if files := fact.text("durable_failing_files"):
-            yield Finding(Severity.ERROR, _disk_problem(fact.node, files), _DISK_ADVICE)
-        if stop := _STOPS.get(fact.text("durable_stopped")):
-            yield Finding(Severity.ERROR, f"{fact.node.address} {stop.meaning}", _stop_advice(fact.node, stop, serving))
+    with_bad_disk = {report.node.node_id for report in reports if report.text("durable_failing_files")}
+    serving = [report.node for report in reports if _serves(report.node, report.text("durable_state"))]
+    ahead = [report.node for report in reports if report.text("durable_stopped") == "ahead"]
+    for report in reports:
+        if files := report.text("durable_failing_files"):
+            yield Finding(Severity.ERROR, _disk_problem(report.node, files), _DISK_ADVICE)
+        if stop := _STOPS.get(report.text("durable_stopped")):
+            yield Finding(
+                Severity.ERROR, f"{report.node.address} {stop.meaning}", _stop_advice(report.node, stop, serving)
+            )
             continue
-        if not fact.node.slots or not fact.text("durable_state"):
+        if not report.node.slots or not report.text("durable_state"):
             continue
-        shard = f"the durable shard of {fact.node.address}"
-        if fact.text("durable_state") == "fail":
-            members, is_elected = fact.text("durable_members").split(","), fact.text("durable_elected") != "no"
-            advice = _majority_advice(fact.node, members, with_bad_disk, serving, ahead, is_elected=is_elected)
+        shard = f"the durable shard of {report.node.address}"
+        if report.text("durable_state") == "fail":
+            members, is_elected = report.text("durable_members").split(","), report.text("durable_elected") != "no"
+            advice = _majority_advice(report.node, members, with_bad_disk, serving, ahead, is_elected=is_elected)
             yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
             continue
-        for node_id in filter(None, fact.text("durable_silent_members").split(",")):
+        for node_id in filter(None, report.text("durable_silent_members").split(",")):
             if node_id not in with_bad_disk:
                 text = f"member {node_id} of {shard} does not answer, but counts for its majority"
-                yield Finding(Severity.WARNING, text, _unresponsive_member_advice(fact.node, node_id))
+                yield Finding(Severity.WARNING, text, _unresponsive_member_advice(report.node, node_id))
 
 
 def _disk_problem(node: ClusterNode, files: str) -> str:

@@ -33,7 +33,7 @@ from cluster.recovery.lost_writes_file import History, digest_of
 from cluster.recovery.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
 
 _BATCH: Final = 500
-_SIGN_OF_LIFE_MS: Final = 1000
+_KEEPALIVE_MS: Final = 1000
 _DEADLINE_MARGIN_MS: Final = 1000
 """An expiry must lie this far ahead, so that it does not pass before EXEC."""
 _OTHER_HISTORY: Final = "the file is from another set, or a failover, restart or move of slots has happened since"
@@ -150,7 +150,7 @@ class Successor:
         return announcements
 
     def _next_command(self, stream: Link) -> Command:
-        if self._context.now_ms() - self._alive_ms >= _SIGN_OF_LIFE_MS:
+        if self._context.now_ms() - self._alive_ms >= _KEEPALIVE_MS:
             self._alive_ms = self._context.now_ms()
             stream.send("REPLCONF", "ACK", 0)  # It prevents repl-timeout, and confirms no write.
         command = stream.receive()

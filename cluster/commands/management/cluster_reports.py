@@ -178,7 +178,7 @@ def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
     server = client.server
     settings, replication = server.settings, server.replication.state
     offset = 0 if has_foreign_data(server) else replication.replica_offset
-    facts: list[object] = [
+    fingerprint: list[object] = [
         state.routing_version,
         state.durable_members,
         settings.cluster_preferred_endpoint_type,
@@ -188,13 +188,13 @@ def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
         (offset, replication.master_repl_offset) if as_shards else offset != 0,
     ]
     for node in state.nodes.values():
-        facts.append(_SHOWN_OF_NODE(node))
-        facts.append(node.repl_offset if as_shards else node.repl_offset != 0)
+        fingerprint.append(_SHOWN_OF_NODE(node))
+        fingerprint.append(node.repl_offset if as_shards else node.repl_offset != 0)
     variant = (as_shards, client.encoder.version, client.uses_tls, client.address.startswith("["))
     kept = server.topologies.get(variant)
-    if kept is None or kept[0] != facts:
+    if kept is None or kept[0] != fingerprint:
         reporter = Reporter.of(client, state)
-        kept = server.topologies[variant] = (facts, reporter.shards() if as_shards else reporter.slots())
+        kept = server.topologies[variant] = (fingerprint, reporter.shards() if as_shards else reporter.slots())
     return kept[1]
 
 

@@ -59,7 +59,7 @@ def replicaof(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR REPLICAOF not allowed while failing over.")
     if is_no_one:
         if replication.state.is_replica:
-            if not replication.state.has_complete_data and not replication.facts.has_keys():
+            if not replication.state.has_complete_data and not replication.server_view.has_keys():
                 server.log.warning(
                     "This replica becomes a master without data, because it has no complete copy of its master's data. "
                     "Its own replicas will delete their data."

@@ -63,15 +63,15 @@ def update_health(ctx: Context) -> None:
         clock.first_evaluated_ms = ctx.now_ms
         # Both delays protect slots that this node owned and that may have a new owner now. A node that starts without
         # knowing any owner of slots cannot have had such slots.
-        clock.is_newborn, clock.may_be_suspected = not voters, bool(voters)
-    is_young = not clock.is_newborn and ctx.age_ms(clock.first_evaluated_ms) < WRITABLE_DELAY_MS
+        clock.started_without_owners, clock.may_be_suspected = not voters, bool(voters)
+    is_young = not clock.started_without_owners and ctx.age_ms(clock.first_evaluated_ms) < WRITABLE_DELAY_MS
     state.size = len(voters)
     if is_master and state.health is ClusterHealth.FAIL and is_young and not _was_surely_not_replaced(ctx, voters):
         return
 
     unreachable = sum(node.is_master and not _is_reachable(ctx, node) for node in _doubtful_owners(ctx))
     in_majority = has_quorum(ctx, voters) and len(voters) - unreachable >= state.quorum
-    if not in_majority and (voters or not clock.is_newborn):
+    if not in_majority and (voters or not clock.started_without_owners):
         clock.among_minority_ms, clock.may_be_suspected = ctx.now_ms, True
     has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE
     clock.may_be_suspected |= not has_right_data or clock.evidence_since_ms != 0
@@ -89,7 +89,7 @@ def trust_configuration(ctx: Context) -> None:
     """Serve at once, without the delays that protect slots with a new owner. The caller knows that there are none."""
     clock = ctx.state.health_clock
     clock.first_evaluated_ms = clock.first_evaluated_ms or ctx.now_ms
-    clock.is_newborn = True
+    clock.started_without_owners = True
     clock.evidence_since_ms = clock.among_minority_ms = clock.unanswered_since_ms = 0
     clock.last_alive_ms = ctx.now_ms  # A stall before this moment does not matter either.
     update_health(ctx)

@@ -84,7 +84,7 @@ class Heartbeats:
         state.pfail_nodes = 0
         nodes = self._nodes_to_check()
         for node in nodes:
-            attempt(ctx.report_exception, self._tend_links, node)
+            attempt(ctx.report_exception, self._maintain_links, node)
         self._ping_in_turn()
         for node in nodes:
             if attempt(ctx.report_exception, self._ping_or_suspect, node):
@@ -228,7 +228,7 @@ class Heartbeats:
         """Return the time of the last PONG of ``node`` that counts: its own ones, if a peer reports it as failing."""
         return node.pong_received_ms if node.fail_reports else self.ctx.state.last_pong_ms(node)
 
-    def _tend_links(self, node: Node) -> None:
+    def _maintain_links(self, node: Node) -> None:
         """Close links with too large a send buffer, end a handshake that timed out, and connect if there is no link."""
         ctx = self.ctx
         self._newest_node_ms = max(self._newest_node_ms, node.created_ms)

@@ -30,8 +30,8 @@ class Client(Session):
         "encryption",
         "fd",
         "held_bytes",
+        "is_polling_paused",
         "is_proxied",
-        "is_set_aside",
         "is_unix",
         "large_value_bytes",
         "parser",
@@ -70,7 +70,7 @@ class Client(Session):
         """True if another node proxies the connection. The addresses are then those of that node's client."""
         self.proxy_node_id = ""
         """The id of that node, if it has named itself."""
-        self.is_set_aside = False
+        self.is_polling_paused = False
         """True while the socket is not polled, because the input has ended and replies are held, or a link waits."""
         self.wants_write = False
         """True while the kernel's send buffer is full, and the socket is registered for writability."""

@@ -267,7 +267,7 @@ class Output:
                 self._reactor.disconnect(client)
 
     def _update_events(self, client: Client) -> None:
-        if not client.is_set_aside:
+        if not client.is_polling_paused:
             self._reactor.poller.modify(client.fd, READ | WRITE if client.wants_write else READ)
 
     def _count_sent(self, client: Client, size: int) -> None:

@@ -102,7 +102,7 @@ class Reactor:
         """The scope that :meth:`wake` cancels. A scope for each sleep would slow down single requests."""
         self._slice_ns = TIME_SLICE_NS
         """The length of the current time slice."""
-        self.tasks_at_work = 0
+        self.busy_tasks = 0
         """The number of other trio tasks that work in many short steps, such as the transfer of a snapshot."""
 
     def _client_ns(self) -> int:
@@ -136,7 +136,7 @@ class Reactor:
             pass  # The descriptor is gone already, or the poller is closed.
 
     def poll_relayed(self, fd: int, events: int, serve: Callable[[], None], close: Callable[[], None]) -> None:
-        """Call ``serve`` when a socket of a relay has one of the events. No events end that. Raises OSError.
+        """Call ``serve`` when a socket of a relay has one of the events. ``events=0`` unregisters it. Raises OSError.
 
         If ``serve`` raises an exception, that bug is logged, and ``close`` is called.
         """
@@ -151,7 +151,7 @@ class Reactor:
 
         A client's request ends the delay early, and the watched socket is read before that request runs.
         """
-        if not self.tasks_at_work and self._delayed_fd < 0:
+        if not self.busy_tasks and self._delayed_fd < 0:
             self.poller.modify(fd, 0)
             self._delayed_fd = fd
 
@@ -182,7 +182,7 @@ class Reactor:
 
     async def _serve(self) -> None:
         time_slices, run_queue = self._time_slices, self._run_queue
-        if time_slices.owes_break:
+        if time_slices.must_yield:
             await time_slices.wait()
         poll, clock_ns = self.poller.poll, clock.SOURCE.monotonic_ns
         poller_fd = self.poller.fileno()
@@ -193,7 +193,7 @@ class Reactor:
         while True:
             if not events and not is_run_queue_next:
                 is_run_queue_next = run_queue.has_clients
-                lingers = self._may_linger and not (self.tasks_at_work or client_limit.limit_bytes or is_run_queue_next)
+                lingers = self._may_linger and not (self.busy_tasks or client_limit.limit_bytes or is_run_queue_next)
                 # The clients in the run queue may be ready too, and must not hide the others.
                 events = poll(LINGER_S if lingers else 0, EVENTS_MAX + len(self) if is_run_queue_next else EVENTS_MAX)
                 self._may_linger = False
@@ -205,7 +205,7 @@ class Reactor:
                 self._is_asleep = True
                 await MACHINE.loop.wait_readable(poller_fd)
                 self._is_asleep = False
-                if time_slices.owes_break:
+                if time_slices.must_yield:
                     await time_slices.wait()
                 slice_began_ns = self._begin_time_slice()
                 continue
@@ -226,7 +226,7 @@ class Reactor:
             if ended_ns - slice_began_ns > self._slice_ns:
                 time_slices.end(ended_ns)
                 await trio.lowlevel.checkpoint()
-                if time_slices.owes_break:
+                if time_slices.must_yield:
                     await time_slices.wait()
                 slice_began_ns = self._begin_time_slice()
 
@@ -247,7 +247,7 @@ class Reactor:
 
     def _begin_time_slice(self) -> int:
         """Begin a sequence of event-loop iterations, after the other trio tasks have run. Return the time."""
-        self._slice_ns = SHORT_TIME_SLICE_NS if self.tasks_at_work else TIME_SLICE_NS
+        self._slice_ns = SHORT_TIME_SLICE_NS if self.busy_tasks else TIME_SLICE_NS
         now_ns = clock.monotonic_ns()
         self._time_slices.begin(now_ns)
         return now_ns
@@ -255,7 +255,7 @@ class Reactor:
     def _serve_urgent(self) -> None:
         """Give the urgent clients a time slice at once.
 
-        After the break, another task may be next with a slow command.
+        If the reactor yielded first, another task could run a slow command before them.
         """
         now_ns = clock.monotonic_ns()
         self._time_slices.end(now_ns)
@@ -421,7 +421,7 @@ class Reactor:
         client, take = self._diverted[fd]
         if mask & WRITE:
             self.output.send_unsent(client)
-        if client.closed or client.is_set_aside or not mask & ~WRITE:
+        if client.closed or client.is_polling_paused or not mask & ~WRITE:
             return 0
         try:
             data = client.sock.recv(DIVERTED_READ_BYTES)
@@ -525,7 +525,7 @@ class Reactor:
 
     def is_idle(self) -> bool:
         """Return whether the reactor only waits for its sockets, and knows of no work for another task."""
-        return self._is_asleep and not (self._flush_requested or self.tasks_at_work or self._time_slices.owes_break)
+        return self._is_asleep and not (self._flush_requested or self.busy_tasks or self._time_slices.must_yield)
 
     def call_and_flush(self, work: Callable[[], bool]) -> bool:
         """Return the result of ``work``, and flush at once if it requests that. That saves a round of trio's loop."""
@@ -560,9 +560,9 @@ class Reactor:
 
     def set_aside(self, client: Client) -> None:
         """Stop polling a client's socket until :meth:`watch_again`."""
-        if not client.is_set_aside and not client.closed:
+        if not client.is_polling_paused and not client.closed:
             self.poller.unregister(client.fd)
-            client.is_set_aside = True
+            client.is_polling_paused = True
 
     def _end_input(self, client: Client) -> None:
         """Disconnect a client that has closed its sending side, but only after its held replies.
@@ -576,14 +576,14 @@ class Reactor:
                 self.poller.modify(client.fd, WRITE)
         elif not client.held_bytes:
             self.disconnect(client)
-        elif not client.is_set_aside:
+        elif not client.is_polling_paused:
             self.poller.unregister(client.fd)  # The end of the input would be reported again and again.
-            client.is_set_aside = client.close_after_reply = True
+            client.is_polling_paused = client.close_after_reply = True
             self._server.sessions.cancel_wait(client)
 
     def watch_again(self, client: Client) -> None:
         """Poll the socket of a client that was set aside."""
-        client.is_set_aside = False
+        client.is_polling_paused = False
         self.poller.register(client.fd, READ | WRITE if client.wants_write else READ)
 
     def disconnect(self, client: Client) -> None:

@@ -39,7 +39,7 @@ class TimeSlices:
         """The end of the current time slice; NEVER_NS between slices."""
         self.is_over = False
         """True once the time slice is used up. It is set by code that has to read the clock anyway."""
-        self.owes_break = False
+        self.must_yield = False
         self.query_slice_ms = 5
         """The time after which a search query yields to other clients (search/long_queries.py)."""
         self._order = trio.StrictFIFOLock()
@@ -47,12 +47,12 @@ class TimeSlices:
     def begin(self, now_ns: int) -> None:
         """Begin a time slice. It expires at once if a break is due, so a task calls :meth:`wait` first."""
         self.ends_ns = now_ns + WORK_NS
-        self.is_over = self.owes_break
+        self.is_over = self.must_yield
 
     def end(self, now_ns: int) -> None:
         """End the current time slice."""
         if now_ns > self.ends_ns:
-            self.owes_break = True
+            self.must_yield = True
         self.ends_ns = NEVER_NS
         self.is_over = False
 
@@ -68,11 +68,11 @@ class TimeSlices:
     async def _take_break(self) -> bool:
         """Wait for the tasks that are ahead, then take a break if one is still due. Return whether it was."""
         async with self._order:
-            was_owed = self.owes_break
+            was_owed = self.must_yield
             if was_owed:
                 for _ in range(BREAK_ROUNDS):
                     await trio.lowlevel.checkpoint()
-                self.owes_break = False
+                self.must_yield = False
         return was_owed
 
     def run_at_once(self, work: Callable[[], None]) -> None:

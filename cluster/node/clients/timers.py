@@ -89,7 +89,7 @@ class Timers:
             elif wait_ms > 0:
                 with trio.move_on_after(wait_ms / 1000):
                     await self._changed.wait()
-            if self._time_slices.owes_break:
+            if self._time_slices.must_yield:
                 await self._time_slices.wait()
             now_ns = clock.monotonic_ns()
             self._time_slices.begin(now_ns)

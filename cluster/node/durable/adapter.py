@@ -113,7 +113,7 @@ class DurableMode(ShardHooks):
         replication = self._server.replication
         is_occupied = self._server.loader.is_loading or self.engine.shard.ctx.state.is_in_command
         if replication.state.is_replica and not is_occupied:
-            self.engine.stream_watchdog.tend(
+            self.engine.stream_watchdog.tick(
                 clock.monotonic_ms(), is_retransmitting=replication.is_link_retransmitting()
             )
             replication.perform(replication.engine.take())

@@ -93,7 +93,7 @@ class HeldOutput:
             if client.closed:
                 continue
             client.out.append(data)
-            if client.is_set_aside:
+            if client.is_polling_paused:
                 reactor.watch_again(client)
         return ready
 

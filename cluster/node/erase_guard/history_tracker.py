@@ -109,8 +109,8 @@ class HistoryTracker:
             return
         # The heartbeats of a durable shard move the offset all the time, but its members all know the last write.
         offset = stream.last_write.offset if stream.rules.is_durable else stream.master_repl_offset
-        facts = (aof.directory.manifest.base, aof.current_size, stream.replid, offset)
-        if facts == self._recorded or not (repl_history := str(self.present())):
+        fingerprint = (aof.directory.manifest.base, aof.current_size, stream.replid, offset)
+        if fingerprint == self._recorded or not (repl_history := str(self.present())):
             return
         with contextlib.suppress(OSError):
             text = f"{self._base_mark()} {self._aof_bytes()} {repl_history}".encode()
@@ -119,7 +119,7 @@ class HistoryTracker:
                 MACHINE.files.pwrite(descriptor, b"%08x %b\n" % (zlib.crc32(text), text), 0)
             finally:
                 MACHINE.files.close(descriptor)
-            self._recorded = facts
+            self._recorded = fingerprint
 
     def _is_in_a_command(self) -> bool:
         return self._server.loader.is_loading or self._server.scripting.is_busy

@@ -134,7 +134,7 @@ class CommandChecks:
         if not conditions.is_ordinary and server.sharing is not None and server.sharing.holds(client, row, argv):
             return self._postpone(client, argv)
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
-            return self._admit_guest(client, row, argv)
+            return self._admit_anonymous(client, row, argv)
         if transaction is not None and flags & Flag.NO_MULTI:
             raise self._rejected(row, server.settings.compat_mode.not_in_transaction.replace(b"{name}", row.name))
         if not client.user.is_unrestricted:
@@ -195,10 +195,10 @@ class CommandChecks:
                 raise self._rejected(row, refusal.message) from None
         return True
 
-    def _admit_guest(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+    def _admit_anonymous(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Refuse an unauthenticated client, unless it may use the plain port as a Sentinel."""
         plain = self._server.plain if client.is_plain else None
-        refusal = errors.NOAUTH if plain is None else plain.sentinel.refusal_of_guest(client, row, argv)
+        refusal = errors.NOAUTH if plain is None else plain.sentinel.refusal_for_anonymous(client, row, argv)
         if refusal is not None:
             raise self._rejected(row, refusal)
         self._check_state(client, row, row.flags)

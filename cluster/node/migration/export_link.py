@@ -226,7 +226,7 @@ class _Connection:
             self._end(lost=f"Can't begin the snapshot: fork: {text_of(problem)}")
             return
         child = self.snapshot.child
-        server.reactor.tasks_at_work += 1
+        server.reactor.busy_tasks += 1
         server.nursery.start_soon(self._collect, child)
         self._wait.cancel()
         server.saving.saver.count_fork(child)
@@ -416,7 +416,7 @@ class _Connection:
     def _drop_snapshot(self) -> None:
         snapshot, self.snapshot = self.snapshot, None
         if snapshot is not None:
-            self._server.reactor.tasks_at_work -= 1
+            self._server.reactor.busy_tasks -= 1
             snapshot.close()
 
     def _release(self) -> None:

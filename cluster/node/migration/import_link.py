@@ -177,14 +177,14 @@ class _Connection:
             return
         elif self._catch_up():
             server.reactor.set_aside(self._client)
-            server.reactor.tasks_at_work += 1  # The reactor must not linger meanwhile.
+            server.reactor.busy_tasks += 1  # The reactor must not linger meanwhile.
             server.reactor.call_soon(self._continue)
         else:
             self._read_again()
         self._wake()
 
     def _continue(self) -> None:
-        self._server.reactor.tasks_at_work -= 1
+        self._server.reactor.busy_tasks -= 1
         self._work()
 
     def _catch_up(self) -> bool:
@@ -214,7 +214,7 @@ class _Connection:
             return False
 
     def _read_again(self) -> None:
-        if self._client.is_set_aside and not self._client.closed:
+        if self._client.is_polling_paused and not self._client.closed:
             self._server.reactor.watch_again(self._client)
 
     def _must_wait(self) -> bool:

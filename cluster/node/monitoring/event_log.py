@@ -75,8 +75,8 @@ class EventLog:
         for event in attempt(self._server.report_exception, self._observer.look, clock.monotonic_ms()) or ():
             if event.is_account:
                 self.promotions[event.cause] += 1
-                facts = "; ".join(f"{label}: {text}" for label, text in wording.details(event).items())
-                self._server.log.warning(_escaped(f"Failover: {wording.headline(event)}; {facts}."))
+                details = "; ".join(f"{label}: {text}" for label, text in wording.details(event).items())
+                self._server.log.warning(_escaped(f"Failover: {wording.headline(event)}; {details}."))
             else:
                 self._server.log.notice(_escaped(f"Failover: {wording.sighting(event)}."))
         if self.journal.revision != self._written_revision:

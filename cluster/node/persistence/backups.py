@@ -224,7 +224,7 @@ class _Backup:
     async def _answer(self, blocked: BlockedState) -> None:
         assert self._socket is not None
         server, client = self._server, self._client
-        server.reactor.tasks_at_work += 1
+        server.reactor.busy_tasks += 1
         try:
             while client.blocked is blocked:
                 if (reply := self._next_reply()) is not None:
@@ -237,7 +237,7 @@ class _Backup:
             server.report_exception()
             server.sessions.close(client)
         finally:
-            server.reactor.tasks_at_work -= 1
+            server.reactor.busy_tasks -= 1
 
     def _deadline_ms(self) -> int:
         return self._asked_ms + self._server.settings.repl_timeout * 1000

@@ -58,7 +58,7 @@ class SnapshotSender:
         server = self._server
         mark = MACHINE.process.random_bytes(20).hex().encode()
         header_sent = all_gone = False
-        server.reactor.tasks_at_work += 1
+        server.reactor.busy_tasks += 1
         try:
             while True:
                 await MACHINE.loop.wait_readable(child.data_fd)
@@ -97,7 +97,7 @@ class SnapshotSender:
             ended = self._saving.saver.poll()
             success = ended is not None and ended[1].success
             self._saving.is_relaying = False
-            server.reactor.tasks_at_work -= 1
+            server.reactor.busy_tasks -= 1
         if success:
             for replica in replicas:
                 if replica in server.replication.feed.replicas:
@@ -151,11 +151,11 @@ class SnapshotSender:
         return True
 
     async def _send_file(self, replica: Replica, file: BinaryIO, size: int) -> None:
-        self._server.reactor.tasks_at_work += 1
+        self._server.reactor.busy_tasks += 1
         try:
             await self._send_whole_file(replica, file, size)
         finally:
-            self._server.reactor.tasks_at_work -= 1
+            self._server.reactor.busy_tasks -= 1
 
     async def _send_whole_file(self, replica: Replica, file: BinaryIO, left: int) -> None:
         server = self._server

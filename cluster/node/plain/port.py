@@ -133,8 +133,8 @@ class PlainPort:
 
     def info(self, client: Session, wanted: set[bytes]) -> bytes:
         """Return the text of INFO for a plain client."""
-        if self.sentinel.is_guest(client):
-            return self.sentinel.info_of_guest(client, wanted)
+        if self.sentinel.is_anonymous(client):
+            return self.sentinel.info_for_anonymous(client, wanted)
         return info_text(self._server, wanted, partial(plain_field, client))
 
     def port_of_replica(self, host: str, port: int) -> int:

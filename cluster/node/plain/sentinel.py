@@ -36,15 +36,15 @@ _OF_GUESTS: Final = frozenset(
 
 
 class SentinelEmulation:
-    """The Sentinel that clients see on the plain port of one server. A guest is a plain client without a login."""
+    """The Sentinel that clients see on the plain port of one server. Anonymous clients have not authenticated."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self.addresses = Addresses(server)
         self.command = SentinelAnswers(server, self.addresses).command
 
-    def refusal_of_guest(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
-        """Return the error for a request of a guest, None if cluster-plain-open-sentinel allows the request."""
+    def refusal_for_anonymous(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
+        """Return the error for an anonymous request, None if cluster-plain-open-sentinel allows the request."""
         is_open = self._server.settings.cluster_plain_open_sentinel
         if row.name in (b"subscribe", b"psubscribe"):
             held = client.subscriptions
@@ -58,12 +58,12 @@ class SentinelEmulation:
             return None if is_open else NEEDS_LOGIN
         return None if is_open and row.name in _OF_GUESTS else errors.NOAUTH
 
-    def is_guest(self, client: Session) -> bool:
+    def is_anonymous(self, client: Session) -> bool:
         """Return whether a client uses the plain port without the login that it needs for data."""
         return client.is_plain and not client.authenticated and not self._server.acl.default.needs_no_password
 
-    def info_of_guest(self, client: Session, wanted: set[bytes]) -> bytes:
-        """Return the text of INFO for a guest. It tells no more than HELLO and SENTINEL MASTERS."""
+    def info_for_anonymous(self, client: Session, wanted: set[bytes]) -> bytes:
+        """Return the text of INFO for an anonymous client. It tells no more than HELLO and SENTINEL MASTERS."""
         settings, cluster = self._server.settings, self._server.cluster
         assert cluster is not None
         master = cluster.owners[0] or cluster.myself
@@ -82,8 +82,8 @@ class SentinelEmulation:
         return encode_text("\r\n".join("\r\n".join([f"# {title}", *sections[title], ""]) for title in shown))
 
     def role(self, client: Session) -> bytes | None:
-        """Return the reply to ROLE for a guest, or for a client that is shown a replica. Otherwise return None."""
-        if self.is_guest(client):
+        """Return the reply to ROLE for an anonymous client, or one that is shown a replica; otherwise None."""
+        if self.is_anonymous(client):
             return array([bulk(b"sentinel"), bulk_array([encode_text(self._server.settings.cluster_plain_name)])])
         if not client.is_shown_replica():
             return None

@@ -231,11 +231,11 @@ class ReplicaLink:
         if sock is None:
             return
         self._socket = sock
-        self._server.reactor.tasks_at_work += 1
+        self._server.reactor.busy_tasks += 1
         try:
             await self._synchronize(sock)
         finally:
-            self._server.reactor.tasks_at_work -= 1
+            self._server.reactor.busy_tasks -= 1
 
     async def _synchronize(self, sock: socket.socket) -> None:
         """Ask for the data set and follow the stream, until the link ends."""
@@ -420,11 +420,11 @@ class ReplicaLink:
         reactor = self._server.reactor
         self._needs_task = trio.Event()
         reactor.watch(sock.fileno(), self._read_stream)
-        reactor.tasks_at_work -= 1
+        reactor.busy_tasks -= 1
         try:
             await self._needs_task.wait()
         finally:
-            reactor.tasks_at_work += 1
+            reactor.busy_tasks += 1
             reactor.unwatch(sock.fileno())
 
     def _wake_task(self) -> None:
@@ -520,7 +520,7 @@ class ReplicaLink:
 
     async def _apply_in_time_slice(self) -> bool:
         time_slices = self._server.time_slices
-        if time_slices.owes_break:
+        if time_slices.must_yield:
             await time_slices.wait()
         time_slices.begin(clock.monotonic_ns())
         try:

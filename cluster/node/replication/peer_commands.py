@@ -116,11 +116,11 @@ class PeerConnection:
         self._socket.close()
 
     def __enter__(self) -> Self:
-        self._server.reactor.tasks_at_work += 1
+        self._server.reactor.busy_tasks += 1
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._server.reactor.tasks_at_work -= 1
+        self._server.reactor.busy_tasks -= 1
         self._socket.close()

@@ -57,7 +57,7 @@ def _hold_of(thread: ApplicationThread, lock: object) -> Hold | None:
 def _is_really_free(thread: ApplicationThread, lock: object, blocks: bool) -> bool:
     """Return whether no real thread holds a lock, perhaps after a real wait."""
     acquire, release = _REAL[_RLOCK if isinstance(lock, _RLOCK) else _thread.LockType]
-    if acquire(lock, False) or (blocks and acquire(lock, True, scheduling.LOOK_S * scheduling.LOOKS_MAX)):
+    if acquire(lock, False) or (blocks and acquire(lock, True, scheduling.WATCHDOG_S * scheduling.WATCHDOG_CHECKS_MAX)):
         release(lock)
         return True
     if blocks:
@@ -80,14 +80,14 @@ def _take(thread: ApplicationThread, lock: object, seconds: float | None, scope:
         return thread.wait(lambda: thread not in waiting, seconds)
     except BaseException:
         if thread not in waiting:
-            _pass_on(thread, lock, scope)
+            _hand_off(thread, lock, scope)
         raise
     finally:
         if thread in waiting:
             waiting.remove(thread)
 
 
-def _pass_on(thread: ApplicationThread, lock: object, scope: ApplicationProcess | None) -> None:
+def _hand_off(thread: ApplicationThread, lock: object, scope: ApplicationProcess | None) -> None:
     holds = thread.run.holds.get(lock, {})
     if (hold := holds.get(scope)) is None:
         return
@@ -114,9 +114,9 @@ def _acquire(thread: ApplicationThread, lock: object, blocking: bool = True, tim
 def _release(thread: ApplicationThread, lock: object, *_failure: object) -> None:
     holds = thread.run.holds.get(lock, {})
     if thread.process in holds:
-        _pass_on(thread, lock, thread.process)
+        _hand_off(thread, lock, thread.process)
     elif others := [scope for scope in holds if scope is None or scope.is_alive]:
-        _pass_on(thread, lock, others[0])
+        _hand_off(thread, lock, others[0])
     elif thread.process.is_alive:
         _REAL[_thread.LockType][1](lock)
 
@@ -132,7 +132,7 @@ def _release_once(thread: ApplicationThread, lock: object, *_failure: object) ->
     if (hold := _hold_of(thread, lock)) is not None and hold.thread is thread:
         hold.count -= 1
         if not hold.count:
-            _pass_on(thread, lock, thread.process)
+            _hand_off(thread, lock, thread.process)
     elif thread.process.is_alive:
         _REAL[_RLOCK][1](lock)
 
@@ -144,7 +144,7 @@ def _count_of(thread: ApplicationThread, lock: object) -> int:
 
 def _release_all(thread: ApplicationThread, lock: object) -> int:
     count = _count_of(thread, lock)
-    _pass_on(thread, lock, thread.process)
+    _hand_off(thread, lock, thread.process)
     return count
 
 
@@ -159,7 +159,7 @@ def _is_locked(thread: ApplicationThread, real: Callable[[object], bool], lock: 
 
 
 class _MethodOfLock:
-    """A method that a ``Condition`` has from its lock. One from before the run has kept the real method."""
+    """A method that a ``Condition`` has from its lock. A condition created before the run has cached the real one."""
 
     def __init__(self, name: str, default: Any) -> None:
         self._name, self._default = name, default
@@ -183,9 +183,9 @@ def _get(
     end_s = None if timeout is None else thread.host.monotonic_s() + timeout
     thread.count_call()
     while block and items.empty():
-        bell = thread.run.empty_queues.setdefault(items, Descriptor())
+        event = thread.run.empty_queues.setdefault(items, Descriptor())
         rest_s = None if end_s is None else end_s - thread.host.monotonic_s()
-        block = thread.wait(lambda bell=bell: thread.run.empty_queues.get(items) is not bell, rest_s, [bell])  # type: ignore[misc]
+        block = thread.wait(lambda event=event: thread.run.empty_queues.get(items) is not event, rest_s, [event])  # type: ignore[misc]
     return _REAL_GET(items, False)
 
 
@@ -193,8 +193,8 @@ def _put(
     thread: ApplicationThread, real: Callable[..., None], items: object, *words: object, **options: object
 ) -> None:
     real(items, *words, **options)
-    if (bell := thread.run.empty_queues.pop(items, None)) is not None:
-        wakers = list(bell.watchers.values())
+    if (event := thread.run.empty_queues.pop(items, None)) is not None:
+        wakers = list(event.watchers.values())
         thread.process.rng.shuffle(wakers)
         for wake in wakers:
             wake()

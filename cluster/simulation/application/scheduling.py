@@ -32,8 +32,8 @@ CALLS_PER_MS: Final = 200
 """A thread that calls the system so often has used a millisecond. Otherwise its loop would stop the time."""
 KILLS_MAX: Final = 200
 """A thread that catches ``Killed`` so often stays where it is for good."""
-LOOK_S = 1.0
-LOOKS_MAX: Final = 30
+WATCHDOG_S = 1.0
+WATCHDOG_CHECKS_MAX: Final = 30
 """The real time between checks of a thread that does not yield, and the number of checks after which the run fails."""
 _THREADS: Final[dict[int, ApplicationThread]] = {}
 _Result = TypeVar("_Result")
@@ -240,7 +240,7 @@ class SpawnedThread(ApplicationThread):
         try:
             self._await_end_of_turn()
         except BaseException:
-            if acquire(self._end_of_turn, True, LOOK_S):  # After Ctrl-C, the thread still runs until it yields.
+            if acquire(self._end_of_turn, True, WATCHDOG_S):  # After Ctrl-C, the thread still runs until it yields.
                 self.is_active = False
                 self._bury_if_ended()
             else:
@@ -251,10 +251,11 @@ class SpawnedThread(ApplicationThread):
 
     def _await_end_of_turn(self) -> None:
         looks = 0
-        while not acquire(self._end_of_turn, True, LOOK_S):
+        while not acquire(self._end_of_turn, True, WATCHDOG_S):
             looks = 0 if code_locations.is_in_debugger(self.ident) else looks + 1
-            if looks >= LOOKS_MAX:
-                text = f"{self.host} has run for {looks * LOOK_S:g} real seconds without a call of the simulated system"
+            if looks >= WATCHDOG_CHECKS_MAX:
+                text = f"{self.host} has run for {looks * WATCHDOG_S:g} real seconds "
+                text += "without a call of the simulated system"
                 causes = "It waits for something real, such as a lock in C, or it loops"
                 refusal = CannotSimulate(f"{text}. {causes}\n{code_locations.of_thread(self.ident)}")
                 self.run.failure = self.run.failure or refusal

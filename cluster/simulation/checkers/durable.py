@@ -100,14 +100,17 @@ class DurableElections(Rule):
         body, voter = message.body, message.header.sender
         if not isinstance(body, Module) or (body.module_id, body.type) != (MODULE_ID, 0):
             return
-        note = decode_shard_message(body.payload)
-        if note.kind not in (Kind.VOTE, Kind.REQUEST):
+        shard_message = decode_shard_message(body.payload)
+        if shard_message.kind not in (Kind.VOTE, Kind.REQUEST):
             return
-        chosen = _id_of(target, known_to=node) if note.kind is Kind.VOTE else voter
-        if self._votes.setdefault((Term(note.shard_config.shard_id, note.term), voter), chosen) != chosen:
-            self.world.fail(f"{node} votes twice in term {note.term}")
-        if not _has_saved_vote(node, note.term, chosen):
-            self.world.fail(f"{node} votes in term {note.term} before that is on disk")
+        chosen = _id_of(target, known_to=node) if shard_message.kind is Kind.VOTE else voter
+        if (
+            self._votes.setdefault((Term(shard_message.shard_config.shard_id, shard_message.term), voter), chosen)
+            != chosen
+        ):
+            self.world.fail(f"{node} votes twice in term {shard_message.term}")
+        if not _has_saved_vote(node, shard_message.term, chosen):
+            self.world.fail(f"{node} votes in term {shard_message.term} before that is on disk")
 
     # -- streams ----------------------------------------------------------------------------------------
 

@@ -135,10 +135,10 @@ class Syncs(Rule):
             if self._keeps_log(node):
                 self._check_names(node)
             return
-        facts = aof.position, aof.buffer_bytes, aof.directory.manifest, aof.state
+        fingerprint = aof.position, aof.buffer_bytes, aof.directory.manifest, aof.state
         if not self._keeps_log(node):
             watch.unsynced.clear()
-        elif facts != watch.checked or (watch.unsynced and aof.has_synced(watch.unsynced[0].position)):
+        elif fingerprint != watch.checked or (watch.unsynced and aof.has_synced(watch.unsynced[0].position)):
             self._check_log(node, watch.unsynced)
         has_new_snapshot = watch.snapshot != saver.file_on_disk
         # A later save or a full sync may have replaced the file, and guarantees nothing yet.
@@ -146,7 +146,7 @@ class Syncs(Rule):
         if has_new_snapshot and not may_be_replaced:
             self._check_snapshot(node)
         self._check_time(node, watch)
-        watch.checked, watch.snapshot, watch.was_busy = facts, saver.file_on_disk, False
+        watch.checked, watch.snapshot, watch.was_busy = fingerprint, saver.file_on_disk, False
 
     def on_log(self, node: Node, text: str) -> None:
         if text == HAS_COPY and node.settings.repl_diskless_load == "disabled":

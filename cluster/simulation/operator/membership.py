@@ -34,25 +34,25 @@ def _knowers(nodes: list[Node], node_id: str) -> list[Node]:
 
 
 class Change(Job):
-    """A job in which nodes (``guests``) join or leave.
+    """A job in which nodes (``changing``) join or leave.
 
     A failed run can leave them halfway, so convergence does not depend on them.
     """
 
-    def __init__(self, world: World, *guests: Node) -> None:
+    def __init__(self, world: World, *changing: Node) -> None:
         super().__init__(world)
-        self._guests = [node for node in guests if node not in world.away]
+        self._changing = [node for node in changing if node not in world.away]
         self._is_recovering = False
 
     def recover(self) -> None:
         self.world.end_faults()
         self._is_recovering = True
-        self._sort_guests()
+        self._update_away()
         self.world.heal()
         self._is_recovering = False
-        self._sort_guests()
+        self._update_away()
         end_ms = self.world.now_ms + self.world.patience_ms
-        while any(map(self._is_joining, self._guests)) and self.world.now_ms < end_ms:
+        while any(map(self._is_joining, self._changing)) and self.world.now_ms < end_ms:
             self.world.run(POLL_MS)
 
     def _is_joining(self, node: Node) -> bool:
@@ -60,14 +60,14 @@ class Change(Job):
         is_up = node in self.world.present and node.is_ready and len(node.state.nodes) > 1
         return is_up and bool(_knowers(self.world.present, node.node_id)) and None in node.state.owners
 
-    def _sort_guests(self) -> None:
+    def _update_away(self) -> None:
         """Treat joining and leaving nodes without slots as absent while the cluster recovers."""
         world = self.world
-        halfway = [node for node in self._guests if self._is_recovering and node in world.nodes]
-        world.away[:] = [node for node in world.away if node not in self._guests]
+        halfway = [node for node in self._changing if self._is_recovering and node in world.nodes]
+        world.away[:] = [node for node in world.away if node not in self._changing]
         world.away += [node for node in halfway if not _has_slots(node)]
         if self._is_recovering:
-            world.scheduler.after(POLL_MS, lambda: self._sort_guests() if self._is_recovering else None)
+            world.scheduler.after(POLL_MS, lambda: self._update_away() if self._is_recovering else None)
 
 
 class Join(Change):
@@ -199,16 +199,16 @@ class Shrink(Change):
     def words(self) -> Words:
         return "shrink", self.contact(*self._leaving), *(node.name for node in self._leaving)
 
-    def _sort_guests(self) -> None:
+    def _update_away(self) -> None:
         """Count only the nodes that are reset as away. A leaving replica may have to take over."""
         world = self.world
         outside = [node for node in self._leaving if node.has_started and len(node.state.nodes) == 1]
         world.away[:] = [node for node in world.away if node not in self._leaving] + outside
         if self._is_recovering:
-            world.scheduler.after(POLL_MS, lambda: self._sort_guests() if self._is_recovering else None)
+            world.scheduler.after(POLL_MS, lambda: self._update_away() if self._is_recovering else None)
 
     def ended(self, *, has_succeeded: bool) -> None:
-        self._sort_guests()
+        self._update_away()
 
     def missing(self, nodes: list[Node]) -> str:
         known = [node for node in self._leaving if _knowers(nodes, node.node_id)]

@@ -122,10 +122,18 @@ def _describe_module(body: Module) -> tuple[Kind, str, str]:
     if body.module_id != shard.MODULE_ID:
         return Kind.MESSAGE, f"MODULE: {_MODULES.get(body.module_id, 'unknown')}", ""
     try:
-        note = records.decode_shard_message(body.payload)
+        shard_message = records.decode_shard_message(body.payload)
     except ValueError:
         return Kind.MESSAGE, "MODULE: durable shard", ""
-    position = f"{note.position[0]}:{note.position[1]}"
-    label = "SUPPORT" if note.kind is records.Kind.PRE_VOTE_RESPONSE else note.kind.name
-    text = f"POLL, data at {position}" if note.kind is records.Kind.PRE_VOTE else f"{label}, term {note.term}"
-    return Kind.MESSAGE, text, f"{_NOTES.get(note.kind, '')} The sender's data is at {position} (term:mark).".strip()
+    position = f"{shard_message.position[0]}:{shard_message.position[1]}"
+    label = "SUPPORT" if shard_message.kind is records.Kind.PRE_VOTE_RESPONSE else shard_message.kind.name
+    text = (
+        f"POLL, data at {position}"
+        if shard_message.kind is records.Kind.PRE_VOTE
+        else f"{label}, term {shard_message.term}"
+    )
+    return (
+        Kind.MESSAGE,
+        text,
+        f"{_NOTES.get(shard_message.kind, '')} The sender's data is at {position} (term:mark).".strip(),
+    )

@@ -124,7 +124,7 @@ class Conversation:
         if is_open:
             return None
         if self._is_passed_on:
-            request.front = recording.take_front(request)
+            request.front = recording.take_original(request)
         return request
 
     def _gets_reply(self, words: list[bytes]) -> bool:
@@ -159,7 +159,7 @@ class Conversation:
         request.arrived_ms, node = now_ms, self._node
         if self._server_end.address[1] == node.settings.cluster_plain_port and not node.is_master:
             request.is_front = True
-            self._recording.fronts[node.name].append(request)
+            self._recording.unproxied[node.name].append(request)
         else:
             self._recording.versions.arrived(request, self._server_end)
 

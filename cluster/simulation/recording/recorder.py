@@ -28,7 +28,7 @@ from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World
 
 _PREFIXES: Final = {"STEP": Kind.STEP, "FAILURE": Kind.FAILURE}
-_FRONTS_MAX: Final = 1000
+_UNPROXIED_MAX: Final = 1000
 
 
 @attrs.define
@@ -53,7 +53,7 @@ class Recording:
         self.lanes, self.faults, self.versions = Lanes(self.events), Faults(world), Versions(self)
         self.told: dict[tuple[str, str], Told] = {}
         """The last gossip from each node to each other one."""
-        self.fronts: dict[str, deque[Request]] = defaultdict(lambda: deque(maxlen=_FRONTS_MAX))
+        self.unproxied: dict[str, deque[Request]] = defaultdict(lambda: deque(maxlen=_UNPROXIED_MAX))
         """The requests that each replica has got on its plain port, and has not passed on."""
         self._directions: dict[Endpoint, Direction] = {}
         self._open_conversations: list[Conversation] = []
@@ -179,10 +179,10 @@ class Recording:
         self.events.append(request)
         self.requests.append(request)
 
-    def take_front(self, passed_on: Request) -> Request | None:
+    def take_original(self, passed_on: Request) -> Request | None:
         """Return the client request that a replica is proxying, or None for a request of the replica itself."""
-        fronts = self.fronts[passed_on.lane]
-        front = next((each for each in reversed(fronts) if each.digest == passed_on.digest), None)
-        if front is not None:
-            fronts.remove(front)
-        return front
+        unproxied = self.unproxied[passed_on.lane]
+        original = next((each for each in reversed(unproxied) if each.digest == passed_on.digest), None)
+        if original is not None:
+            unproxied.remove(original)
+        return original

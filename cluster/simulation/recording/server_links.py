@@ -1,4 +1,4 @@
-"""The data between two servers or Sentinels as events: the replication stream, moves, and the Sentinels' questions."""
+"""The data between two servers or Sentinels as events: the replication stream, migrations, and Sentinel queries."""
 
 from __future__ import annotations
 

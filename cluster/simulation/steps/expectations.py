@@ -18,7 +18,7 @@ FACTS: Final[dict[str, Callable[[Node], object]]] = {
     "durable": lambda node: node.is_durable,
     "leading": lambda node: node.leads,
     "admitting": lambda node: node.admits_clients(),
-    "resigned": lambda node: node.shard.has_resigned,
+    "resigned": lambda node: node.shard.is_stepping_down,
     "in-first-term": lambda node: node.shard.term == 1,
     "switched-on": lambda node: node.settings.durable_writes != "no",
     "empty": lambda node: not node.key_count,

@@ -24,7 +24,7 @@ _LAST_TURN_S: Final = 5
 """The real time for which an interrupt waits for the running thread to yield."""
 acquire: Final = _thread.LockType.acquire
 release: Final = _thread.LockType.release
-"""The real methods of a lock. While an application runs, the type has others."""
+"""The real methods of a lock. While an application runs, they are monkey-patched."""
 
 
 class Killed(BaseException):
@@ -70,9 +70,9 @@ class BaseThread(abc.ABC):
         self._alarm_ms = at_ms
         if at_ms != NEVER_MS and at_ms not in self._planned_ms:
             self._planned_ms.add(at_ms)
-            self._scheduler.after(at_ms - self._scheduler.now_ms, self._ring)
+            self._scheduler.after(at_ms - self._scheduler.now_ms, self._on_alarm)
 
-    def _ring(self) -> None:
+    def _on_alarm(self) -> None:
         self._planned_ms.discard(self._scheduler.now_ms)
         if self._alarm_ms <= self._scheduler.now_ms:
             self.resume()

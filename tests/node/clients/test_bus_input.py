@@ -89,7 +89,7 @@ def test_lingering_delays_no_client(still_time: FakeClock) -> None:
 
 def test_lingering_delays_no_task_at_work(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
-        bench.server.reactor.tasks_at_work += 1
+        bench.server.reactor.busy_tasks += 1
         assert batches_of_second_call(bench, still_time) == 1
 
 

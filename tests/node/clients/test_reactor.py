@@ -552,7 +552,7 @@ def test_the_reactor_waits_shortly_for_the_next_request(bench: ServerHarness, *,
     poller = _RecordingPoller(new_poller())
     reactor.poller = poller
     client = bench.connect()
-    reactor.tasks_at_work += another_task_works
+    reactor.busy_tasks += another_task_works
 
     async def serve_two_requests() -> None:
         async with trio.open_nursery() as nursery:

@@ -65,15 +65,15 @@ def test_old_lines_take_the_new_values(in_directory: Path) -> None:
 
 
 @pytest.mark.parametrize("earlier", ["", "search-default-dialect 3\n"])
-@pytest.mark.parametrize("compat_mode", [1, 4])
-def test_a_new_value_outlasts_an_argument_of_loadmodule(in_directory: Path, earlier: str, compat_mode: int) -> None:
+@pytest.mark.parametrize("dialect", [1, 4])
+def test_a_new_value_outlasts_an_argument_of_loadmodule(in_directory: Path, earlier: str, dialect: int) -> None:
     path = in_directory / "x.conf"
     config = configured(path, earlier + "loadmodule redisearch.so DEFAULT_DIALECT 2\n")
-    config.set([(b"search-default-dialect", b"%d" % compat_mode)])
+    config.set([(b"search-default-dialect", b"%d" % dialect)])
 
     config.rewrite()
 
-    assert configured(path, path.read_text()).settings.search_default_dialect == compat_mode
+    assert configured(path, path.read_text()).settings.search_default_dialect == dialect
 
 
 def test_a_directive_that_redis_does_not_know_is_written_only_if_it_is_needed(in_directory: Path) -> None:

@@ -105,7 +105,7 @@ async def _source(settings: dict[str, Any]) -> AsyncIterator[Source]:
                 source.target.close()
         # The nursery has ended by itself: no task and no child is left.
         assert not source.links.buffer_bytes
-        assert not bench.server.reactor.tasks_at_work
+        assert not bench.server.reactor.busy_tasks
         assert not bench.server.keyspace.collects_effects
 
 

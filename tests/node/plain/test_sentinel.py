@@ -95,39 +95,39 @@ def test_the_directive_opens_only_the_sentinel(
     started: tuple[OurNode, int], admin: RawConnection, connect: Connect
 ) -> None:
     admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
-    guest = connect()
-    assert guest.call("HELLO", 3, "SETNAME", "app")[b"proto"] == 3
-    assert (guest.call("PING"), guest.call(*ASK)[1]) == (b"PONG", b"6379")
+    anonymous = connect()
+    assert anonymous.call("HELLO", 3, "SETNAME", "app")[b"proto"] == 3
+    assert (anonymous.call("PING"), anonymous.call(*ASK)[1]) == (b"PONG", b"6379")
     for request in ("GET k", "MULTI", "CLIENT LIST", "PUBLISH +switch-master x", "SUBSCRIBE news", "PSUBSCRIBE news*"):
-        assert str(guest.ask(*request.split())) == "NOAUTH Authentication required."
+        assert str(anonymous.ask(*request.split())) == "NOAUTH Authentication required."
     with started[0].raw() as other:
         assert str(other.ask("PING")) == "NOAUTH Authentication required."
         assert str(other.ask("HELLO", 3)).endswith("at the same time")
 
 
-def test_a_guest_hears_no_published_message_even_after_a_login(admin: RawConnection, connect: Connect) -> None:
+def test_an_anonymous_subscription_gets_no_message_after_auth(admin: RawConnection, connect: Connect) -> None:
     admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
     admin.call("ACL", "SETUSER", "deaf", "on", ">word", "+@all", "resetchannels", "&own")
-    guest = connect()
-    guest.call("HELLO", 3)
-    assert guest.call("PSUBSCRIBE", "*") == [b"psubscribe", b"*", 1]
+    anonymous = connect()
+    anonymous.call("HELLO", 3)
+    assert anonymous.call("PSUBSCRIBE", "*") == [b"psubscribe", b"*", 1]
     assert admin.call("PUBLISH", "news", "private") == 0
-    assert guest.call("AUTH", "deaf", "word") == b"OK"
+    assert anonymous.call("AUTH", "deaf", "word") == b"OK"
     assert admin.call("PUBLISH", "news", "private") == 0
-    assert guest.call("SUBSCRIBE", "own") == [b"subscribe", b"own", 1]
+    assert anonymous.call("SUBSCRIBE", "own") == [b"subscribe", b"own", 1]
     assert (admin.call("PUBLISH", "news", "private"), admin.call("PUBLISH", "own", "text")) == (0, 1)
-    assert guest.reply() == [b"message", b"own", b"text"]
+    assert anonymous.reply() == [b"message", b"own", b"text"]
 
 
-def test_a_guest_has_few_subscriptions(admin: RawConnection, connect: Connect) -> None:
+def test_an_anonymous_client_has_few_subscriptions(admin: RawConnection, connect: Connect) -> None:
     admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
-    guest = connect()
-    assert str(guest.ask("PSUBSCRIBE", "*", "x" * 65)).startswith("NOAUTH")
+    anonymous = connect()
+    assert str(anonymous.ask("PSUBSCRIBE", "*", "x" * 65)).startswith("NOAUTH")
     for count, pattern in enumerate(["+*", *(f"+{number}*" for number in range(63))], 1):
-        assert guest.call("PSUBSCRIBE", pattern)[2] == count
-    assert str(guest.ask("PSUBSCRIBE", "*")).startswith("NOAUTH")
-    assert admin.call("PUBSUB", "NUMPAT") == 0  # So PUBLISH has no work with guests.
-    assert guest.call("PUNSUBSCRIBE", "+*") == [b"punsubscribe", b"+*", 63]
+        assert anonymous.call("PSUBSCRIBE", pattern)[2] == count
+    assert str(anonymous.ask("PSUBSCRIBE", "*")).startswith("NOAUTH")
+    assert admin.call("PUBSUB", "NUMPAT") == 0  # So PUBLISH has no work with anonymous clients.
+    assert anonymous.call("PUNSUBSCRIBE", "+*") == [b"punsubscribe", b"+*", 63]
 
 
 def test_no_client_can_announce_a_master(admin: RawConnection, connect: Connect) -> None:
@@ -147,23 +147,23 @@ def test_no_client_can_announce_a_master(admin: RawConnection, connect: Connect)
     ],
     ids=["node-redis", "rueidis", "hello", "suffix"],
 )
-def test_a_guest_subscribes_as_on_a_sentinel(admin: RawConnection, connect: Connect, words: str) -> None:
+def test_an_anonymous_client_subscribes_as_on_a_sentinel(admin: RawConnection, connect: Connect, words: str) -> None:
     admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
-    guest, (command, *names) = connect(), words.split()
-    guest.send(command, *names)
-    assert [guest.reply()[1].decode() for _ in names] == names
+    anonymous, (command, *names) = connect(), words.split()
+    anonymous.send(command, *names)
+    assert [anonymous.reply()[1].decode() for _ in names] == names
 
 
-def test_a_guest_sees_a_sentinel_and_nothing_of_the_data(admin: RawConnection, connect: Connect) -> None:
+def test_an_anonymous_client_sees_a_sentinel_and_nothing_of_the_data(admin: RawConnection, connect: Connect) -> None:
     admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
-    guest = connect()
-    assert guest.call("ROLE") == [b"sentinel", [b"shop"]]
-    lines = guest.call("INFO", "everything").decode().splitlines()
+    anonymous = connect()
+    assert anonymous.call("ROLE") == [b"sentinel", [b"shop"]]
+    lines = anonymous.call("INFO", "everything").decode().splitlines()
     assert [line for line in lines if line.startswith("#")] == ["# Server", "# Sentinel"]
     assert {"redis_mode:sentinel", "master0:name=shop,status=ok,address=127.0.0.1:6379,slaves=0,sentinels=1"} < {*lines}
-    assert guest.call("INFO", "keyspace") == b""
-    assert guest.call("CLIENT", "ID") > 0
-    assert guest.call("SENTINEL", "CKQUORUM", "shop").startswith(b"OK 1 usable Sentinels.")
+    assert anonymous.call("INFO", "keyspace") == b""
+    assert anonymous.call("CLIENT", "ID") > 0
+    assert anonymous.call("SENTINEL", "CKQUORUM", "shop").startswith(b"OK 1 usable Sentinels.")
     assert connect("secret").call("ROLE")[0] == b"master"
 
 

@@ -221,7 +221,7 @@ def test_asyncio_runs_in_virtual_time_and_in_a_fixed_order(stage: Any) -> None:
 def test_a_thread_that_never_yields_is_reported(stage: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     reading, writing = os.pipe()
     with pytest.raises(CannotSimulate, match="app0 has run for"), stage() as s:
-        monkeypatch.setattr(scheduling, "LOOK_S", 0.01)
+        monkeypatch.setattr(scheduling, "WATCHDOG_S", 0.01)
         s.run(lambda: os.read(reading, 1))
     os.close(writing)
     os.close(reading)

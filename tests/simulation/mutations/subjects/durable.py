@@ -23,7 +23,7 @@ MUTATIONS = [
     Mutation(
         "durable-elects-a-laggard",
         "cluster/durability/election.py",
-        "is_informed and note.position >= shard.position",
+        "is_informed and message.position >= shard.position",
         "is_informed",
         "a member votes for a candidate with less data",
         "durable-rivals",
@@ -127,8 +127,8 @@ MUTATIONS = [
     Mutation(
         "durable-never-resigns",
         "cluster/durability/step_down.py",
-        "has_resigned = is_late and",
-        "has_resigned = False and",
+        "is_stepping_down = is_late and",
+        "is_stepping_down = False and",
         "a master without a majority keeps its replicas from electing",
         "durable-deaf",
     ),
@@ -197,7 +197,7 @@ MUTATIONS = [
     Mutation(
         "durable-acknowledges-before-disk",
         "cluster/durability/engine.py",
-        "is_stored = is_stored and not self.shard.farewell",
+        "is_stored = is_stored and not self.shard.shutdown_record",
         "is_stored = True",
         "members acknowledge what their disks do not have",
         "durable-blackout",

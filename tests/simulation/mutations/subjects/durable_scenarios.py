@@ -252,7 +252,7 @@ MUTATIONS = [
     Mutation(
         "durable-renamed-replica-is-deaf",
         "cluster/durability/election.py",
-        "stream.replid = note.replid  #",
+        "stream.replid = message.replid  #",
         "pass  #",
         "a replica that has changed its replication id ignores all marks",
         "durable-returns",
