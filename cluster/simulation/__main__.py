@@ -72,7 +72,7 @@ def _run(options: argparse.Namespace) -> int:
     if options.jobs:
         if options.trace is not None:
             print("--jobs writes no trace. Run a seed that fails again, with --seed.", file=sys.stderr)
-        return _survey(list(stories), options.jobs)
+        return _run_in_parallel(list(stories), options.jobs)
     count = 0
     for count, (scenario, story) in enumerate(stories, 1):  # noqa: B007  # The last count is printed.
         if not _try(scenario, story, options):
@@ -83,8 +83,8 @@ def _run(options: argparse.Namespace) -> int:
 
 def parser() -> argparse.ArgumentParser:
     """Return the parser of the options."""
-    words = argparse.ArgumentParser(prog="python -m cluster.simulation", description="Simulate clusters with faults.")
-    add = words.add_argument
+    result = argparse.ArgumentParser(prog="python -m cluster.simulation", description="Simulate clusters with faults.")
+    add = result.add_argument
     add("first", type=int, nargs="?", metavar="FIRST", help="the first seed")
     add("last", type=int, nargs="?", metavar="LAST", help="the end of the seed range (exclusive)")
     add("--seed", type=int, help="run this seed alone, or begin with it (--for)")
@@ -96,12 +96,12 @@ def parser() -> argparse.ArgumentParser:
     add("--minutes", type=_minutes, help="approximate virtual minutes of a generated script (default: 0.1)")
     add("--trace", metavar="FILE", help="write all events to this file, or to - (stdout); FILE.html for a browser")
     add("--runs-to-shorten", type=_count, default=60, metavar="N", help="maximum runs spent shrinking a failure")
-    series = words.add_mutually_exclusive_group()
+    series = result.add_mutually_exclusive_group()
     series.add_argument("--for", dest="for_minutes", type=_minutes, metavar="MINUTES", help="run seeds for this long")
     series.add_argument(
         "--jobs", type=_count, metavar="N", help="run the seeds in N processes, and list those that fail"
     )
-    return words
+    return result
 
 
 def _story_file(path: str) -> StoryFile:
@@ -158,7 +158,7 @@ def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
     return Story(seed, steps, {"compatible_with": generator_options.compat_mode}, is_strict=options.story is not None)
 
 
-def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:
+def _run_in_parallel(stories: list[tuple[str, Story]], jobs: int) -> int:
     """Run all scripts in several processes, and print a line for each that fails. Return the exit code."""
     failed = 0
     with ProcessPoolExecutor(jobs) as pool:

@@ -27,7 +27,7 @@ def why_machines_not_converged(world: World) -> str:
         if not machine.is_ready or machine.is_stopped or machine.is_loading or machine.is_stopping:
             return f"{machine} does not run"
     for machine in machines:
-        if reasons := [reason for reason, applies in _troubles_of(world, machine).items() if applies]:
+        if reasons := [reason for reason, applies in _problems_of(world, machine).items() if applies]:
             return f"{machine} {reasons[0]}"
     for slot in world.slots:
         if len(masters := [node for node in world.present if node.claims(slot)]) != 1:
@@ -41,7 +41,9 @@ def why_machines_not_converged(world: World) -> str:
 def lag(world: World) -> str:
     """Describe a replica that is not at its master's replication offset, if there is one."""
     replicas = [node for node in world.servers if node not in world.away and node.master not in world.away]
-    return next((f"{node} lags" for node in replicas if place_of(node) != place_of(node.master)), "")
+    return next(
+        (f"{node} lags" for node in replicas if replication_position(node) != replication_position(node.master)), ""
+    )
 
 
 def pending_deletion(world: World) -> str:
@@ -54,28 +56,28 @@ def pending_deletion(world: World) -> str:
     return ""
 
 
-def place_of(node: Node) -> tuple[str, int] | None:
+def replication_position(node: Node) -> tuple[str, int] | None:
     """Return the replication id and offset, or None while they do not describe the data."""
     stream = node.replication
     counts = stream.feed.backlog is not None and (stream.state.link_up or not stream.state.is_replica)
     return (stream.state.replid, stream.state.master_repl_offset) if counts else None
 
 
-def _troubles_of(world: World, machine: Node) -> dict[str, object]:
+def _problems_of(world: World, machine: Node) -> dict[str, object]:
     if isinstance(machine, Sentinel):
-        return _troubles_of_sentinel(world, machine)
+        return _problems_of_sentinel(world, machine)
     stream = machine.replication.state
     is_linked = machine.is_master or (stream.link_up and stream.replid == machine.master.replication.state.replid)
     is_orphan = machine in world.followers and machine.master in world.away
-    troubles: dict[str, object] = {"has no link to its master": not is_linked and not is_orphan}
+    problems: dict[str, object] = {"has no link to its master": not is_linked and not is_orphan}
     if machine.in_cluster:
-        troubles |= _troubles_in_cluster(world, machine)
+        problems |= _problems_in_cluster(world, machine)
     if machine.is_durable:
-        troubles |= _troubles_of_member(world, machine)
-    return troubles
+        problems |= _problems_of_member(world, machine)
+    return problems
 
 
-def _troubles_in_cluster(world: World, node: Node) -> dict[str, object]:
+def _problems_in_cluster(world: World, node: Node) -> dict[str, object]:
     state = node.state
     peers = [state.nodes.get(other.node_id) for other in world.present]
     wants_durability = state.myself.slot_count and node.settings.durable_writes != "no"
@@ -88,7 +90,7 @@ def _troubles_in_cluster(world: World, node: Node) -> dict[str, object]:
     }
 
 
-def _troubles_of_member(world: World, node: Node) -> dict[str, object]:
+def _problems_of_member(world: World, node: Node) -> dict[str, object]:
     shard = node.shard
     ids = {other.node_id for other in world.present if other.master is node.master}
     return {
@@ -98,7 +100,7 @@ def _troubles_of_member(world: World, node: Node) -> dict[str, object]:
     }
 
 
-def _troubles_of_sentinel(world: World, sentinel: Sentinel) -> dict[str, object]:
+def _problems_of_sentinel(world: World, sentinel: Sentinel) -> dict[str, object]:
     watched = sentinel.watched
     replicas = {replica.address.ip for replica in watched.replicas.values() if replica.is_identified}
     return {

@@ -68,20 +68,20 @@ class _Row(Protocol):
     def weight(self) -> float: ...
 
 
-class _Draw:
+class _Generator:
     """The choices of one seed."""
 
     def __init__(self, seed: int, only: Collection[str]) -> None:
         self.rng, self._only = Random(f"story {seed}"), only
         self.given: set[str] = set()
-        """The words that the setup and the workloads give."""
+        """The tags that the setup and the workloads provide. A row's ``needs`` refers to them."""
 
     def candidates(self, table: Mapping[str, _Row]) -> list[str]:
         """Return the rows of a table that the scenario names. Without any, return all rows that have a weight."""
         return [name for name in table if name in self._only] or [name for name in table if table[name].weight]
 
     def choose(self, table: Mapping[str, _Row], names: list[str]) -> str:
-        """Draw one of these rows by its weight. A row without weight is there only if its scenario names it."""
+        """Pick one of these rows by its weight. A row without weight is there only if its scenario names it."""
         return self.rng.choices(names, [table[name].weight or 1 for name in names])[0]
 
     def one(self, table: Mapping[str, _Row]) -> str:
@@ -89,14 +89,14 @@ class _Draw:
         fitting = [name for name in self.candidates(table) if is_met(table[name].needs, self.given)]
         return self.choose(table, fitting or self.candidates(table))
 
-    def in_turn(self, table: Mapping[str, _Row], place: float) -> str:
+    def round_robin(self, table: Mapping[str, _Row], position: float) -> str:
         """Return the row at a position from 0 to 1.
 
         Weights also compensate for rarely met requirements, so only their roots count here.
         """
         names = self.candidates(table)
         ends = list(itertools.accumulate(math.sqrt(table[name].weight or 1) for name in names))
-        return names[bisect.bisect_left(ends, place * ends[-1])]
+        return names[bisect.bisect_left(ends, position * ends[-1])]
 
     def setup_for(self, leads: Sequence[Operation | Fault], nodes: int | None) -> list[str]:
         """Return a setup that suits all leads. If no try finds one, prefer the earlier leads."""
@@ -131,8 +131,8 @@ class _Draw:
         self.given |= {files, *FILES[files].gives.split()}
         rows = [FILES[files]]
         for name, option in OPTIONS.items():
-            is_drawn = self.rng.random() < option.weight / 4 or name in self._only
-            if is_drawn and is_met(option.needs, self.given):
+            is_chosen = self.rng.random() < option.weight / 4 or name in self._only
+            if is_chosen and is_met(option.needs, self.given):
                 self.given |= {name, *option.gives.split()}
                 rows.append(option)
         most = 2 if "votes" in self.given else 3 if "shards" in self.given else 4  # Each shard has its own clients.
@@ -170,9 +170,10 @@ class _Draw:
 
         A row can thus exclude a second occurrence of itself.
         """
-        words = [[name, *row.gives.split()] for name, row in zip(names, rows, strict=True)]
+        tags = [[name, *row.gives.split()] for name, row in zip(names, rows, strict=True)]
         return all(
-            is_met(row.needs, self.given.union(*words[:place], *words[place + 1 :])) for place, row in enumerate(rows)
+            is_met(row.needs, self.given.union(*tags[:position], *tags[position + 1 :]))
+            for position, row in enumerate(rows)
         )
 
     def _steps_of(self, operations: list[Operation], faults: list[Fault]) -> list[str]:
@@ -212,18 +213,18 @@ def _beside(mate: Fault, victim: str, disruptive_fault: str) -> str:
     return f"name {mate.victim.format(x=victim)} =mate; {begin}; {disruptive_fault}; {end}"
 
 
-def draw(
+def generate(
     seed: int,
     only: Collection[str],
     generator_options: GeneratorOptions,
     faults_at_once: Sequence[int] = FAULTS_AT_ONCE,
 ) -> tuple[str, ...]:
     """Generate the steps for a seed."""
-    choices = _Draw(seed, only)
+    choices = _Generator(seed, only)
     choices.given.add(generator_options.compat_mode)
     operation, fault = (
-        choices.in_turn(OPERATIONS, seed * _OPERATION_STRIDE % 1),
-        choices.in_turn(FAULTS, seed * _FAULT_STRIDE % 1),
+        choices.round_robin(OPERATIONS, seed * _OPERATION_STRIDE % 1),
+        choices.round_robin(FAULTS, seed * _FAULT_STRIDE % 1),
     )
     leads: list[Operation | Fault] = [OPERATIONS[operation], FAULTS[fault]]
     texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, generator_options.nodes)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from cluster.simulation.generator import FAULTS_AT_ONCE, GeneratorOptions, draw
+from cluster.simulation.generator import FAULTS_AT_ONCE, GeneratorOptions, generate
 from cluster.simulation.story import steps_in
 
 
@@ -26,4 +26,4 @@ class Scenario:
         """Return the steps of a seed. A fixed script has its own length and its own nodes."""
         if self.stories:
             return steps_in(f"{self.beginning}\n{self.stories[seed % len(self.stories)]}")
-        return steps_in(self.beginning) + draw(seed, self.only.split(), generator_options, self.faults_at_once)
+        return steps_in(self.beginning) + generate(seed, self.only.split(), generator_options, self.faults_at_once)

@@ -227,7 +227,7 @@ def proofread(steps: Sequence[str]) -> None:
                 for name in names:
                     if part != step and name in ("heal", "check", "end-faults"):
                         raise StoryError(f"{name} waits for the background, so it cannot run there")
-                    _check_place(name, earlier, is_in_background=part != step)
+                    _check_prerequisites(name, earlier, is_in_background=part != step)
                     _check_words(name, words, given)
                     given.update([words[-1].removeprefix("=")] if name == "name" else table.GIVEN_NAMES.get(name, ()))
             except StoryError as mistake:
@@ -250,7 +250,7 @@ def _words_of(step: str) -> tuple[list[str], list[str]]:
     return first.split("|"), words
 
 
-def _check_place(name: str, earlier: set[str], *, is_in_background: bool) -> None:
+def _check_prerequisites(name: str, earlier: set[str], *, is_in_background: bool) -> None:
     """Check that the earlier steps have made the machines that a step needs. One in the background may come later."""
     has_machines = not earlier.isdisjoint(table.BEGINNINGS)
     if not (has_machines or is_in_background or name in table.BEGINNINGS or name in table.BEFORE_MACHINES):

@@ -33,7 +33,7 @@ from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
 
 if TYPE_CHECKING:
     from cluster.simulation.recording.recorder import Recording
-    from cluster.simulation.steps.migrations import Order
+    from cluster.simulation.steps.migrations import MigrationRequest
 
 WAIT_MS_MAX: Final = 60_000
 """The time within which a node answers, or stops."""
@@ -87,8 +87,8 @@ class World:
         """The slots in which the clients have their keys. Each shard begins with two."""
         self.names: dict[str, list[Node]] = {}
         """The names that a script has given to machines."""
-        self.last_order: Order | None = None
-        """The last move of slots that a script has ordered by hand."""
+        self.last_migration: MigrationRequest | None = None
+        """The last slot migration that a script has requested without the CLI."""
         self.load_ms = 0
         """The time that a new machine takes to read a data file."""
         self.child_ms = 20
@@ -197,10 +197,10 @@ class World:
         """Let time pass until ``condition`` is true, and return the milliseconds. Fail after ``limit_ms``."""
         return self.run_while(lambda: not condition(), f"{condition.__qualname__} is still false", limit_ms)
 
-    def run_while(self, obstacle: Callable[[], object], text: str = "", limit_ms: int | None = None) -> int:
-        """Let time pass while ``obstacle`` returns something. After ``limit_ms``, fail with that or with ``text``."""
+    def run_while(self, reason_to_wait: Callable[[], object], text: str = "", limit_ms: int | None = None) -> int:
+        """Let time pass while ``reason_to_wait`` returns one. After ``limit_ms``, fail with it or with ``text``."""
         begin_ms, limit_ms = self.now_ms, self.patience_ms if limit_ms is None else limit_ms
-        while found := obstacle():
+        while found := reason_to_wait():
             if self.now_ms - begin_ms >= limit_ms:
                 self.fail(f"after {limit_ms} ms, {text or found}")
             self.run(POLL_MS)
@@ -215,9 +215,9 @@ class World:
 
         self._waits[end] = condition
         self.scheduler.after(limit_ms, end)
-        self.look_at_waits()
+        self.check_waits()
 
-    def look_at_waits(self) -> None:
+    def check_waits(self) -> None:
         """Schedule the actions of :meth:`when` whose conditions are true."""
         for end, condition in self._waits.items():
             if condition():
@@ -230,7 +230,7 @@ class World:
         for one, other in self.pairs_across(list(side)):
             self.network.cut |= {(one, other)} if one_way else {(one, other), (other, one)}
         if self.recording is not None:
-            self.recording.look()
+            self.recording.sample()
 
     def pairs_across(self, side: Sequence[Node]) -> list[tuple[str, str]]:
         """Return the address of each machine of ``side`` with that of each other machine."""
@@ -247,7 +247,7 @@ class World:
         for machine in self.machines:
             machine.has_lost_proxy = False
         if self.recording is not None:
-            self.recording.look()
+            self.recording.sample()
 
     def end_faults(self) -> None:
         """Repair the network and the disks, and let every process run that is not away."""

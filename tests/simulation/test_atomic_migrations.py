@@ -83,9 +83,9 @@ def test_a_target_that_has_lost_the_keys_of_its_claim_does_not_pass_the_slots_on
     perform(world, "cut node0 node1; cut-power node1; start node1; wait 100")
     assert target.claims(0)
 
-    assert not target.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", third.node_id)
-    assert not target.order("CLUSTER", "SETSLOT", 0, "MIGRATING", third.node_id)
-    assert not target.order("CLUSTER", "SETSLOT", 0, "NODE", third.node_id)
+    assert not target.try_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", third.node_id)
+    assert not target.try_command("CLUSTER", "SETSLOT", 0, "MIGRATING", third.node_id)
+    assert not target.try_command("CLUSTER", "SETSLOT", 0, "NODE", third.node_id)
 
     perform(world, "heal; expect-moved")
     assert world.clients.items[0].value_on(target).startswith(b"<1>")
@@ -125,8 +125,8 @@ def target_restarted_without_source() -> World:
 def test_a_source_keeps_the_last_copy_in_a_file_if_a_third_master_has_taken_the_slot() -> None:
     world = target_restarted_without_source()
     source, target, third = world.nodes
-    assert third.order("CLUSTER", "SETSLOT", 3300, "IMPORTING", target.node_id)
-    assert third.order("CLUSTER", "SETSLOT", 3300, "NODE", third.node_id)
+    assert third.try_command("CLUSTER", "SETSLOT", 3300, "IMPORTING", target.node_id)
+    assert third.try_command("CLUSTER", "SETSLOT", 3300, "NODE", third.node_id)
 
     perform(world, 'wait 500; thaw node0; expect-log node0 "has ended. The slots have gone to a third node" 5000')
     world.run_until(lambda: [file.state for file in kept_by(source)] == [State.MISSING], 15_000)

@@ -6,7 +6,7 @@ import contextlib
 
 import pytest
 
-from cluster.simulation.checkers.loss_windows import window_of_move
+from cluster.simulation.checkers.loss_windows import window_of_migration
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import DIR
 from cluster.simulation.operator.membership import DelNode
@@ -178,7 +178,7 @@ def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() 
     world.checker.migrations.older_than_grant[source] = 1 << slot
 
     assert target.key_count == 0
-    assert window_of_move(world.checker, slot, target, source) is None
+    assert window_of_migration(world.checker, slot, target, source) is None
 
 
 @pytest.mark.parametrize("has_expired", [False, True])
@@ -216,7 +216,7 @@ def test_the_operator_repeats_a_failover_whose_replica_was_down() -> None:
     old, replica = world.nodes[0], world.nodes[3]
     world.scheduler.after(200, replica.start)
     job = DelNode(world, old, ())
-    job.is_troubled = True
+    job.may_meet_fault = True
 
-    assert job.words()[0] == "del-node"
+    assert job.command_line()[0] == "del-node"
     assert old.master is replica

@@ -108,7 +108,7 @@ def test_a_master_stopped_for_longer_than_the_node_timeout_serves_nothing_when_i
     victim.resume()
 
     for _ in range(50):
-        assert not victim.order("SET", tag_of(0), 1), "what it took now would be lost"
+        assert not victim.try_command("SET", tag_of(0), 1), "what it took now would be lost"
         world.run(10)
     assert victim.state.myself.is_replica
     world.check()
@@ -122,7 +122,7 @@ def test_a_master_stopped_while_nobody_could_replace_it_serves_again() -> None:
     world.run(5000)
 
     victim.resume()
-    assert not victim.order("SET", tag_of(0), 1)
+    assert not victim.try_command("SET", tag_of(0), 1)
 
     assert world.run_until(lambda: victim.serves(0), 10_000) <= 1000
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.compat.table import IN_ALL
-from cluster.simulation.generator import GeneratorOptions, draw
+from cluster.simulation.generator import GeneratorOptions, generate
 from cluster.simulation.scenarios import SCENARIOS
 from cluster.simulation.steps.table import STEPS
 from cluster.simulation.story import steps_in
@@ -55,7 +55,7 @@ def test_a_row_needs_all_its_words_and_one_of_each_choice(needs: str, is_drawn: 
 
 
 def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
-    stories = [draw(seed, ["replication", "log", "no-chore", "kill"], GeneratorOptions()) for seed in range(20)]
+    stories = [generate(seed, ["replication", "log", "no-chore", "kill"], GeneratorOptions()) for seed in range(20)]
 
     assert all("servers 2|3" in steps and "clients log" in steps for steps in stories)
     assert all("kill x" in step for steps in stories for step in steps if step.startswith("meanwhile name any-master"))
@@ -66,16 +66,16 @@ def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
 @pytest.mark.parametrize("first", [0, 5000])
 @pytest.mark.slow
 def test_consecutive_seeds_try_an_operation_whose_set_up_is_rare(step: str, first: int) -> None:
-    assert any(step in draw(seed, [], GeneratorOptions()) for seed in range(first, first + 60))
+    assert any(step in generate(seed, [], GeneratorOptions()) for seed in range(first, first + 60))
 
 
 def test_only_a_script_with_files_ends_by_reading_them() -> None:
-    assert draw(1, ["aof-everysec"], GeneratorOptions())[-1] == "read-files"
-    assert draw(1, ["no-files"], GeneratorOptions())[-1] == "heal"
+    assert generate(1, ["aof-everysec"], GeneratorOptions())[-1] == "read-files"
+    assert generate(1, ["no-files"], GeneratorOptions())[-1] == "heal"
 
 
 def test_a_mate_is_down_from_before_a_disruptive_fault_until_after_it() -> None:
-    steps = draw(1, ["replication", "no-chore", "freeze", "down-replica"], GeneratorOptions(), faults_at_once=(2,))
+    steps = generate(1, ["replication", "no-chore", "freeze", "down-replica"], GeneratorOptions(), faults_at_once=(2,))
     parts = next(_parts_of(step) for step in steps if "=mate" in step)
 
     places = [parts.index(part) for part in ("stop|kill mate", "freeze x0", "thaw x0", "start mate")]
@@ -83,13 +83,13 @@ def test_a_mate_is_down_from_before_a_disruptive_fault_until_after_it() -> None:
 
 
 def test_a_wish_replaces_the_size_of_a_drawn_cluster() -> None:
-    assert "cluster 2 2 2 2" in draw(1, ["three-shards"], GeneratorOptions(nodes=8))
-    assert "cluster 3:yes 3:yes 3:yes" in draw(1, ["one-durable-shard"], GeneratorOptions(nodes=9))
+    assert "cluster 2 2 2 2" in generate(1, ["three-shards"], GeneratorOptions(nodes=8))
+    assert "cluster 3:yes 3:yes 3:yes" in generate(1, ["one-durable-shard"], GeneratorOptions(nodes=9))
 
 
 def test_no_disk_is_lost_while_a_drain_leaves_two_masters() -> None:
     stories = [
-        " ".join(draw(seed, {"drain", "lost-disk", "listed-ordinary"}, GeneratorOptions(episodes=1)))
+        " ".join(generate(seed, {"drain", "lost-disk", "listed-ordinary"}, GeneratorOptions(episodes=1)))
         for seed in range(5)
     ]
 

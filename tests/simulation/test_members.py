@@ -501,7 +501,7 @@ def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
         node.process.send_signal(signal.SIGINT)
         node.process.run_now()
     else:
-        node.order("SHUTDOWN", order)
+        node.try_command("SHUTDOWN", order)
     world.run(500)
 
     assert node.has_logged("ready to exit") == (order != "ABORT")

@@ -50,14 +50,14 @@ def test_config_set_introduces_changes_and_removes_the_token_without_a_failover(
 def test_config_set_refuses_a_step_that_comes_too_early() -> None:
     world = started(True)
     first, second, third = world.nodes
-    assert not first.order("CONFIG", "SET", "cluster-token", NEW)
+    assert not first.try_command("CONFIG", "SET", "cluster-token", NEW)
     for node in (first, second):
-        assert node.order("CONFIG", "SET", "cluster-token", f"{NEW} none")
+        assert node.try_command("CONFIG", "SET", "cluster-token", f"{NEW} none")
     world.run(300)
-    assert not first.order("CONFIG", "SET", "cluster-token", NEW)
-    assert third.order("CONFIG", "SET", "cluster-token", f"{NEW} none")
+    assert not first.try_command("CONFIG", "SET", "cluster-token", NEW)
+    assert third.try_command("CONFIG", "SET", "cluster-token", f"{NEW} none")
     world.run(300)
-    assert first.order("CONFIG", "SET", "cluster-token", NEW)
+    assert first.try_command("CONFIG", "SET", "cluster-token", NEW)
 
 
 def test_a_link_that_has_just_missed_the_first_step_does_not_stop_the_second() -> None:
@@ -65,7 +65,7 @@ def test_a_link_that_has_just_missed_the_first_step_does_not_stop_the_second() -
     world = started(True)
     for value in (f"{NEW} none", NEW):
         for node in world.nodes:
-            assert node.order("CONFIG", "SET", "cluster-token", value)
+            assert node.try_command("CONFIG", "SET", "cluster-token", value)
             world.run(2)
         world.run(300)
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from types import BuiltinFunctionType, CellType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, TypeAlias
 
-_Place: TypeAlias = tuple[Callable[[], Any], Callable[[Any], None]]
+_Reference: TypeAlias = tuple[Callable[[], Any], Callable[[Any], None]]
 """The functions that read and write one reference."""
 
 _KEEP_THE_REAL: Final = frozenset(
@@ -29,8 +29,8 @@ class Aliases:
         self._replacements: dict[object, object] = {}
         self._reals: dict[object, object] = {}
         self._kinds: set[type] = {BuiltinFunctionType, FunctionType, MethodType, type}
-        self._modules: dict[str, tuple[weakref.ref[ModuleType], int, list[_Place]]] = {}
-        """Each searched module, with the number of its globals and its places."""
+        self._modules: dict[str, tuple[weakref.ref[ModuleType], int, list[_Reference]]] = {}
+        """Each searched module, with the number of its globals and its references to patched functions."""
 
     def add(self, real: object, replacement: object) -> None:
         """Register a function whose aliases are patched along with it."""
@@ -57,8 +57,8 @@ class Aliases:
             known = self._modules.get(name)
             if known is None or known[0]() is not module or known[1] != len(space):
                 is_spared = name.partition(".")[0] in _KEEP_THE_REAL or "pydev" in name
-                places = [] if is_spared else list(self._in_module(space))
-                known = self._modules[name] = weakref.ref(module), len(space), places
+                references = [] if is_spared else list(self._in_module(space))
+                known = self._modules[name] = weakref.ref(module), len(space), references
             for read, write in known[2]:
                 if self._is_alias(value := read()) and _key(value) in others:
                     write(others[_key(value)])
@@ -69,7 +69,7 @@ class Aliases:
         except TypeError:  # A class whose metaclass has no hash, or a method of such a callable.
             return False
 
-    def _in_module(self, space: dict[str, Any]) -> Iterator[_Place]:
+    def _in_module(self, space: dict[str, Any]) -> Iterator[_Reference]:
         module = space.get("__name__")
         for name, value in list(space.items()):
             if self._is_alias(value):
@@ -79,7 +79,7 @@ class Aliases:
             elif issubclass(type(value), type) and vars(value).get("__module__") == module:
                 yield from self._in_class(value)
 
-    def _in_class(self, kind: type) -> Iterator[_Place]:
+    def _in_class(self, kind: type) -> Iterator[_Reference]:
         for name, value in list(vars(kind).items()):
             if self._is_alias(value):
                 # The original binds as a method here, and its replacement would not.
@@ -90,7 +90,7 @@ class Aliases:
             elif type(value) in (classmethod, staticmethod) and type(value.__func__) is FunctionType:
                 yield from self._in_function(value.__func__)
 
-    def _in_function(self, function: FunctionType) -> Iterator[_Place]:
+    def _in_function(self, function: FunctionType) -> Iterator[_Reference]:
         if function.__globals__.get("__name__", "").startswith("cluster.simulation."):
             return  # A replaced method keeps its real function.
         for index, value in enumerate(function.__defaults__ or ()):

@@ -22,7 +22,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from types import MemberDescriptorType, MethodType
 from typing import Any, Final, TypeAlias, cast
 
-from cluster.simulation.application.names import Names
+from cluster.simulation.application.names import Patches
 from cluster.simulation.application.process import ApplicationProcess
 from cluster.simulation.application.run import Run
 from cluster.simulation.application.scheduling import caller
@@ -59,18 +59,18 @@ _plain_get: Final = object.__getattribute__
 class Shared:
     """The attributes that one object has for each process. None stands for the real process."""
 
-    def __init__(self, reference: Callable[[], Any], maker: ApplicationProcess | None) -> None:
+    def __init__(self, reference: Callable[[], Any], creator: ApplicationProcess | None) -> None:
         self.reference = reference
-        self.maker = self.user = maker
+        self.creator = self.user = creator
         self.states: dict[ApplicationProcess | None, _State] = {}
         """The attributes of all users but the present one."""
 
-    def turn_to(self, process: ApplicationProcess | None) -> None:
+    def switch_to(self, process: ApplicationProcess | None) -> None:
         """Swap the attributes of a process into the object."""
         thing = self.reference()
         self.states[self.user], self.user = _state_of(thing), process
         if process is not None and process not in self.states:
-            parent = self.states.get(process.run.processes[0]) or self.states[self.maker]
+            parent = self.states.get(process.run.processes[0]) or self.states[self.creator]
             self.states[process] = _copy(parent, {})
             if issubclass(type(thing), ThreadPoolExecutor):
                 self.states[process] |= {"_idle_semaphore": threading.Semaphore(0), "_shutdown": False}
@@ -89,12 +89,12 @@ def restore(run: Run) -> None:
     """Restore each object to its state in the process that created it, and drop the other states."""
     all_shared, run.clients = list((run.clients or {}).values()), None
     for shared in all_shared:
-        if shared.user is not shared.maker and shared.reference() is not None:
-            shared.turn_to(shared.maker)
+        if shared.user is not shared.creator and shared.reference() is not None:
+            shared.switch_to(shared.creator)
 
 
-def _after_turning(real: Callable[..., Any]) -> Callable[..., Any]:
-    def access(thing: object, *words: object) -> Any:
+def _with_process_state(real: Callable[..., Any]) -> Callable[..., Any]:
+    def access(thing: object, *args: object) -> Any:
         if (thread := caller()) is not None and (clients := thread.run.clients) is not None:
             shared = clients.get(key := id(thing))
             if (shared is None or shared.user is not thread.process) and thread.may_wait:  # Not in a finalizer.
@@ -102,8 +102,8 @@ def _after_turning(real: Callable[..., Any]) -> Callable[..., Any]:
                     reference = weakref.ref(thing, lambda _reference: clients.pop(key, None))
                     shared = clients[key] = Shared(reference, None if _state_of(thing) else thread.process)
                 if shared.user is not thread.process:
-                    shared.turn_to(thread.process)
-        return real(thing, *words)
+                    shared.switch_to(thread.process)
+        return real(thing, *args)
 
     return access
 
@@ -134,7 +134,7 @@ def _put_state(thing: Any, state: _State) -> None:
 
 
 @functools.cache
-def _is_part(kind: type) -> bool:
+def _is_client_state(kind: type) -> bool:
     """Return whether an object of this class belongs to the state of the client that refers to it."""
     if issubclass(kind, _VALUES) or any(f"{base.__module__}:{base.__name__}" in _PATHS for base in kind.__mro__):
         return False
@@ -151,7 +151,7 @@ def _copy(value: Any, copies: dict[int, Any]) -> Any:
     if kind is MethodType:
         return MethodType(
             value.__func__,
-            _copy(value.__self__, copies) if _is_part(cast(type, type(value.__self__))) else value.__self__,
+            _copy(value.__self__, copies) if _is_client_state(cast(type, type(value.__self__))) else value.__self__,
         )
     if kind is tuple:
         return tuple(_copy(item, copies) for item in value)
@@ -167,7 +167,7 @@ def _copy(value: Any, copies: dict[int, Any]) -> Any:
         new.clear()
         items = [_copy(item, copies) for item in value if not issubclass(type(item), _LEFT_OUT)]
         (new.update if kind is set else new.extend)(items)
-    elif _is_part(kind):
+    elif _is_client_state(kind):
         new = copies[key] = object.__new__(kind)
         _put_state(new, {name: _copy(item, copies) for name, item in _state_of(value).items()})
     else:
@@ -175,6 +175,6 @@ def _copy(value: Any, copies: dict[int, Any]) -> Any:
     return new
 
 
-NAMES: Final[Names] = {
-    f"{kind}.{name}": _after_turning for kind in _CLASSES for name in ("__getattribute__", "__setattr__")
+PATCHES: Final[Patches] = {
+    f"{kind}.{name}": _with_process_state for kind in _CLASSES for name in ("__getattribute__", "__setattr__")
 }

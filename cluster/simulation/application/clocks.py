@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
-from cluster.simulation.application.names import Names, Row, around, instead
+from cluster.simulation.application.names import Patch, Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread
 
 
@@ -43,16 +43,16 @@ def _of_seconds(thread: ApplicationThread, real: Callable[[float], object], seco
     return real(_unix_s(thread) if seconds is None else seconds)
 
 
-def _of_fields(count: int) -> Row:
-    """Return the row of a function whose last of ``count`` arguments is a local time, by default the present one."""
-    return around(lambda _thread, real, *words: real(*words, time.localtime()) if len(words) < count else real(*words))
+def _of_fields(count: int) -> Patch:
+    """Return the patch for a function whose last of ``count`` arguments is a local time, by default the present one."""
+    return around(lambda _thread, real, *args: real(*args, time.localtime()) if len(args) < count else real(*args))
 
 
 def _now(thread: ApplicationThread, kind: type[datetime.datetime], tz: datetime.tzinfo | None = None) -> Any:
     return kind.fromtimestamp(_unix_s(thread), tz)
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "time:time": instead(_unix_s),
     "time:time_ns": instead(_unix_ns),
     **dict.fromkeys(("time:monotonic", "time:perf_counter"), instead(_monotonic_s)),

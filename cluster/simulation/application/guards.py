@@ -18,15 +18,15 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Final
 
-from cluster.simulation.application.names import Names, Row, instead
+from cluster.simulation.application.names import Patch, Patches, instead
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.run import Run
-from cluster.simulation.application.scheduling import ApplicationThread, caller, really
+from cluster.simulation.application.scheduling import ApplicationThread, call_unpatched, caller
 
-LOOK_MS: Final = 1000
-"""The virtual time between two looks for real sockets."""
+POLL_MS: Final = 1000
+"""The virtual time between two checks for real sockets."""
 _EVENTS: Final[dict[str, Callable[..., str]]] = {
-    "subprocess.Popen": lambda _program, words, *_: f"starts the subprocess {words!r}",
+    "subprocess.Popen": lambda _program, args, *_: f"starts the subprocess {args!r}",
     "os.system": lambda command: f"starts the subprocess {os.fsdecode(command)!r}",
     **dict.fromkeys(("os.exec", "os.posix_spawn"), lambda program, *_: f"starts the program {program!r}"),
     **dict.fromkeys(("os.fork", "os.forkpty"), lambda: "forks"),
@@ -87,18 +87,18 @@ class RealSockets:
     def __init__(self, run: Run) -> None:
         self._run = run
         self._known = _open_sockets()
-        run.scheduler.after(LOOK_MS, self._look_again)
+        run.scheduler.after(POLL_MS, self._check_periodically)
 
-    def _look_again(self) -> None:
+    def _check_periodically(self) -> None:
         if not self._run.is_ending:
-            self.look()
-            self._run.scheduler.after(LOOK_MS, self._look_again)
+            self.check()
+            self._run.scheduler.after(POLL_MS, self._check_periodically)
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Fail the run if the real process has a new internet socket that Python has not opened."""
         before, self._known = self._known, _open_sockets()
         for fd, inode in sorted(self._known - before):
-            peer = really(_internet_peer, fd)
+            peer = call_unpatched(_internet_peer, fd)
             if peer and not _is_of_real_thread(fd) and (fd, inode) in _open_sockets():  # Its thread may have closed it.
                 text = f"a library in C or Rust has opened a real socket to {peer}, which cannot be simulated"
                 self._run.fail(CannotSimulate(text))
@@ -132,15 +132,15 @@ def _internet_peer(fd: int) -> str:
         sock.detach()
 
 
-def _refused(deed: str) -> Row:
-    return instead(lambda thread, /, *_words, **_options: thread.refuse(deed))
+def _refused(action: str) -> Patch:
+    return instead(lambda thread, /, *_args, **_options: thread.refuse(action))
 
 
-def _use_real_socket(thread: ApplicationThread, sock: socket.socket, *_words: object, **_options: object) -> None:
-    thread.refuse(f"uses a real socket from outside the run, {really(repr, sock)}")
+def _use_real_socket(thread: ApplicationThread, sock: socket.socket, *_args: object, **_options: object) -> None:
+    thread.refuse(f"uses a real socket from outside the run, {call_unpatched(repr, sock)}")
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     **dict.fromkeys(("ssl:SSLContext.wrap_socket", "ssl:SSLContext.wrap_bio"), _refused("uses TLS")),
     "multiprocessing.process:BaseProcess.start": _refused("starts a process with multiprocessing"),
     **dict.fromkeys(

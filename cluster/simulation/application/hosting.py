@@ -35,7 +35,7 @@ from cluster.simulation.application import (
 )
 from cluster.simulation.application.garbage import Collector, silence
 from cluster.simulation.application.instance import AppInstance
-from cluster.simulation.application.names import Replacer
+from cluster.simulation.application.names import Patcher
 from cluster.simulation.application.process import ApplicationHost
 from cluster.simulation.application.run import LocalPorts, Run
 from cluster.simulation.application.scheduling import CallingThread
@@ -43,8 +43,8 @@ from cluster.simulation.application.scheduling import CallingThread
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-_PARTS: Final = (clients, clocks, guards, locks, lookup, loops, order, polling, randomness, signals, sockets, threads)
-_REPLACER: Final = Replacer({path: row for part in _PARTS for path, row in part.NAMES.items()})
+_MODULES: Final = (clients, clocks, guards, locks, lookup, loops, order, polling, randomness, signals, sockets, threads)
+_PATCHER: Final = Patcher({path: patch for part in _MODULES for path, patch in part.PATCHES.items()})
 
 
 class Hosting:
@@ -80,18 +80,18 @@ def hosting(world: World, *, local_ports: LocalPorts = MappingProxyType({})) -> 
     run.processes.append(process)
     guards.listen_to_audit_events()
     real_sockets = guards.RealSockets(run)
-    with Collector(run) as collector, _REPLACER, randomness.fresh_uuids(), loops.without_present_loop(), thread:
-        world.scheduler.on_return = lambda: run.give_random_to(process)
-        run.give_random_to(process)
+    with Collector(run) as collector, _PATCHER, randomness.fresh_uuids(), loops.without_present_loop(), thread:
+        world.scheduler.on_return = lambda: run.switch_random_state(process)
+        run.switch_random_state(process)
         try:
             locks.require_effect(thread)
             yield hosts
         except Exception:
-            real_sockets.look()
+            real_sockets.check()
             if run.failure is None:
                 raise
         else:
-            real_sockets.look()
+            real_sockets.check()
             if run.failure is None:
                 world.scheduler.raise_failure()
         finally:
@@ -118,6 +118,6 @@ def _end(run: Run, collector: Collector) -> None:
             run.empty_queues.clear()
             collector.collect_the_rest()
     finally:
-        run.give_random_to(None)
+        run.switch_random_state(None)
         with contextlib.suppress(BaseException):
             run.scheduler.raise_failure()  # The block has raised this failure, or an earlier one.

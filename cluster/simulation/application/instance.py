@@ -59,7 +59,7 @@ class AppInstance(ApplicationHost):
             failure = error
         process.check_alive()
         if failure is not None:
-            process.look_for_fence(failure)
+            process.check_seccomp_error(failure)
         self.has_finished, self.failure = True, failure
         run_reporting(process.main.outer, self._clean_up, process)
         return int(failure is not None)
@@ -100,6 +100,6 @@ class AppInstance(ApplicationHost):
             executor.shutdown(wait=False)
         join_others(process.main)
         while process.exit_functions:
-            call, words, options = process.exit_functions.pop()
-            call(*words, **options)
+            call, args, options = process.exit_functions.pop()
+            call(*args, **options)
         report_failed_tasks(process)

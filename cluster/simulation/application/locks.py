@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster.simulation.application import scheduling
-from cluster.simulation.application.names import Names, Row, around, instead
+from cluster.simulation.application.names import Patch, Patches, around, instead
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.system.descriptors import Descriptor
@@ -173,7 +173,7 @@ class _MethodOfLock:
         vars(condition)[self._name] = method
 
 
-def _of_lock(name: str) -> Row:
+def _of_lock(name: str) -> Patch:
     return lambda default: _MethodOfLock(name, default)
 
 
@@ -189,10 +189,8 @@ def _get(
     return _REAL_GET(items, False)
 
 
-def _put(
-    thread: ApplicationThread, real: Callable[..., None], items: object, *words: object, **options: object
-) -> None:
-    real(items, *words, **options)
+def _put(thread: ApplicationThread, real: Callable[..., None], items: object, *args: object, **options: object) -> None:
+    real(items, *args, **options)
     if (event := thread.run.empty_queues.pop(items, None)) is not None:
         wakers = list(event.watchers.values())
         thread.process.rng.shuffle(wakers)
@@ -200,7 +198,7 @@ def _put(
             wake()
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "_thread:LockType.acquire": instead(_acquire),
     "_thread:LockType.__enter__": instead(lambda thread, lock: _take(thread, lock, None, thread.process)),
     **dict.fromkeys(("_thread:LockType.release", "_thread:LockType.__exit__"), instead(_release)),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from typing import Any, Final
 
-from cluster.simulation.application.names import Names, instead
+from cluster.simulation.application.names import Patches, instead
 from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.system.network import LOOPBACK
 
@@ -58,7 +58,7 @@ def _host_entry(thread: ApplicationThread, name: str) -> tuple[str, list[str], l
     return "localhost" if host is None else host.name, [], [ip]
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "socket:getaddrinfo": instead(_getaddrinfo),
     "socket:gethostbyname": instead(resolve),
     **dict.fromkeys(("socket:gethostbyname_ex", "socket:gethostbyaddr"), instead(_host_entry)),

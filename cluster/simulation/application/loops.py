@@ -11,9 +11,9 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
-from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.process import ApplicationProcess
-from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, caller, really
+from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, call_unpatched, caller
 
 _CLOSES_MAX: Final = 20
 
@@ -88,7 +88,7 @@ def close_loops(process: ApplicationProcess) -> None:
     """End the tasks and loops of a process whose threads have unwound. Otherwise the collector would, at any time."""
     while process.loops:
         work = functools.partial(_close, process.loops.pop())
-        really(SpawnedThread, process, really(threading.Thread), work).unwind()
+        call_unpatched(SpawnedThread, process, call_unpatched(threading.Thread), work).unwind()
 
 
 def _close(loop: Any) -> None:
@@ -133,11 +133,11 @@ def without_present_loop() -> Iterator[None]:
         present.update(before)
 
 
-def _start(thread: ApplicationThread, real: Callable[..., None], loop: Any, *words: object, **options: object) -> None:
-    thread.attend()
+def _start(thread: ApplicationThread, real: Callable[..., None], loop: Any, *args: object, **options: object) -> None:
+    thread.handle_signals()
     if type(loop) is asyncio.SelectorEventLoop:
         loop.__class__, loop.process = Loop, thread.process  # type: ignore[attr-defined]
-    real(loop, *words, **options)
+    real(loop, *args, **options)
     thread.process.loops.append(loop)
 
 
@@ -157,7 +157,7 @@ def _as_completed(
     return real([asyncio.ensure_future(each) for each in dict.fromkeys(fs)], **options)
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "asyncio:SelectorEventLoop.__init__": around(_start),
     "asyncio:BaseEventLoop.run_forever": around(_run),
     "asyncio:all_tasks": around(_all_tasks),

@@ -1,6 +1,6 @@
 """Patches functions and methods for the duration of a run.
 
-The modules of this package declare their patches in tables called ``NAMES``. A key such as ``threading:Thread.start``
+The modules of this package declare their patches in tables called ``PATCHES``. A key such as ``threading:Thread.start``
 is the target, and its value builds the replacement from the original. A patch is applied once its module is imported.
 Outside application threads a replacement calls the original, so a reference that outlives the run is harmless.
 
@@ -26,22 +26,22 @@ from typing import Any, Final, TypeAlias
 from cluster.simulation.application.aliases import ALIASES
 from cluster.simulation.application.scheduling import ApplicationThread, caller
 
-Row: TypeAlias = Callable[[Any], Any]
-Names: TypeAlias = dict[str, Row]
+Patch: TypeAlias = Callable[[Any], Any]
+Patches: TypeAlias = dict[str, Patch]
 
 _IMMUTABLE_TYPE: Final = 1 << 8
 _ABSENT: Final = object()
 _NEW_ATTRIBUTES: Final = ("threading:Condition.acquire", "threading:Condition.release")
-"""The places of rows that only the instances of the real class have."""
+"""The patch targets that only the instances of the real class have."""
 _MADE: Final[dict[str, dict[int, Any]]] = {}
-"""The replacements that other modules may have aliases of, by the place and the id of the function that stood there.
+"""The replacements that other modules may have aliases of, by patch target and the id of the original function.
 A mock gets a replacement of its own. Otherwise later runs would call the mock, and miss the aliases of the real one."""
 _CLOCKS: Final = {f"time:{each.__name__}": each for each in gc.get_referrers(time) if type(each) is BuiltinFunctionType}
 """The real functions of ``time``, also while freezegun or a mock stands in their place."""
 
 
-def instead(simulated: Callable[..., object]) -> Row:
-    """Return a row whose function gets the calling thread, and then the arguments of the call."""
+def instead(simulated: Callable[..., object]) -> Patch:
+    """Return a patch whose function gets the calling thread, and then the arguments of the call."""
 
     def make(real: Callable[..., object]) -> Callable[..., object]:
         @functools.wraps(real, updated=())
@@ -54,9 +54,9 @@ def instead(simulated: Callable[..., object]) -> Row:
     return make
 
 
-def around(simulated: Callable[..., object]) -> Row:
-    """Return a row whose function gets the calling thread, the real function, and then the arguments of the call."""
-    return lambda real: instead(lambda thread, /, *words, **options: simulated(thread, real, *words, **options))(real)
+def around(simulated: Callable[..., object]) -> Patch:
+    """Return a patch whose function gets the calling thread, the real function, and then the arguments of the call."""
+    return lambda real: instead(lambda thread, /, *args, **options: simulated(thread, real, *args, **options))(real)
 
 
 class _Function(staticmethod):  # type: ignore[type-arg]
@@ -68,12 +68,12 @@ class _Function(staticmethod):  # type: ignore[type-arg]
         return pkgutil.resolve_name, (self.path,)
 
 
-class Replacer:
-    """A context that applies rows, also to the aliases of their functions, and undoes all at its end."""
+class Patcher:
+    """A context that applies patches, also to the aliases of their functions, and undoes all at its end."""
 
-    def __init__(self, names: Names) -> None:
+    def __init__(self, names: Patches) -> None:
         self._names = names | dict.fromkeys(("builtins:__import__", "importlib:import_module"), around(self._import))
-        self._waiting: Names = {}
+        self._waiting: Patches = {}
         self._undo: list[tuple[Any, str, object]] = []
 
     def __enter__(self) -> None:
@@ -96,16 +96,16 @@ class Replacer:
         for path in list(self._waiting):
             if (found := _find(path)) is not None:
                 owner, name, real = found
-                row = self._waiting.pop(path)
+                patch = self._waiting.pop(path)
                 if path in _CLOCKS:
-                    _replacement(path, owner, _CLOCKS[path], row)
-                replacement = _replacement(path, owner, real, row)
+                    _replacement(path, owner, _CLOCKS[path], patch)
+                replacement = _replacement(path, owner, real, patch)
                 self._undo.append((owner, name, vars(owner).get(name, _ABSENT)))
                 _put(owner, name, replacement)
 
-    def _import(self, _thread: ApplicationThread, real: Callable[..., object], /, *words: Any, **options: Any) -> Any:
+    def _import(self, _thread: ApplicationThread, real: Callable[..., object], /, *args: Any, **options: Any) -> Any:
         count = len(sys.modules)
-        module = real(*words, **options)
+        module = real(*args, **options)
         if len(sys.modules) != count:
             self._apply()
         return module
@@ -126,7 +126,7 @@ def _find(path: str) -> tuple[Any, str, Any] | None:
     return (owner, name, None) if path in _NEW_ATTRIBUTES else None
 
 
-def _replacement(path: str, owner: Any, real: Any, row: Row) -> Any:
+def _replacement(path: str, owner: Any, real: Any, patch: Patch) -> Any:
     made = _MADE.setdefault(path, {})
     if type(real) is _Function:
         return real  # The end of a mock from inside a run has put it back.
@@ -135,17 +135,17 @@ def _replacement(path: str, owner: Any, real: Any, row: Row) -> Any:
     if not isinstance(owner, type):
         if made:
             ALIASES.forget_references()
-        function = made[id(real)] = _Function(row(real))
+        function = made[id(real)] = _Function(patch(real))
         function.path = path
         ALIASES.add(real, function)
         return function
     if isinstance(real, ClassMethodDescriptorType):
-        method: Any = classmethod(row(real))
+        method: Any = classmethod(patch(real))
         ALIASES.add(real.__get__(None, owner), method.__get__(None, owner))
         return made.setdefault(id(real), method)
     if isinstance(real, classmethod | staticmethod):
-        return type(real)(row(real.__func__))
-    return staticmethod(row(real)) if path.endswith(".__new__") else row(real)
+        return type(real)(patch(real.__func__))
+    return staticmethod(patch(real)) if path.endswith(".__new__") else patch(real)
 
 
 def _put(owner: Any, name: str, value: object) -> None:

@@ -7,7 +7,7 @@ import selectors
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Self
 
-from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread, caller
 from cluster.simulation.application.sockets import descriptor_of
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, os_error
@@ -31,13 +31,13 @@ def _wait(masks: dict[int, int], seconds: float | None) -> list[tuple[int, int]]
     members = [(fd, descriptor_of(thread, fd), mask | BROKEN) for fd, mask in masks.items()]
     found: list[tuple[int, int]] = []
 
-    def look() -> bool:
+    def check() -> bool:
         for fd, member, mask in members:
             if events := member.events() & mask if member is not None and member.users else _INVALID:
                 found.append((fd, events))
         return bool(found)
 
-    thread.wait(look, seconds, [member for _, member, _ in members if member is not None])
+    thread.wait(check, seconds, [member for _, member, _ in members if member is not None])
     return found
 
 
@@ -119,9 +119,9 @@ def _start_selector(_thread: ApplicationThread, real: Callable[[object], None], 
         real(selector)
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "select:select": instead(_select),
     "select:poll": instead(lambda _thread: Poll()),
-    "select:epoll": instead(lambda _thread, *_words, **_options: Epoll()),
+    "select:epoll": instead(lambda _thread, *_args, **_options: Epoll()),
     "selectors:DefaultSelector.__init__": around(_start_selector),
 }

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster.machine.process import Handler
 from cluster.simulation.application import seccomp
 from cluster.simulation.application.refusals import CannotSimulate
-from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, caller, really
+from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, call_unpatched, caller
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.process import SimulatedProcess
 from cluster.simulation.system.threads import Killed
@@ -79,7 +79,7 @@ class ApplicationProcess(SimulatedProcess):
         """Run ``program`` as soon as the scheduler comes to it."""
         self.run.processes.append(self)
         outer = threading.Thread(name="MainThread", daemon=False)
-        self.main = really(SpawnedThread, self, outer, lambda: self.end(program()))
+        self.main = call_unpatched(SpawnedThread, self, outer, lambda: self.end(program()))
 
     def check_alive(self) -> None:
         if not self.is_alive:
@@ -89,16 +89,18 @@ class ApplicationProcess(SimulatedProcess):
 
     def report_uncaught(self, failure: BaseException, part: str) -> bool:
         """Report the exception that has ended a further thread, task or callback. Return whether a listener has it."""
-        self.look_for_fence(failure)
+        self.check_seccomp_error(failure)
         if (listener := self._machine.on_uncaught) is not None:
             listener(failure, part)
         return listener is not None
 
-    def look_for_fence(self, failure: BaseException) -> None:
+    def check_seccomp_error(self, failure: BaseException) -> None:
         """End the run if an exception shows that code in C has tried to reach the real network."""
         if seccomp.has_caused(failure):
-            deed = "uses a real socket through a library in C or Rust"
-            refusal = CannotSimulate(f"{self.host} {deed}, which cannot be simulated. The kernel has refused the call")
+            action = "uses a real socket through a library in C or Rust"
+            refusal = CannotSimulate(
+                f"{self.host} {action}, which cannot be simulated. The kernel has refused the call"
+            )
             refusal.__cause__ = failure
             self.run.fail(refusal)
 

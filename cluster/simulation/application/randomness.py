@@ -1,6 +1,6 @@
 """The randomness of an application. Each process has its own streams, which follow from the seed.
 
-The functions of ``random`` stay as they are: :meth:`Run.give_random_to` exchanges their state between turns.
+The functions of ``random`` stay as they are: :meth:`Run.switch_random_state` exchanges their state between turns.
 ``secrets``, ``SystemRandom`` and ``uuid4`` read ``os.urandom``.
 """
 
@@ -13,7 +13,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread
 
 _LAST_TIMES: Final = ("_last_timestamp", "_last_timestamp_v6", "_last_timestamp_v7")
@@ -52,7 +52,7 @@ def _uuid1(
     return real(_hardware_address(thread) if node is None else node, clock_seq)
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "os:urandom": instead(lambda thread, size: thread.process.entropy.randbytes(size)),
     "os:getrandom": instead(lambda thread, size, flags=0: thread.process.entropy.randbytes(size)),
     "random:Random.seed": around(_seed),

@@ -40,7 +40,7 @@ class Run:
         self.is_ending = False
         """True while the threads of all processes unwind."""
         self.has_threaded_debugger = "pydevd" in sys.modules
-        self._drawer: ApplicationProcess | None = None
+        self._random_owner: ApplicationProcess | None = None
         self._random_states: dict[ApplicationProcess | None, Any] = {}
 
     def fail(self, failure: BaseException) -> None:
@@ -48,10 +48,10 @@ class Run:
         self.failure = self.failure or failure
         self.scheduler.fail(failure)
 
-    def give_random_to(self, process: ApplicationProcess | None) -> None:
+    def switch_random_state(self, process: ApplicationProcess | None) -> None:
         """Let the functions of ``random`` continue the stream of a process. None stands for the real process."""
-        if process is not self._drawer:
-            self._random_states[self._drawer], self._drawer = random.getstate(), process
+        if process is not self._random_owner:
+            self._random_states[self._random_owner], self._random_owner = random.getstate(), process
             if process is None or process in self._random_states:
                 random.setstate(self._random_states[process])
             else:

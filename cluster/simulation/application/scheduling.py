@@ -42,12 +42,12 @@ _Result = TypeVar("_Result")
 def caller() -> ApplicationThread | None:
     """Return the calling thread if it belongs to an application."""
     thread = _THREADS.get(get_ident())
-    if thread is not None and thread.run.has_threaded_debugger and really(code_locations.is_debugger_calling):
+    if thread is not None and thread.run.has_threaded_debugger and call_unpatched(code_locations.is_debugger_calling):
         return None
     return thread
 
 
-def really(function: Callable[..., _Result], *arguments: Any, **options: Any) -> _Result:
+def call_unpatched(function: Callable[..., _Result], *arguments: Any, **options: Any) -> _Result:
     """Call a function with the real system."""
     thread = _THREADS.pop(get_ident(), None)
     try:
@@ -76,7 +76,7 @@ class ApplicationThread(BaseThread):
         """Unwind the stack of a thread whose process has ended."""
         raise Killed
 
-    def attend(self) -> None:
+    def handle_signals(self) -> None:
         """React to the end of the process, and to its signals."""
         process = self.process
         if not process.is_alive:
@@ -105,7 +105,7 @@ class ApplicationThread(BaseThread):
         return self._wait(is_ready, self.host.world_time_of(self.host.now_ms + duration_ms), watched)
 
     def _wait(self, is_ready: Callable[[], object], end_ms: int, watched: Collection[Descriptor]) -> bool:
-        self.attend()
+        self.handle_signals()
         while not is_ready():
             if self._scheduler.now_ms >= end_ms:
                 return False
@@ -118,15 +118,15 @@ class ApplicationThread(BaseThread):
             finally:
                 for descriptor in watched:
                     descriptor.watchers.pop(self, None)
-            self.attend()
+            self.handle_signals()
         return True
 
-    def refuse(self, deed: str) -> NoReturn:
+    def refuse(self, action: str) -> NoReturn:
         """Fail the run, because this thread does something that the simulator does not support."""
         if not self.process.is_alive:
             self.die()
         refusal = CannotSimulate(
-            f"{self.host} {deed}, which cannot be simulated\n{code_locations.of_thread(get_ident())}"
+            f"{self.host} {action}, which cannot be simulated\n{code_locations.of_thread(get_ident())}"
         )
         self.run.fail(refusal)
         raise refusal
@@ -167,7 +167,7 @@ class CallingThread(ApplicationThread):
 
 
 class SpawnedThread(ApplicationThread):
-    """Any other thread. The seed decides when it begins. Make it through :func:`really`."""
+    """Any other thread. The seed decides when it begins. Make it through :func:`call_unpatched`."""
 
     def __init__(self, process: ApplicationProcess, outer: threading.Thread, work: Callable[[], object]) -> None:
         super().__init__(process, outer)
@@ -182,20 +182,20 @@ class SpawnedThread(ApplicationThread):
         acquire(self._turn)
         acquire(self._end_of_turn)
         is_daemon, outer.daemon = outer.daemon, True  # The interpreter must not wait for it at its exit.
-        vars(outer)["run"] = self._live
+        vars(outer)["run"] = self._thread_main
         threading.Thread.start(outer)
         vars(outer)["_daemonic"] = is_daemon
         self.ident = outer.ident or 0
         self.run.threads[id(outer)] = self
         self._set_alarm(self._scheduler.now_ms + process.rng.randint(0, self.host.thread_ms))
 
-    def _live(self) -> None:
+    def _thread_main(self) -> None:
         acquire(self._turn)
         del vars(self.outer)["run"]
         _THREADS[self.ident] = self
         try:
             if not self.run.has_threaded_debugger:
-                seccomp.enclose_thread()
+                seccomp.install_filter()
             self._work.pop()()
         except BaseException as failure:
             if self.process.is_alive and not isinstance(failure, CannotSimulate):
@@ -235,26 +235,26 @@ class SpawnedThread(ApplicationThread):
         if self.is_active or self.has_ended:
             return
         self.is_active, self._alarm_ms = True, NEVER_MS
-        self.run.give_random_to(self.process)
+        self.run.switch_random_state(self.process)
         release(self._turn)
         try:
             self._await_end_of_turn()
         except BaseException:
             if acquire(self._end_of_turn, True, WATCHDOG_S):  # After Ctrl-C, the thread still runs until it yields.
                 self.is_active = False
-                self._bury_if_ended()
+                self._reap_if_ended()
             else:
                 self._abandon()
             raise
         self.is_active = False
-        self._bury_if_ended()
+        self._reap_if_ended()
 
     def _await_end_of_turn(self) -> None:
-        looks = 0
+        checks = 0
         while not acquire(self._end_of_turn, True, WATCHDOG_S):
-            looks = 0 if code_locations.is_in_debugger(self.ident) else looks + 1
-            if looks >= WATCHDOG_CHECKS_MAX:
-                text = f"{self.host} has run for {looks * WATCHDOG_S:g} real seconds "
+            checks = 0 if code_locations.is_in_debugger(self.ident) else checks + 1
+            if checks >= WATCHDOG_CHECKS_MAX:
+                text = f"{self.host} has run for {checks * WATCHDOG_S:g} real seconds "
                 text += "without a call of the simulated system"
                 causes = "It waits for something real, such as a lock in C, or it loops"
                 refusal = CannotSimulate(f"{text}. {causes}\n{code_locations.of_thread(self.ident)}")
@@ -271,10 +271,10 @@ class SpawnedThread(ApplicationThread):
             ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(self.ident), ctypes.py_object(Killed))
             acquire(self._end_of_turn, True, 1)
 
-    def _bury_if_ended(self) -> None:
+    def _reap_if_ended(self) -> None:
         if self.has_ended:
             # Finalize its thread-local values while it is still the running thread.
-            really(threading.Thread.join, self.outer)
+            call_unpatched(threading.Thread.join, self.outer)
             del _THREADS[self.ident], self.run.threads[id(self.outer)]
             self.process.threads.remove(self)
             self.end.notify()

@@ -33,7 +33,7 @@ class _Program(ctypes.Structure):
     _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
 
 
-def enclose_thread() -> bool:
+def install_filter() -> bool:
     """Give the filter to the calling thread, unless it has inherited the filter. Return whether the thread has it."""
     if not _IS_POSSIBLE:
         return False

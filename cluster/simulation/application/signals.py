@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from cluster.machine.process import Handler
-from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.application.sockets import descriptor_of
 from cluster.simulation.system.descriptors import os_error
@@ -41,7 +41,7 @@ def _set_wakeup_fd(thread: ApplicationThread, fd: int, *, warn_on_full_buffer: b
 def _raise(thread: ApplicationThread, number: int) -> None:
     if number:
         thread.process.send_signal(number)
-    thread.attend()
+    thread.handle_signals()
 
 
 def _kill(thread: ApplicationThread, pid: int, number: int) -> None:
@@ -51,10 +51,10 @@ def _kill(thread: ApplicationThread, pid: int, number: int) -> None:
 
 
 def _pause(thread: ApplicationThread) -> None:
-    thread.attend()
+    thread.handle_signals()
     while not thread.process.signals and thread.process.is_alive:
         thread.pause()
-    thread.attend()
+    thread.handle_signals()
 
 
 def _set_timer(thread: ApplicationThread, which: int, seconds: float, interval: float = 0) -> tuple[float, float]:
@@ -66,9 +66,9 @@ def _set_timer(thread: ApplicationThread, which: int, seconds: float, interval: 
     def plan(delay_s: float) -> None:
         process.alarm_ms = scheduler.now_ms + math.ceil(delay_s * 1000) if delay_s else 0
         if delay_s:
-            scheduler.after(process.alarm_ms - scheduler.now_ms, ring)
+            scheduler.after(process.alarm_ms - scheduler.now_ms, fire)
 
-    def ring() -> None:
+    def fire() -> None:
         if process.alarm_ms == scheduler.now_ms and process.is_alive:
             plan(interval)
             process.send_signal(signal.SIGALRM)
@@ -89,7 +89,7 @@ def _at_exit(
     real: Callable[..., object],
     call: Callable[..., object],
     /,
-    *words: object,
+    *args: object,
     **options: object,
 ) -> object:
     """Register an exit handler of the instance.
@@ -98,8 +98,8 @@ def _at_exit(
     """
     frame = sys._getframe(3)
     if frame.f_code.co_name == "<module>" or frame.f_globals["__name__"].partition(".")[0] in sys.stdlib_module_names:
-        return real(call, *words, **options)
-    thread.process.exit_functions.append((call, words, options))
+        return real(call, *args, **options)
+    thread.process.exit_functions.append((call, args, options))
     return call
 
 
@@ -108,7 +108,7 @@ def _not_at_exit(thread: ApplicationThread, real: Callable[[object], None], call
     real(call)
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "os:getpid": instead(lambda thread: thread.process.pid()),
     **dict.fromkeys(("os:cpu_count", "os:process_cpu_count"), instead(lambda _thread: CPUS)),
     "os:kill": instead(_kill),

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from cluster.simulation.application.lookup import resolve, target_of
-from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.process import ApplicationProcess
 from cluster.simulation.application.scheduling import ApplicationThread, caller
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Descriptor, os_error
@@ -30,7 +30,7 @@ def descriptor_of(thread: ApplicationThread, fd: int) -> Descriptor | None:
 class Socket(socket.socket):
     """A simulated socket. The real socket below it is never opened, so any other method fails with EBADF."""
 
-    def __init__(self, *_words: object, **_options: object) -> None:
+    def __init__(self, *_args: object, **_options: object) -> None:
         """Do nothing: Python calls this after the replaced ``__new__``."""
 
     @staticmethod
@@ -58,7 +58,7 @@ class Socket(socket.socket):
         """Return the calling thread, if it may use this socket."""
         thread = caller()
         if thread is not None:
-            thread.attend()
+            thread.handle_signals()
         if self._fd < 0:
             raise os_error(errno.EBADF)
         if thread is None or not self._owner.is_alive:
@@ -251,10 +251,10 @@ def _new(
     return Socket.of(thread.process, Endpoint(thread.host), socket.AF_INET if family == -1 else family)
 
 
-def _pair(thread: ApplicationThread, *_words: object, **_options: object) -> tuple[Socket, Socket]:
+def _pair(thread: ApplicationThread, *_args: object, **_options: object) -> tuple[Socket, Socket]:
     one, other = Endpoint(thread.host), Endpoint(thread.host)
     one.peer, other.peer = other, one
     return Socket.of(thread.process, one, socket.AF_UNIX), Socket.of(thread.process, other, socket.AF_UNIX)
 
 
-NAMES: Final[Names] = {"socket:socket.__new__": around(_new), "socket:socketpair": instead(_pair)}
+PATCHES: Final[Patches] = {"socket:socket.__new__": around(_new), "socket:socketpair": instead(_pair)}

@@ -6,18 +6,18 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-from cluster.simulation.application.names import Names, around, instead
-from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, really, run_reporting
+from cluster.simulation.application.names import Patches, around, instead
+from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, call_unpatched, run_reporting
 from cluster.simulation.system.threads import RealThread
 
 
 def _start(thread: ApplicationThread, real: Callable[[threading.Thread], None], outer: threading.Thread) -> None:
     if isinstance(outer, RealThread) or outer.ident is not None:
-        really(real, outer)
+        call_unpatched(real, outer)
         return
-    thread.attend()
+    thread.handle_signals()
     work, process = outer.run, thread.process
-    really(SpawnedThread, process, outer, lambda: run_reporting(outer, work, process))
+    call_unpatched(SpawnedThread, process, outer, lambda: run_reporting(outer, work, process))
 
 
 def _join(
@@ -25,7 +25,7 @@ def _join(
 ) -> None:
     other = thread.run.threads.get(id(outer))
     if other is None or other is thread:
-        really(real, outer, timeout)
+        call_unpatched(real, outer, timeout)
     else:
         thread.wait(lambda: other.has_ended, timeout, [other.end])
 
@@ -33,7 +33,7 @@ def _join(
 def _is_alive(thread: ApplicationThread, real: Callable[[threading.Thread], bool], outer: threading.Thread) -> bool:
     thread.count_call()
     other = thread.run.threads.get(id(outer))
-    return really(real, outer) if other is None else other.process.is_alive
+    return call_unpatched(real, outer) if other is None else other.process.is_alive
 
 
 def _is_set(thread: ApplicationThread, real: Callable[[threading.Event], bool], event: threading.Event) -> bool:
@@ -51,7 +51,7 @@ def join_others(thread: ApplicationThread) -> None:
         threading.Thread.join(others[0])
 
 
-NAMES: Final[Names] = {
+PATCHES: Final[Patches] = {
     "threading:Thread.start": around(_start),
     "threading:Thread.join": around(_join),
     "threading:Thread.is_alive": around(_is_alive),

@@ -71,11 +71,11 @@ class DurableElections(Rule):
         items = [item for item in self.world.clients.items if item.slot == slot]
         has_had_items = any(None not in with_absence(self.world.checker.replies.possible(item)) for item in items)
         has_keys = has_had_items or master.engine.context.local_node.keys_in_slot(slot) > 0
-        is_deleted_by_order = master.state.owners[slot] is None
+        is_deleted_by_command = master.state.owners[slot] is None
         is_moved = master.migrations.engine.ledger.slots_in() >> slot & 1
         # A takeover's initiator gives way until it has a replica.
         has_missed_a_move = is_unused(master.shard.shard_config)
-        if has_keys and not (is_deleted_by_order or is_moved or has_missed_a_move):
+        if has_keys and not (is_deleted_by_command or is_moved or has_missed_a_move):
             self.world.fail(f"{master} has given up slot {slot}, of which it has the keys")
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:

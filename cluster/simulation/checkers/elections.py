@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
-from cluster.simulation.checkers.roles import CONTINUES, DROPS_DATA, HAS_COPY
+from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
 
@@ -30,7 +30,7 @@ _CURRENT_EPOCH: Final = struct.Struct(">16xQ")
 _ELECTION: Final = re.compile(r"Starting a failover election for epoch (\d+)")
 _VOTE: Final = re.compile(r"Failover auth granted to (\w+) .*for epoch (\d+)")
 _WON: Final = "Failover election won"
-_ORDERS: Final = ("Manual failover user request accepted", "Forced failover user request accepted")
+_MANUAL_FAILOVERS: Final = ("Manual failover user request accepted", "Forced failover user request accepted")
 
 
 def _on_disk(node: Node, variable: str) -> int:
@@ -43,7 +43,7 @@ def _slots_of(request: Header) -> int:
     return int.from_bytes(request.slots, "little")
 
 
-def _is_ordered(request: Header) -> bool:
+def _is_manual(request: Header) -> bool:
     return MessageFlags.FORCEACK in request.mflags
 
 
@@ -60,30 +60,30 @@ class Elections(Rule):
         self._votes: dict[Node, set[tuple[str, int]]] = defaultdict(set)
         """The ids and epochs of each machine's votes, since it has had its present nodes.conf."""
         self._sent_epochs: dict[Node, int] = {}
-        self._origins: dict[Node, object] = {}
+        self._data_shards: dict[Node, object] = {}
         """The shard (roles.py) whose data each process has, or None while it has dropped them. Missing: not known."""
         self._current_ms: dict[Node, int] = {}
         """The last time at which each server has started, was a master, or had the link to its master."""
 
     def before_start(self, node: Node) -> None:
-        self._origins.pop(node, None)
+        self._data_shards.pop(node, None)
         self._current_ms[node] = self.world.now_ms
         if NODES_CONF in node.disk.edited:
             self._votes.pop(node, None)
 
     def after_iteration(self, node: Node) -> None:
         if node.is_master:
-            self._origins[node] = self.world.checker.roles[node].shard
+            self._data_shards[node] = self.world.checker.roles[node].shard
         if node.is_master or node.replication.state.link_up:
             self._current_ms[node] = self.world.now_ms
 
     def on_log(self, node: Node, text: str) -> None:
         if text.startswith(DROPS_DATA):
-            self._origins[node] = None
-        elif text.startswith((HAS_COPY, CONTINUES)):
-            self._origins[node] = self.world.checker.roles[node].shard
-        elif text.startswith(_ORDERS):
-            self._check_order(node)
+            self._data_shards[node] = None
+        elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
+            self._data_shards[node] = self.world.checker.roles[node].shard
+        elif text.startswith(_MANUAL_FAILOVERS):
+            self._check_manual_failover(node)
         elif found := _ELECTION.match(text):
             self._check_candidate(node, int(found[1]))
         elif found := _VOTE.match(text):
@@ -93,7 +93,7 @@ class Elections(Rule):
 
     def _lacks_data(self, node: Node) -> bool:
         shard = self.world.checker.roles[node].shard
-        return self._origins.get(node, shard) is not shard
+        return self._data_shards.get(node, shard) is not shard
 
     # -- packets ----------------------------------------------------------------------------------------
 
@@ -121,7 +121,7 @@ class Elections(Rule):
 
     # -- decisions, which the log shows before they are saved -------------------------------------------
 
-    def _check_order(self, node: Node) -> None:
+    def _check_manual_failover(self, node: Node) -> None:
         master = node.state.myself.master
         if self._lacks_data(node) and master is not None and not master.is_fail and not node.is_durable:
             self.world.fail(f"{node} accepts the order to replace its master, and lacks the data of its shard")
@@ -140,7 +140,7 @@ class Elections(Rule):
         if request is None:
             self.world.fail(f"{voter} votes for {candidate_id} in epoch {epoch}, without a request for that")
         master = state.nodes[candidate_id].master
-        if master is not None and not master.is_fail and not _is_ordered(request):
+        if master is not None and not master.is_fail and not _is_manual(request):
             fail(f"{voter} votes for {candidate_id}, and does not take its master for failed")
         for owner in state.nodes.values():
             if owner.config_epoch > request.config_epoch and owner.slot_bits & _slots_of(request) & ~state.not_claimed:
@@ -155,7 +155,7 @@ class Elections(Rule):
             fail(f"{node} is elected in epoch {epoch}, and claims its slots under {myself.config_epoch}")
         if myself.slot_count and _slots_of(request) and not myself.slot_bits & _slots_of(request):
             fail(f"{node} replaces a master with the votes to replace another one")
-        if not _is_ordered(request):
+        if not _is_manual(request):
             self.world.checker.failures.check_winner(node)
             if node.saves_nothing and not node.key_count:
                 return  # A cache shard in which every node has lost its data continues empty.

@@ -41,7 +41,7 @@ class Failures(Rule):
         """The end of each machine's last process that has run long enough for all peers to connect."""
         self._without_proxy_ms: dict[Node, int] = {}
         """The last time at which each machine was seen without its proxy, which refuses as a crashed process does."""
-        self._content_ms: dict[Node, int] = {}
+        self._master_back_ms: dict[Node, int] = {}
         """The replicas whose master is marked as FAIL but works, each with the time since which it does."""
 
     def after_iteration(self, node: Node) -> None:
@@ -49,7 +49,7 @@ class Failures(Rule):
             self._masters.add(node)
 
     def ended(self, node: Node) -> None:
-        if node not in self._gone_ms or self.world.now_ms - node.started_ms > self.world.checker.reach.news_ms:
+        if node not in self._gone_ms or self.world.now_ms - node.started_ms > self.world.checker.reach.propagation_ms:
             self._gone_ms[node] = self.world.now_ms
 
     def on_log(self, node: Node, text: str) -> None:
@@ -70,7 +70,7 @@ class Failures(Rule):
     def _note_early_suspicion(self, reporter: Node, suspect_id: str, reason: str) -> None:
         for node in self.world.nodes:
             if node.in_cluster and node.node_id == suspect_id:
-                if node.is_running and self.world.now_ms - node.started_ms > self.world.checker.reach.news_ms:
+                if node.is_running and self.world.now_ms - node.started_ms > self.world.checker.reach.propagation_ms:
                     self.suspected_early_ms[node] = self.world.now_ms
                 if reason == _CRASH and not any(map(self._has_lacked_proxy, (node, reporter))):
                     self._check_crash(reporter, node)
@@ -98,9 +98,9 @@ class Failures(Rule):
             master = node.state.myself.master if node.is_ready and node.in_cluster else None
             is_back = master is not None and master.is_fail and self._has_working_master(node)
             if is_back and any(map(node.master.serves, self.world.slots)):
-                self._content_ms.setdefault(node, self.world.now_ms)
+                self._master_back_ms.setdefault(node, self.world.now_ms)
             else:
-                self._content_ms.pop(node, None)
+                self._master_back_ms.pop(node, None)
 
     def _has_working_master(self, node: Node) -> bool:
         master = node.master
@@ -112,12 +112,12 @@ class Failures(Rule):
     def check_candidate(self, node: Node, master_id: str) -> None:
         """Check a replica that asks for votes without CLUSTER FAILOVER."""
         self._check_majority(node, master_id)
-        is_quick = self.world.checker.reach.news_ms < node.settings.cluster_node_timeout
+        is_quick = self.world.checker.reach.propagation_ms < node.settings.cluster_node_timeout
         if self._reported_ms[master_id] < node.started_ms and is_quick and self._has_working_master(node):
             self.world.fail(f"{node} asks for votes, because its master was silent before this start")
 
     def check_winner(self, node: Node) -> None:
         """Check a replica that is elected without CLUSTER FAILOVER."""
-        content_ms = self.world.now_ms - self._content_ms.get(node, self.world.now_ms)
-        if content_ms > self.world.checker.reach.news_ms:
-            self.world.fail(f"{node} replaces a master that has served beside it for {content_ms} ms")
+        master_back_ms = self.world.now_ms - self._master_back_ms.get(node, self.world.now_ms)
+        if master_back_ms > self.world.checker.reach.propagation_ms:
+            self.world.fail(f"{node} replaces a master that has served beside it for {master_back_ms} ms")

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 IN_SYNC_MS: Final = 250
 """A link that ends so long before the replica notices the crash still counts."""
-_ORDER_AT_STOP: Final = "is shutting down and wants me to replace it."
+_HANDOVER_AT_SHUTDOWN: Final = "is shutting down and wants me to replace it."
 _WON: Final = "Failover election won"
 
 
@@ -48,7 +48,7 @@ class FastFailovers(Rule):
         return any(record is not None and (record.ping_sent_ms or record.is_suspected) for record in records)
 
     def on_log(self, node: Node, text: str) -> None:
-        if text.endswith(_ORDER_AT_STOP) and not node.is_durable:
+        if text.endswith(_HANDOVER_AT_SHUTDOWN) and not node.is_durable:
             self._check_files(node)
         elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
             self._check_files(node)
@@ -57,14 +57,14 @@ class FastFailovers(Rule):
 
     def _replaces_crashed_master(self, node: Node) -> bool:
         roles = self.world.checker.roles
-        is_ordered = roles.is_planned(node) or roles.is_forced(node)
-        return not is_ordered and self.world.now_ms < self._timeouts_ms.get(node.master, 0)
+        is_manual = roles.is_planned(node) or roles.is_forced(node)
+        return not is_manual and self.world.now_ms < self._timeouts_ms.get(node.master, 0)
 
     def _check_files(self, node: Node) -> None:
-        if _care_of(node) < _care_of(node.master):
+        if _persistence_rank(node) < _persistence_rank(node.master):
             self.world.fail(f"{node} replaces {node.master} before the node timeout, although it saves less")
 
 
-def _care_of(node: Node) -> int:
+def _persistence_rank(node: Node) -> int:
     """Return 2 for a node with an append-only file, 1 for one with save points, and else 0."""
     return 2 if node.settings.appendonly else int(bool(node.settings.save))

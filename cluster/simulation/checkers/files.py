@@ -26,7 +26,7 @@ from fnmatch import fnmatch
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.persistence.aof_adapter import AofState
-from cluster.simulation.checkers.roles import DROPS_DATA, HAS_COPY
+from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import StateHistory, Versions
 from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
@@ -39,7 +39,7 @@ from cluster.simulation.system.disk import Inode
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-NO_PROMISE: Final = -1
+NO_GUARANTEE: Final = -1
 """The lower bound for a file whose content is not in the state history."""
 _SAVES: Final = ("Background saving started", "DB saved on disk")
 _FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
@@ -83,7 +83,7 @@ class LogBounds:
         if is_synced and not has_hole(self._node):
             self.synced = max(self.synced, index)
 
-    def look(self) -> None:
+    def sample(self) -> None:
         """Note what the server has written and synced, between two iterations."""
         aof, index, unsynced = self._node.server.aof, self._state_history.last_index, self._unsynced
         has_written_all = aof.state is AofState.ON and not aof.buffer_bytes
@@ -116,13 +116,13 @@ class LogBounds:
         if edited:
             sizes = {path: len(self._node.disk.read(path) or b"") for path in edited if len(edited) == 1}
             kept = [index for path, size, index in self._ends if 0 < size <= sizes.get(path, 0)]
-            self.written = min(self.written, max(kept, default=NO_PROMISE))
+            self.written = min(self.written, max(kept, default=NO_GUARANTEE))
             self.synced = min(self.synced, self.written)
         self._ends.clear()
 
-    def ended(self, *, is_orderly: bool) -> None:
+    def ended(self, *, is_graceful: bool) -> None:
         aof = self._node.server.aof
-        if is_orderly and aof.state is AofState.ON and aof.last_write_ok:
+        if is_graceful and aof.state is AofState.ON and aof.last_write_ok:
             self.promise(self._state_history.last_index, is_synced=True)
         self._unsynced.clear()
 
@@ -133,7 +133,7 @@ class SnapshotBound:
     def __init__(self, node: Node, state_history: StateHistory) -> None:
         self._node, self._state_history = node, state_history
         self.index = 0
-        self.last_write = NO_PROMISE
+        self.last_write = NO_GUARANTEE
         """The state index of the latest write that this process has acknowledged."""
         self._begun: dict[int, int] = {}
         """The state index of each snapshot of this process, by snapshot number."""
@@ -146,15 +146,15 @@ class SnapshotBound:
     def promise(self, index: int) -> None:
         self.index = max(self.index, index)
 
-    def look(self) -> None:
+    def sample(self) -> None:
         """Note the saves that have begun or succeeded."""
         saver = self._node.server.saving.saver
         self._begun.setdefault(saver.files_begun, self._state_history.last_index)
         if saver.child is not self._saving[0]:
             self._saving = saver.child, self._state_history.last_index
         if saver.file_on_disk:
-            self.promise(self._begun.get(saver.file_on_disk, NO_PROMISE))
-            self._begun[saver.file_on_disk] = NO_PROMISE  # The server may remove the file later.
+            self.promise(self._begun.get(saver.file_on_disk, NO_GUARANTEE))
+            self._begun[saver.file_on_disk] = NO_GUARANTEE  # The server may remove the file later.
 
     def check_changes(self) -> None:
         """Fail if no save point would save a write that the snapshot lacks."""
@@ -171,11 +171,11 @@ class SnapshotBound:
 
     def check_items(self, versions: Versions) -> None:
         """Fail unless the last snapshot of the running process has these versions, or later ones."""
-        for item, version in versions.items() if self.index != NO_PROMISE else ():
+        for item, version in versions.items() if self.index != NO_GUARANTEE else ():
             if self._state_history.states[self.index].values.get(item) not in with_absence(item.history[version:]):
                 self._node.world.fail(f"{self._node} lets the source delete {item} before a snapshot has it")
 
-    def look_at_transfer(self) -> None:
+    def sample_transfer(self) -> None:
         """Note the file that a master has sent. It becomes the snapshot before the server has loaded it."""
         if (transfer := self._node.replication.state.transfer) is not None:
             self._loads_file = transfer.is_received
@@ -183,10 +183,10 @@ class SnapshotBound:
                 names = self._node.disk.find(DIR).names
                 self._received.update(names[name] for name in names if fnmatch(name, "temp-*.*.rdb"))
 
-    def copy_loaded(self) -> None:
+    def full_sync_loaded(self) -> None:
         if self._loads_file:
             self._received.clear()
-            self.index = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._state_history.last_index
+            self.index = NO_GUARANTEE if self._node.settings.rdb_del_sync_files else self._state_history.last_index
 
     def lower_bound_at_start(self) -> int:
         """Return the lower bound.
@@ -194,16 +194,16 @@ class SnapshotBound:
         A snapshot that was received but not loaded has none: its state is not in the history.
         """
         is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
-        return NO_PROMISE if is_masters else self.index
+        return NO_GUARANTEE if is_masters else self.index
 
-    def ended(self, *, is_orderly: bool) -> None:
+    def ended(self, *, is_graceful: bool) -> None:
         node, stopping = self._node, self._node.server.stopping
-        if is_orderly and stopping.options is not None:
+        if is_graceful and stopping.options is not None:
             saves = bool(node.settings.save) if stopping.options.save is None else stopping.options.save
             if saves and (stopping.has_saved or not node.has_bad_disk):
                 self.promise(self._state_history.last_index)
         self._begun.clear()
-        self.last_write = NO_PROMISE
+        self.last_write = NO_GUARANTEE
 
 
 class Files(Rule):
@@ -240,7 +240,7 @@ class Files(Rule):
         edited = set(filter(_is_data, node.disk.edited))
         log.before_start(edited)
         if edited:
-            state_history.is_edited, snapshot.index = True, NO_PROMISE
+            state_history.is_edited, snapshot.index = True, NO_GUARANTEE
             if (copy := self._copies.get(node)) is not None and self._keeps_its_promise(copy, node):
                 log.written = log.synced = copy.written
                 snapshot.index = copy.snapshot
@@ -263,13 +263,13 @@ class Files(Rule):
         loads_log = node.settings.appendonly and self._manifests[node]
         lower_bound = log.written if loads_log else snapshot.lower_bound_at_start()
         # If the files guarantee everything that the last process had, the restart opens no loss window.
-        state_history.is_whole &= lower_bound != NO_PROMISE and state_history.is_unchanged_since(lower_bound)
+        state_history.is_whole &= lower_bound != NO_GUARANTEE and state_history.is_unchanged_since(lower_bound)
         state_history.loaded(like=state_history.states[self._check_start(node, lower_bound)])
 
     def _check_start(self, node: Node, lower_bound: int) -> int:
         """Check the data with which a server starts, and return its state index, or 0 if that is unknown."""
         state_history, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
-        if lower_bound == NO_PROMISE:
+        if lower_bound == NO_GUARANTEE:
             for item, value in values.items():
                 if value not in with_absence(item.history):
                     self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
@@ -287,30 +287,30 @@ class Files(Rule):
 
     def after_iteration(self, node: Node) -> None:
         state_history, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
-        snapshot.look_at_transfer()
+        snapshot.sample_transfer()
         if state_history.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
             state_history.loaded(like=state_history.states[-1])  # The load has failed, and has left no data.
         if self.shows_data(node):
             state_history.read_memory()
-            snapshot.look()
+            snapshot.sample()
             if is_idle:
                 snapshot.check_changes()
-                self._logs[node].look()
+                self._logs[node].sample()
 
     def on_log(self, node: Node, text: str) -> None:
         state_history, snapshot = self[node], self._snapshots[node]
         if text.startswith(DROPS_DATA):
-            snapshot.look_at_transfer()
+            snapshot.sample_transfer()
             state_history.is_replacing = True
-        elif text == HAS_COPY:
+        elif text == FULL_SYNC_DONE:
             state_history.loaded(like=state_history.states[-1])
             state_history.is_whole, state_history.is_edited = True, False
-            snapshot.copy_loaded()
+            snapshot.full_sync_loaded()
         elif text.startswith(_SAVES) and self.shows_data(node):
             state_history.read_memory()
-            snapshot.look()
+            snapshot.sample()
         elif text.endswith(_DROPS_SNAPSHOT):
-            snapshot.index = NO_PROMISE
+            snapshot.index = NO_GUARANTEE
         elif _FAILS_IN_LOAD in text and node.settings.databases == 1:
             node.expected_errors += 1  # The operator has configured fewer databases than the file uses.
 
@@ -354,9 +354,9 @@ class Files(Rule):
     def ended(self, node: Node) -> None:
         if shows_data := self.shows_data(node):
             self[node].read_memory()
-        is_orderly = shows_data and node.process.exit_code == 0
-        self._logs[node].ended(is_orderly=is_orderly)
-        self._snapshots[node].ended(is_orderly=is_orderly)
+        is_graceful = shows_data and node.process.exit_code == 0
+        self._logs[node].ended(is_graceful=is_graceful)
+        self._snapshots[node].ended(is_graceful=is_graceful)
 
     def lost_power(self, node: Node) -> None:
         if log := self._logs.get(node):

@@ -78,7 +78,7 @@ class Indexes(Rule):
     def after_iteration(self, node: Node) -> None:
         if not self._settled or node not in self.world.nodes:
             return
-        self._note_orders(node)
+        self._note_drops(node)
         if node.in_cluster:
             if len(node.state.nodes) == 1 < len(self.world.nodes):  # CLUSTER RESET drops the indexes of this node.
                 self._keepers.discard(node)
@@ -89,9 +89,9 @@ class Indexes(Rule):
                 self._settled -= lost
 
     def ended(self, node: Node) -> None:
-        self._note_orders(node)
+        self._note_drops(node)
 
-    def _note_orders(self, node: Node) -> None:
+    def _note_drops(self, node: Node) -> None:
         if node in self._drops and _drops_on(node) > self._drops[node]:
             self._settled.clear()
 

@@ -87,8 +87,8 @@ class InvariantChecker(Rule):
 
 
 def _to_all(listeners: list[Callable[..., None]]) -> Callable[..., None]:
-    def tell(*arguments: object) -> None:
+    def dispatch(*arguments: object) -> None:
         for listener in listeners:
             listener(*arguments)
 
-    return tell
+    return dispatch

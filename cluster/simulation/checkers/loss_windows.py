@@ -77,8 +77,10 @@ def _is_yield(change: Succession) -> bool:
 def _is_backup(change: Succession) -> bool:
     """Return whether the successor has restarted from files restored by an operator, within its failback window."""
     successor = change.successor
-    is_lent = successor.started_ms - successor.ended_ms <= 2 * successor.settings.cluster_node_timeout
-    return change.checker.files[successor].is_edited and is_lent and change.checker.roles[successor].has_loaded_keys
+    may_fail_back = successor.started_ms - successor.ended_ms <= 2 * successor.settings.cluster_node_timeout
+    return (
+        change.checker.files[successor].is_edited and may_fail_back and change.checker.roles[successor].has_loaded_keys
+    )
 
 
 def _is_lost_cache(change: Succession) -> bool:
@@ -137,9 +139,9 @@ def _is_taken_back(checker: InvariantChecker, slot: int, target: Node, source: N
     return has_lost_all and bool(checker.migrations.older_than_grant.get(source, 0) >> slot & 1)
 
 
-def window_of_move(checker: InvariantChecker, slot: int, former: Node, successor: Node) -> str | None:
+def window_of_migration(checker: InvariantChecker, slot: int, former: Node, successor: Node) -> str | None:
     """Return the loss window of a slot that passes to another shard, or None. The new owner's data must survive."""
-    if (grant := checker.migrations.grants.get(slot)) is not None and grant.is_shaken:
+    if (grant := checker.migrations.grants.get(slot)) is not None and grant.is_interrupted:
         return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
     if _is_taken_back(checker, slot, former, successor):
         return "taken back"

@@ -27,7 +27,7 @@ class Majorities(Rule):
         """A member may have lost a value since the commit, so its present data is not enough."""
         self._promises: dict[Node, str] = {}
         """The nodes that have accepted a mode since the world last converged."""
-        self._open_orders: list[tuple[Node, str]] = []
+        self._pending_changes: list[tuple[Node, str]] = []
         """The requests without a reply: the node, and the mode."""
 
     # -- replies ----------------------------------------------------------------------------------------
@@ -56,9 +56,9 @@ class Majorities(Rule):
 
     # -- mode changes -----------------------------------------------------------------------------------
 
-    def ordered(self, node: Node, mode: str) -> None:
+    def mode_requested(self, node: Node, mode: str) -> None:
         """Record a request to change ``durable-writes`` on this node. It ends the shard's earlier guarantees."""
-        self._open_orders.append((node, mode))
+        self._pending_changes.append((node, mode))
         for other in self.world.shard_of(node):
             self._promises.pop(other, None)
 
@@ -67,12 +67,12 @@ class Majorities(Rule):
 
         Before an OK, all replicas that the master knows must have stored the mode.
         """
-        self._open_orders.remove((node, mode))
+        self._pending_changes.remove((node, mode))
         if not is_ok or mode == "no":
             return
         # A concurrent request for another mode may take effect after this one, even if it was sent first.
         shard = self.world.shard_of(node)
-        if not any(other in shard and wanted != mode for other, wanted in self._open_orders):
+        if not any(other in shard and wanted != mode for other, wanted in self._pending_changes):
             self._promises[node] = mode
         followers = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
         replicas = [other for other in followers if other.node_id in node.state.nodes]
@@ -86,7 +86,7 @@ class Majorities(Rule):
                 self._check_mode(node, mode)
 
     def why_not_converged(self) -> str:
-        return "CONFIG SET durable-writes has no reply" if self._open_orders else ""
+        return "CONFIG SET durable-writes has no reply" if self._pending_changes else ""
 
     def converged(self) -> None:
         while self._promises:

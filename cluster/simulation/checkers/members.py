@@ -49,9 +49,9 @@ class Members(Rule):
                     self.world.fail(f"{node} takes slots without their keys, although {other} has keys")
 
     def why_not_converged(self) -> str:
-        return next(filter(None, (self._trouble_of(node) for node in self.world.present if node in self._lists)), "")
+        return next(filter(None, (self._problem_of(node) for node in self.world.present if node in self._lists)), "")
 
-    def _trouble_of(self, node: Node) -> str:
+    def _problem_of(self, node: Node) -> str:
         assert node.server.bootstrap is not None
         bootstrap = node.server.bootstrap.engine
         if bootstrap.stage is not Stage.MEMBER:

@@ -32,7 +32,7 @@ _OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
 
 
 @attrs.define
-class Arrival:
+class ImportAttempt:
     """One migration attempt, as its target sees it."""
 
     target: Node
@@ -50,7 +50,7 @@ class Grant:
     versions: dict[Item, int]
     masters: list[Node]
     """The masters of the source's and of the target's shard."""
-    is_shaken: bool = False
+    is_interrupted: bool = False
     """True if one of them has ended or was replaced since. The slot can then pass to a shard that lacks writes."""
 
 
@@ -63,23 +63,23 @@ class Migrations(Rule):
         self.grant_count = 0
         self.older_than_grant: dict[Node, int] = {}
         """The sources whose data files have lacked a grant since the world was last at rest, with its slots as bits."""
-        self._arrivals: dict[str, Arrival] = {}
+        self._arrivals: dict[str, ImportAttempt] = {}
         """The attempts whose targets still run, by name."""
         self._seen: set[tuple[str, object]] = set()
 
     def after_iteration(self, node: Node) -> None:
         for job in node.server.migrations.engine.jobs.values() if node.server.migrations is not None else ():
             if isinstance(job, exports.Export):
-                self._look_at_export(node, job.entry)
+                self._check_export(node, job.entry)
             else:
-                self._look_at_import(node, job)
+                self._check_import(node, job)
 
     def _is_new(self, attempt: str, step: object) -> bool:
         is_new = (attempt, step) not in self._seen
         self._seen.add((attempt, step))
         return is_new
 
-    def _look_at_export(self, source: Node, entry: Entry) -> None:
+    def _check_export(self, source: Node, entry: Entry) -> None:
         if entry.phase is Phase.GRANTED and self._is_new(entry.attempt, entry.phase):
             self._note_grant(source, entry)
         elif entry.phase is Phase.RELEASED:
@@ -88,10 +88,10 @@ class Migrations(Rule):
                 if not entry.message:  # Otherwise the move has failed, and a third master has the slot.
                     self._check_release(source, slot, grant)
 
-    def _look_at_import(self, target: Node, job: imports.Import) -> None:
+    def _check_import(self, target: Node, job: imports.Import) -> None:
         name = job.entry.name
         if job.entry.phase in (Phase.IMPORTING, Phase.COMPLETE) and self._is_new(name, Phase.IMPORTING):
-            self._arrivals[name] = Arrival(target, _libraries_of(target), self.world.shard_of(target))
+            self._arrivals[name] = ImportAttempt(target, _libraries_of(target), self.world.shard_of(target))
         if (arrival := self._arrivals.get(name)) and arrival.target is target:
             arrival.replicas = [node for node in arrival.replicas if _works_for(node, target)]
         if job.state is imports.State.CLAIMED and self._is_new(name, target):
@@ -104,11 +104,11 @@ class Migrations(Rule):
     def note_promotion(self, successor: Node) -> None:
         """Note that a replica has become a master."""
         for grant in self.grants.values():
-            grant.is_shaken |= any(master in grant.masters for master in self.world.shard_of(successor))
+            grant.is_interrupted |= any(master in grant.masters for master in self.world.shard_of(successor))
 
     def ended(self, node: Node) -> None:
         for grant in self.grants.values():
-            grant.is_shaken |= node in grant.masters
+            grant.is_interrupted |= node in grant.masters
         self._arrivals = {name: arrival for name, arrival in self._arrivals.items() if arrival.target is not node}
         for arrival in self._arrivals.values():
             arrival.replicas = [other for other in arrival.replicas if other is not node]
@@ -137,9 +137,9 @@ class Migrations(Rule):
             if entry.slots >> slot & 1:
                 items = [item for item in self.world.clients.items if item.slot == slot]
                 versions = {item: granted.get(item, 0) for item in items}
-                is_shaken = job is None or checker.owners.of[slot].node is not source
+                is_interrupted = job is None or checker.owners.of[slot].node is not source
                 masters = [source, arrival.target] if arrival else []
-                self.grants[slot] = Grant(entry.attempt, versions, masters, is_shaken)
+                self.grants[slot] = Grant(entry.attempt, versions, masters, is_interrupted)
                 self.grant_count += 1
         awaits_grant = job is not None and job.state is imports.State.REQUESTED and not job.failure
         if arrival and awaits_grant and source.migrations.engine.jobs[entry.name].link is not None:
@@ -160,7 +160,7 @@ class Migrations(Rule):
                 if alive(own) != alive(copy) and not is_evicted:
                     self.world.fail(f"{source} grants {item} as {short(own)}, and {target} has {short(copy)}")
 
-    def _compare_libraries(self, source: Node, arrival: Arrival) -> None:
+    def _compare_libraries(self, source: Node, arrival: ImportAttempt) -> None:
         target = arrival.target
         if target.settings.shares_functions:
             return  # The bus changes the libraries too.
@@ -191,7 +191,9 @@ class Migrations(Rule):
             for replica in arrival.replicas:
                 if _works_for(replica, owner):
                     self._require_items(replica, grant, event)
-        self.world.checker.files.released(owner, grant.versions, is_undisturbed=is_importer and not grant.is_shaken)
+        self.world.checker.files.released(
+            owner, grant.versions, is_undisturbed=is_importer and not grant.is_interrupted
+        )
 
     # -- starts -----------------------------------------------------------------------------------------
 

@@ -1,7 +1,7 @@
 """Tracks the legitimate master of each slot in use, and opens loss windows when it changes or restarts.
 
 The claim with the greatest config epoch wins, or without cluster mode the latest promotion. A slot that passes to
-another shard opens a window only in the cases of ``window_of_move``.
+another shard opens a window only in the cases of ``window_of_migration``.
 
 If master A restarts empty while its replica B has later writes and can reach it, no window opens: B must take over,
 both in a cluster and under Sentinel.
@@ -12,7 +12,12 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
-from cluster.simulation.checkers.loss_windows import Succession, window_of_move, window_of_start, window_of_succession
+from cluster.simulation.checkers.loss_windows import (
+    Succession,
+    window_of_migration,
+    window_of_start,
+    window_of_succession,
+)
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import Versions
 from cluster.simulation.clients.items import Item
@@ -188,7 +193,7 @@ class Owners(Rule):
             self._emptied.pop(former, None)
             window = window_of_succession(Succession(checker, former, successor))
         else:
-            window = window_of_move(checker, slot, former, successor)
+            window = window_of_migration(checker, slot, former, successor)
             for node in self.world.shard_of(successor):
                 if node.is_ready and not node.is_loading:
                     checker.files[node].take_over(self._items_in(slot))

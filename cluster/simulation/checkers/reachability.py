@@ -25,7 +25,7 @@ class Reachability(Rule):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.news_ms = TICKS_MS
+        self.propagation_ms = TICKS_MS
         """The time within which a node hears of a change, and acts."""
         self._slow_until_ms = 0
 
@@ -34,9 +34,9 @@ class Reachability(Rule):
         sync_ms = max((node.disk.sync_ms for node in world.nodes), default=0)
         trip_ms = network.delay_ms[1] + network.lost_percent * LOSS_DELAY_MS // 10 + world.bus.uneven_ms + sync_ms
         stalled_until_ms = max((end.stalled_until_ms for node in world.nodes for end in node.endpoints), default=0)
-        news_ms = TICKS_MS + TRIPS * trip_ms + max(stalled_until_ms - world.now_ms, 0)
-        if news_ms >= self.news_ms or world.now_ms > self._slow_until_ms:
-            self.news_ms, self._slow_until_ms = news_ms, world.now_ms + AFTERMATH_MS
+        propagation_ms = TICKS_MS + TRIPS * trip_ms + max(stalled_until_ms - world.now_ms, 0)
+        if propagation_ms >= self.propagation_ms or world.now_ms > self._slow_until_ms:
+            self.propagation_ms, self._slow_until_ms = propagation_ms, world.now_ms + AFTERMATH_MS
 
     def hears_majority(self, node: Node) -> bool:
         """Return whether packets of a majority of the masters that a node knows can arrive there."""

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.simulation.checkers.roles import HAS_COPY
+from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item, Value
-from cluster.simulation.convergence import place_of
+from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ class ReplicaConsistency(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._first: dict[tuple[str, int], tuple[Node, State]] = {}
-        self._places: dict[Node, tuple[str, int] | None] = {}
+        self._positions: dict[Node, tuple[str, int] | None] = {}
         self._repaired_errors: dict[Node, int] = {}
         """The number of commands that faults had let fail in each process before its last full sync."""
 
@@ -35,7 +35,7 @@ class ReplicaConsistency(Rule):
         self._repaired_errors[node] = 0
 
     def on_log(self, node: Node, text: str) -> None:
-        if text == HAS_COPY:
+        if text == FULL_SYNC_DONE:
             self._repaired_errors[node] = node.expected_errors
 
     def after_iteration(self, node: Node) -> None:
@@ -43,17 +43,17 @@ class ReplicaConsistency(Rule):
         lacks_a_command = node.expected_errors > self._repaired_errors.get(node, 0)
         if not node.process.loop.is_idle or node.is_loading or state_history.is_replacing or lacks_a_command:
             return
-        if (place := place_of(node)) is not None and place != self._places.get(node):
-            first, expected = self._first.setdefault(place, (node, state_history.states[-1]))
+        if (position := replication_position(node)) is not None and position != self._positions.get(node):
+            first, expected = self._first.setdefault(position, (node, state_history.states[-1]))
             for item in self.world.clients.items:
                 theirs, own = expected.values.get(item), state_history.values.get(item)
                 if theirs != own and self._has_slot(node, item):
                     both = f"{short(theirs)} and {short(own)}"
-                    self.world.fail(f"{first} and {node} have {item} as {both} at the offset {place[1]}")
+                    self.world.fail(f"{first} and {node} have {item} as {both} at the offset {position[1]}")
             is_shared = first.server.sharing is not None or node.server.sharing is not None
             if expected.libraries != state_history.states[-1].libraries and not is_shared:
-                self.world.fail(f"{first} and {node} have different functions at the offset {place[1]}")
-        self._places[node] = place
+                self.world.fail(f"{first} and {node} have different functions at the offset {position[1]}")
+        self._positions[node] = position
 
     def _has_slot(self, node: Node, item: Item) -> bool:
         """Return whether the item belongs to the node's shard. Each node deletes other keys in its own time."""
@@ -62,7 +62,7 @@ class ReplicaConsistency(Rule):
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         if isinstance(reply, int) and node.claims(item.slot) and (value := item.value_on(node)) is not None:
-            servers = dict.fromkeys([*self.world.servers, *self._places])  # Also one that has just left the cluster.
+            servers = dict.fromkeys([*self.world.servers, *self._positions])  # Also one that has just left the cluster.
             holders = [other for other in servers if other is not node and self._has_got(other, item, value)]
             if len(holders) < reply:
                 self.world.fail(f"WAIT on {node} counts {reply} replicas, but only {holders} have the write of {item}")
@@ -83,7 +83,7 @@ class ReplicaConsistency(Rule):
         )
 
     def at_rest(self) -> None:
-        self._places.clear()  # A server may have changed its data without replicating that.
+        self._positions.clear()  # A server may have changed its data without replicating that.
         for node in self.world.servers:
             if node.is_ready:
                 self.after_iteration(node)

@@ -71,7 +71,7 @@ class Attempt(NamedTuple):
     node: Node
     before: Value
     values: list[Value]
-    on_nothing: list[Value]
+    if_missing: list[Value]
     """Further values, for an item that can vanish before the write."""
     sent_ms: int
 
@@ -87,8 +87,8 @@ class Replies(Rule):
         self.had_takeover = False
         """True from a takeover until the world has converged. Both sides of a partition can have a majority then."""
         self._records: dict[Item, Record] = defaultdict(Record)
-        self._forgetful: set[Node] = set()
-        """The nodes that have started without complete files, until they have synchronised with an elected master."""
+        self._incomplete: set[Node] = set()
+        """The nodes that have restarted without complete files, until they have synchronised with an elected master."""
         self._unix_ms_max = 0
 
     def _branch(self, item: Item, node: Node) -> Branch:
@@ -166,19 +166,19 @@ class Replies(Rule):
 
     # -- writes -----------------------------------------------------------------------------------------
 
-    def sent(self, item: Item, node: Node, values: list[Value], on_nothing: Iterable[Value]) -> Attempt:
+    def sent(self, item: Item, node: Node, values: list[Value], if_missing: Iterable[Value]) -> Attempt:
         """Note a write, which may leave one of these values from now on."""
         branch = self._branch(item, node)
         before = branch.values[0]
-        attempt = Attempt(item, node, before, values, list(on_nothing) * (type(before) is Expiring), self.world.now_ms)
-        branch.values = branch.values + attempt.on_nothing + values
-        for value in attempt.on_nothing + values:
+        attempt = Attempt(item, node, before, values, list(if_missing) * (type(before) is Expiring), self.world.now_ms)
+        branch.values = branch.values + attempt.if_missing + values
+        for value in attempt.if_missing + values:
             item.note(value)
         return attempt
 
     def refused(self, attempt: Attempt) -> None:
         """Note that a write has had no effect."""
-        branch, written = self._branch(attempt.item, attempt.node), attempt.on_nothing + attempt.values
+        branch, written = self._branch(attempt.item, attempt.node), attempt.if_missing + attempt.values
         branch.values = [
             value for value in branch.values if value not in written or value == attempt.before
         ] or branch.values
@@ -196,7 +196,7 @@ class Replies(Rule):
         has_vanished, committed = self._may_have_vanished(attempt), self._records[item].committed
         self._confirm(item, node, value)
         if has_vanished:  # The write may have met no key, and the reply does not tell. So it commits no known value.
-            self._branch(item, node).values += attempt.on_nothing or [None]
+            self._branch(item, node).values += attempt.if_missing or [None]
             self._records[item].committed = committed
         else:
             self._report_commit(item, node, value, attempt.sent_ms)
@@ -270,21 +270,21 @@ class Replies(Rule):
     def started(self, node: Node) -> None:
         """End the promises of a shard in which a majority, or a node of an ordinary shard, has lost writes."""
         if not self.world.checker.files[node].is_whole:
-            self._forgetful.add(node)
+            self._incomplete.add(node)
             shard = self.world.shard_of(node)
             voters = max((len(other.shard.shard_config.members) for other in shard if other.is_durable), default=0)
-            if len(self._forgetful.intersection(shard)) > voters // 2:
+            if len(self._incomplete.intersection(shard)) > voters // 2:
                 for item in self.items_of_shard(node):
                     self.end_promise(item)
 
     def after_iteration(self, node: Node) -> None:
-        if node in self._forgetful and node.is_durable and node.shard.is_confirmed_by_master:
-            self._forgetful.remove(node)
+        if node in self._incomplete and node.is_durable and node.shard.is_confirmed_by_master:
+            self._incomplete.remove(node)
 
     def at_rest(self) -> None:
         """Restore the guarantee of durable shards, and end it for shards that have become ordinary."""
         self.had_takeover = False
-        self._forgetful.clear()
+        self._incomplete.clear()
         for item, record in self._records.items():
             record.before_takeover = None
             if not self.world.checker.owners.of[item.slot].node.is_durable:

@@ -13,11 +13,11 @@ from cluster.simulation.machines.node import Node
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-ORDER_MS: Final = 6000
+MANUAL_FAILOVER_MS: Final = 6000
 """A failover on request ends within this time."""
 DROPS_DATA: Final = ("MASTER <-> REPLICA sync: Flushing old data", "MASTER <-> REPLICA sync: Swapping active DB")
-HAS_COPY: Final = "MASTER <-> REPLICA sync: Finished with success"
-CONTINUES: Final = "Successful partial resynchronization with master"
+FULL_SYNC_DONE: Final = "MASTER <-> REPLICA sync: Finished with success"
+PARTIAL_SYNC_DONE: Final = "Successful partial resynchronization with master"
 TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
 TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
@@ -65,17 +65,17 @@ class Roles(Rule):
 
     def is_forced(self, node: Node) -> bool:
         """Return whether an operator or a Sentinel has just told a node to become master without asking its own."""
-        return self.world.now_ms - self[node].forced_ms <= ORDER_MS
+        return self.world.now_ms - self[node].forced_ms <= MANUAL_FAILOVER_MS
 
     def is_planned(self, node: Node) -> bool:
         """Return whether a node has just begun to replace a master that works."""
-        return self.world.now_ms - self[node].planned_ms <= ORDER_MS and not self.is_forced(node)
+        return self.world.now_ms - self[node].planned_ms <= MANUAL_FAILOVER_MS and not self.is_forced(node)
 
     def started(self, node: Node) -> None:
         # An empty node with cluster-members rejoins the shard of the node that it replaces.
-        is_alone = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
+        knows_no_peers = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
         has_keys = node.key_count > 0
-        self._roles[node] = Role(object() if is_alone else self[node].shard, node.is_master or has_keys, has_keys)
+        self._roles[node] = Role(object() if knows_no_peers else self[node].shard, node.is_master or has_keys, has_keys)
         self._master_hosts.pop(node, None)
         self._stopping_ms.pop(node, None)
 
@@ -92,7 +92,7 @@ class Roles(Rule):
         role = self[node]
         if text.startswith(DROPS_DATA):
             role.has_complete_data = False
-        elif text.startswith((HAS_COPY, CONTINUES)):
+        elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
             role.has_complete_data = role.was_linked = True
             role.shard, role.left_by = self[node.master].shard, None
         elif text.startswith(_FORCED):
@@ -108,10 +108,10 @@ class Roles(Rule):
 
     def ended(self, node: Node) -> None:
         """Note the replicas for which a master has waited. As Redis, it waits for ``shutdown-timeout`` at most."""
-        if not node.has_started or node.process.exit_code or (order := node.server.stopping.options) is None:
+        if not node.has_started or node.process.exit_code or (shutdown := node.server.stopping.options) is None:
             return
         waited_ms = self.world.now_ms - self._stopping_ms.get(node, self.world.now_ms)
-        if not order.now and waited_ms < (node.settings.shutdown_timeout - 1) * 1000:
+        if not shutdown.now and waited_ms < (node.settings.shutdown_timeout - 1) * 1000:
             for replica in node.replication.feed.replicas:
                 other = self.world.node_at(replica.name.partition(":")[0])
                 if other is not None and other.is_ready and other.replication.state.link_up:

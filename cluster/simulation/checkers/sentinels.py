@@ -39,7 +39,7 @@ class Voter:
     listens_until_ms: int = 0
     """Until then, a process that could not save at its start must not repeat a forgotten vote."""
     has_failed_to_save: bool = False
-    has_order: bool = False
+    is_manual_failover: bool = False
     """True from an operator's SENTINEL FAILOVER, which needs no votes, until the end of that failover."""
 
 
@@ -60,7 +60,7 @@ class SentinelElections(Rule):
             voter, saved = self._voters[node], node.saved_epoch("leader-epoch", is_synced=False)
             voter.forgotten.update(epoch for epoch in voter.votes if epoch > saved)
             voter.listens_until_ms = self.world.now_ms + LISTENING_MS if node.disk.is_failing else 0
-            voter.has_order = False
+            voter.is_manual_failover = False
 
     def on_data(self, end: Endpoint, data: bytes) -> None:
         if isinstance(end.host, Sentinel) and not end.is_outbound:
@@ -75,12 +75,12 @@ class SentinelElections(Rule):
             case ["Sentinel", "new", "configuration", "saved", *_]:
                 voter.has_failed_to_save = False
             case ["Executing", "user", "requested", "FAILOVER", *_]:
-                voter.has_order = True
+                voter.is_manual_failover = True
             case [event, *_] if event.startswith(("+switch-master", "-failover-abort")):
-                voter.has_order = False
+                voter.is_manual_failover = False
             case ["+vote-for-leader", leader, epoch]:
                 self._check_vote(sentinel, leader, int(epoch))
-            case ["+elected-leader", *_] if not voter.has_order:
+            case ["+elected-leader", *_] if not voter.is_manual_failover:
                 self._check_leader(sentinel)
             case ["+selected-slave", _, _, ip, *_]:
                 self._note_choice(sentinel, ip)
@@ -113,7 +113,7 @@ class SentinelElections(Rule):
     def _note_choice(self, sentinel: Sentinel, ip: str) -> None:
         replica, watched = self.world.node_at(ip), sentinel.watched
         assert replica is not None
-        if self._voters[sentinel].has_order:
+        if self._voters[sentinel].is_manual_failover:
             self.choices.pop(replica, None)
         else:
             down_ms = sentinel.now_ms - (watched.s_down_since_ms or 0)

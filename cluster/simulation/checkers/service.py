@@ -71,7 +71,7 @@ class Service(Rule):
         late_ms = max(self.world.bus.late_ms.values(), default=0)
         # A master does not notice a pause shorter than the node timeout.
         unnoticed_ms = timeout_ms if node.resumed_ms > self._warned_ms[node] else 0
-        if warned_for_ms > timeout_ms * 3 // 2 + self.world.checker.reach.news_ms + late_ms + unnoticed_ms:
+        if warned_for_ms > timeout_ms * 3 // 2 + self.world.checker.reach.propagation_ms + late_ms + unnoticed_ms:
             self.world.fail(f"{node} accepts a write {warned_for_ms} ms after it was cut off or replaced")
 
     def _check_early_end(self, node: Node, slot: int, sent_ms: int) -> None:
@@ -86,5 +86,5 @@ class Service(Rule):
             and self._warned_ms[node] < suspected_ms <= replaced_ms
             and not checker.reach.hears_majority(node)
         ):
-            if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > checker.reach.news_ms:
+            if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > checker.reach.propagation_ms:
                 self.world.fail(f"{node} was replaced before the node timeout, and accepts a write {late_ms} ms later")

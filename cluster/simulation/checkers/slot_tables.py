@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from cluster.gossip import nodes
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.convergence import place_of
+from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 from cluster.slots.exports import Export, State
 
@@ -25,7 +25,7 @@ Record: TypeAlias = nodes.Node
 """A node's record of another node, or of itself."""
 
 
-def _carries_out_grant(node: Node, slot: int) -> bool:
+def _resumes_export(node: Node, slot: int) -> bool:
     """Return whether a new master has taken up an export of the slot from the grant in its ledger."""
     jobs = node.migrations.engine.jobs.values()
     return any(isinstance(job, Export) and job.state is State.RESUMING and job.entry.slots >> slot & 1 for job in jobs)
@@ -66,9 +66,13 @@ class SlotTables(Rule):
 
     def _check_change(self, node: Node, slot: int, former: Record, owner: Record | None) -> None:
         myself = node.state.myself
-        if former is myself.master and place_of(node) != place_of(node.master) and owner is not None:
+        if (
+            former is myself.master
+            and replication_position(node) != replication_position(node.master)
+            and owner is not None
+        ):
             return
-        if owner is not None and former is not myself and _carries_out_grant(node, slot):
+        if owner is not None and former is not myself and _resumes_export(node, slot):
             return
         if owner is None:
             if former.master is not None and former.master is not myself and self._keeps(former.master, slot):

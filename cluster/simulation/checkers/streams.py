@@ -24,12 +24,12 @@ class Streams(Rule):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._told: dict[Node, dict[Replica, tuple[str, int] | None]] = {}
+        self._announced: dict[Node, dict[Replica, tuple[str, int] | None]] = {}
         """The history that each server has named to each of its replicas; None before its answer."""
         self._was_in_sync: dict[Node, bool] = {}
 
     def started(self, node: Node) -> None:
-        self._told[node], self._was_in_sync[node] = {}, node.replication.state.serves_fresh_data
+        self._announced[node], self._was_in_sync[node] = {}, node.replication.state.serves_fresh_data
 
     def on_log(self, node: Node, text: str) -> None:
         if text.startswith("Protocol error") and " flags=M" in text:
@@ -38,8 +38,8 @@ class Streams(Rule):
     def after_iteration(self, node: Node) -> None:
         if not node.has_started or not node.process.loop.is_idle:
             return
-        state, known = node.replication.state, self._told[node]
-        history, told = (state.replid, state.data_set_number), {}
+        state, known = node.replication.state, self._announced[node]
+        history, announced = (state.replid, state.data_set_number), {}
         for replica in node.replication.feed.replicas:
             if replica.leaving:
                 continue
@@ -47,5 +47,5 @@ class Streams(Rule):
                 self.world.fail(f"{node} accepts a replica while it is not in step with its own master")
             if known.get(replica) not in (None, history):
                 self.world.fail(f"{node} has another history or data set, and has not told its replica")
-            told[replica] = None if replica.state is ReplicaState.WAIT_BGSAVE_START else history
-        self._told[node], self._was_in_sync[node] = told, state.serves_fresh_data
+            announced[replica] = None if replica.state is ReplicaState.WAIT_BGSAVE_START else history
+        self._announced[node], self._was_in_sync[node] = announced, state.serves_fresh_data

@@ -23,7 +23,7 @@ import attrs
 
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.aof_manifest import manifest_name, parse_manifest
-from cluster.simulation.checkers.roles import HAS_COPY
+from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item
@@ -149,7 +149,7 @@ class Syncs(Rule):
         watch.checked, watch.snapshot, watch.was_busy = fingerprint, saver.file_on_disk, False
 
     def on_log(self, node: Node, text: str) -> None:
-        if text == HAS_COPY and node.settings.repl_diskless_load == "disabled":
+        if text == FULL_SYNC_DONE and node.settings.repl_diskless_load == "disabled":
             self._check_snapshot(node)
 
     def ended(self, node: Node) -> None:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 QUICK_MS: Final = 100
-"""With smaller delays, each member that runs can answer within a hearing."""
+"""With smaller delays, each member that runs can answer the initiator's inquiry in time."""
 _JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|lives, so I undo)")
 
 

@@ -28,7 +28,7 @@ class Applications:
         self.is_reading = self.is_writing = True
         self.usual_pause_ms_max = PAUSE_MS_MAX
         self.padding = b""
-        """The end of the long words."""
+        """A suffix that makes every third written value large."""
         self._hurry_until_ms = self._short_pause_ms_max = 0
 
     @property

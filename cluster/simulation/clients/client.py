@@ -38,11 +38,11 @@ REFUSALS: Final = frozenset(
 """The errors that say that a request has had no effect. Any other error is a failure."""
 RETRY_MS: Final = 250
 READ_TIMEOUT_MS: Final = 600
-WANDERING: Final = 0.3
-"""The share of turns in which a client chooses its node anew."""
-ONLOOKERS: Final = 0.15
+RESELECT_SHARE: Final = 0.3
+"""The share of operations in which a client chooses its node anew."""
+CONCURRENT_READ_SHARE: Final = 0.15
 """The share of writes during which a second client reads the item, from the master or a replica."""
-PINGS: Final = 0.1
+PING_SHARE: Final = 0.1
 """The share of writes that a PING follows at once. Its reply needs no majority, and must not release the write's."""
 
 Outcome: TypeAlias = list[Reply] | Exception
@@ -64,8 +64,8 @@ class Client:
         self._durable: set[Connection] = set()
         """The connections on which a node has accepted CLIENT DURABLE ON."""
         self._is_asking = False
-        self._time_slices = self._plans = 0
-        self._wander()
+        self._operations = self._plans = 0
+        self._choose_node()
 
     def wake(self, pause_ms: int = 0) -> None:
         """Reschedule the next operation to start after this pause, unless one is in progress."""
@@ -78,14 +78,14 @@ class Client:
 
         self._world.scheduler.after(pause_ms, begin)
 
-    # -- one turn ---------------------------------------------------------------------------------------
+    # -- one operation ----------------------------------------------------------------------------------
 
     def _read(self) -> None:
         if not self._node.is_ready:
             self._retry(ConnectionError("no connection"))
             return
-        self._time_slices += 1
-        turn, sent_ms, was_master = self._time_slices, self._world.now_ms, self._node.is_master
+        self._operations += 1
+        operation, sent_ms, was_master = self._operations, self._world.now_ms, self._node.is_master
         self.is_busy, is_answered = True, False
 
         def on_outcome(outcome: Outcome) -> None:
@@ -103,7 +103,7 @@ class Client:
             return self._write(value) if self._world.clients.is_writing and self._node.is_ready else self._pause()
 
         def give_up() -> None:
-            if not is_answered and turn == self._time_slices:
+            if not is_answered and operation == self._operations:
                 self._connections.pop((self._node, self._port)).close()
                 self._retry(TimeoutError("no answer"))
 
@@ -113,8 +113,8 @@ class Client:
     def _write(self, value: Value) -> None:
         master, sent_ms = self._master, self._world.now_ms
         unix_ms, padding = sent_ms + UNIX_OFFSET_MS, self._world.clients.padding
-        write = self._workload.write(Turn(self.item.keys[0], value, self._time_slices, unix_ms, self._rng, padding))
-        attempt = self._checker.sent(self.item, master, [*write.passes, write.value], write.on_nothing)
+        write = self._workload.write(Turn(self.item.keys[0], value, self._operations, unix_ms, self._rng, padding))
+        attempt = self._checker.sent(self.item, master, [*write.passes, write.value], write.if_missing)
         outcomes: list[Outcome] = []
 
         def on_outcome(outcome: Outcome) -> None:
@@ -132,7 +132,7 @@ class Client:
 
         def send() -> None:
             connection = self._send(write.commands if write.passes else _atomic(write.commands), on_outcome)
-            if self._rng.random() < PINGS:
+            if self._rng.random() < PING_SHARE:
                 connection.send([["PING"]], lambda _replies: None)
 
         if write.waiter:
@@ -140,8 +140,8 @@ class Client:
             self._world.scheduler.after(0, send)  # The node must accept that connection first, or nothing waits.
         else:
             send()
-        if self._rng.random() < ONLOOKERS:
-            self._world.scheduler.after(self._rng.randrange(5), lambda: self._look_on(master))
+        if self._rng.random() < CONCURRENT_READ_SHARE:
+            self._world.scheduler.after(self._rng.randrange(5), lambda: self._read_concurrently(master))
 
     def _confirm(self) -> None:
         master = self._master
@@ -153,10 +153,10 @@ class Client:
 
         self._send([list(self._workload.confirmation)], on_outcome, self._connections[self._node, self._port])
 
-    def _look_on(self, master: Node) -> None:
-        self.look_at(self._rng.choice([node for node in self._world.nodes if node.master is master] or [master]))
+    def _read_concurrently(self, master: Node) -> None:
+        self.read_from(self._rng.choice([node for node in self._world.nodes if node.master is master] or [master]))
 
-    def look_at(self, node: Node) -> None:
+    def read_from(self, node: Node) -> None:
         """Read the item from any node, as a second client."""
         if node.is_ready and node.is_awake:
             connection, sent_ms = self._connect(node, PORT), self._world.now_ms
@@ -171,8 +171,8 @@ class Client:
 
     def _pause(self) -> None:
         self.is_busy = self._is_asking = False
-        if self._rng.random() < WANDERING:
-            self._wander()
+        if self._rng.random() < RESELECT_SHARE:
+            self._choose_node()
         self.wake(self._rng.randint(1, self._world.clients.pause_ms_max))
 
     # -- nodes and connections --------------------------------------------------------------------------
@@ -182,7 +182,7 @@ class Client:
         """The node that answers. A plain port passes requests on to the master."""
         return self._node if self._port == PORT else self._node.master
 
-    def _wander(self) -> None:
+    def _choose_node(self) -> None:
         """Choose a node: one with a plain port, one that a Sentinel names, or one that claims the slot."""
         world = self._world
         nodes = [node for node in world.nodes if node.is_ready]
@@ -205,7 +205,7 @@ class Client:
         self.is_busy, self._is_asking, self.last_error = False, kind == "ASK", str(error)
         if named is None or (is_repeated and kind == "MOVED"):
             self._is_asking = False
-            self._wander()
+            self._choose_node()
             self.wake(RETRY_MS)
         else:
             self._node, self._port = named, PORT

@@ -1,4 +1,4 @@
-"""The writes of the workloads. Each function draws a write that suits the present value, and says what it must leave.
+"""The writes of the workloads. Each function picks a write that suits the present value, and says what it must leave.
 
 The choices favour the commands that a server rewrites for its replicas and for the append-only file.
 """
@@ -28,7 +28,7 @@ _MANY_SHARE: Final = 0.1
 
 
 class Turn(NamedTuple):
-    """The inputs from which a workload generates its next write."""
+    """The inputs for one read-then-write operation. ``word`` is a unique value for it to write."""
 
     key: bytes
     value: Value
@@ -58,7 +58,7 @@ class Turn(NamedTuple):
         return self.rng.random() < share
 
     def many_words(self) -> list[bytes]:
-        return [b"%d-%d" % (self.number, place) for place in range(_VERY_MANY if self.padding else _MANY)]
+        return [b"%d-%d" % (self.number, index) for index in range(_VERY_MANY if self.padding else _MANY)]
 
 
 class Write(NamedTuple):
@@ -70,7 +70,7 @@ class Write(NamedTuple):
     """The values on the way, one of which remains if only a part of the commands runs."""
     waiter: tuple[Word, ...] = ()
     """A blocking command that a second connection sends first. If it gets nothing, the last of ``passes`` remains."""
-    on_nothing: tuple[Value, ...] = ()
+    if_missing: tuple[Value, ...] = ()
     """The value that it leaves instead if the item expires or is evicted after the read."""
 
 
@@ -116,7 +116,7 @@ def large(turn: Turn) -> Write:
 
 
 def pipeline(turn: Turn) -> Write:
-    values = [turn.word + b"%d" % place * 200 for place in range(turn.rng.choice((3, 30)))]
+    values = [turn.word + b"%d" % index * 200 for index in range(turn.rng.choice((3, 30)))]
     return Write([["SET", turn.key, value] for value in values], values[-1], tuple(values[:-1]))
 
 
@@ -130,11 +130,11 @@ def watch(turn: Turn) -> Write:
 def counter(turn: Turn) -> Write:
     count = int(turn.value.value if type(turn.value) is Expiring else turn.value or 0) + 1
     if turn.chance(0.2):
-        return Write([["INCR", turn.key], ["PERSIST", turn.key]], b"%d" % count, on_nothing=(b"1",))
+        return Write([["INCR", turn.key], ["PERSIST", turn.key]], b"%d" % count, if_missing=(b"1",))
     end_ms = turn.unix_ms + turn.rng.choice((20, 20, 600, 2000, 600_000))
     increment: list[Word] = ["INCR", turn.key] if turn.chance(0.7) else ["INCRBYFLOAT", turn.key, 1]
     commands: Commands = [increment, ["PEXPIREAT", turn.key, end_ms]]
-    return Write(commands, Expiring(b"%d" % count, end_ms), on_nothing=(Expiring(b"1", end_ms),))
+    return Write(commands, Expiring(b"%d" % count, end_ms), if_missing=(Expiring(b"1", end_ms),))
 
 
 def session(turn: Turn) -> Write:
@@ -295,7 +295,7 @@ def _lease(turn: Turn) -> Write:
     end_ms = turn.rng.choice((-1, -1, turn.unix_ms + 20, turn.unix_ms + 600))
     expiry: list[Word] = ["PXAT", end_ms] if end_ms > 0 else []
     value = hash_value([(name, text, end_ms)])
-    return Write([["HSETEX", turn.key, *expiry, "FIELDS", 1, name, text]], value, on_nothing=(value,))
+    return Write([["HSETEX", turn.key, *expiry, "FIELDS", 1, name, text]], value, if_missing=(value,))
 
 
 def group(turn: Turn) -> Write:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 RUN_MS_MAX: Final = 180_000
 _COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n(\S+)\r\n(?:\$\d+\r\n(\S+)\r\n)?")
-_QUESTION: Final = re.compile(
+_INSPECTION: Final = re.compile(
     rb"(INFO|PING|HELLO|SELECT|ACL|COMMAND|MODULE|FT\.\w+) .*|CONFIG GET|FUNCTION (LIST|DUMP)|CLIENT SET\w+"
     rb"|CLUSTER (NODES|INFO|GETSLOTMIGRATIONS)"
 )
@@ -92,9 +92,9 @@ class Cli(Host):
         """Note bytes that leave this machine."""
         receiver, act = end.peer and end.peer.host, self.before_step
         commands = (b" ".join(found.groups(b"")).upper() for found in _COMMAND.finditer(data))
-        if isinstance(receiver, Node) and not all(map(_QUESTION.fullmatch, commands)):
+        if isinstance(receiver, Node) and not all(map(_INSPECTION.fullmatch, commands)):
             self.steps += 1
-            self.world.look_at_waits()
+            self.world.check_waits()
             if act is not None:
                 self.scheduler.after(0, lambda: act(receiver, data))
 
@@ -121,10 +121,10 @@ class Cli(Host):
     def process_ends(self) -> None:
         super().process_ends()
         self.world.trace(self.name, f"exit status {self.process.exit_code}")
-        self.world.look_at_waits()
+        self.world.check_waits()
 
     def process_waits(self) -> None:
-        self.world.look_at_waits()
+        self.world.check_waits()
 
 
 class _Terminal(io.TextIOBase):

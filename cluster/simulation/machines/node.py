@@ -85,7 +85,7 @@ class Node(Host):
         self.has_lost_proxy = False
         """True while a proxy that all connections pass has ended."""
         self._slowest_sync_ms = 0
-        self._owes_shutdown = False
+        self._has_pending_sigterm = False
         self._written: Configuration = {}
         self._idle: dict[int, list[Connection]] = {}
         self.disk.make_directory(DIR)
@@ -122,14 +122,14 @@ class Node(Host):
     def shut_down(self) -> None:
         """Send SIGTERM. The process ends some time later, or refuses."""
         if self.is_running:
-            self._owes_shutdown = self.is_loading
+            self._has_pending_sigterm = self.is_loading
             self.process.send_signal(signal.SIGTERM)
             self.process.run_now()
 
     def show_state(self) -> None:
         """Let the world's recording, if it has one, look at this machine."""
         if self.world.recording is not None:
-            self.world.recording.look_at(self)
+            self.world.recording.sample_node(self)
 
     def _take_server(self, server: Server) -> None:
         self.server, self.expected_errors, process = server, 0, self.process
@@ -155,11 +155,11 @@ class Node(Host):
             self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         if not self.is_starting:
             self.checker.after_iteration(self)
-        self.world.look_at_waits()
+        self.world.check_waits()
 
     def process_ends(self) -> None:
         super().process_ends()
-        self.is_starting = self._owes_shutdown = False
+        self.is_starting = self._has_pending_sigterm = False
         self.show_state()
         self.checker.ended(self)
 
@@ -197,7 +197,7 @@ class Node(Host):
             raise CommandError(str(replies[0]).encode())
         return replies[0] if replies else None
 
-    def order(self, *words: Word) -> bool:
+    def try_command(self, *words: Word) -> bool:
         """Run an operator's command if the process listens. Return False if it refuses, which the trace shows."""
         if not self.is_awake or self.is_starting:
             return False
@@ -233,12 +233,12 @@ class Node(Host):
     def _save_again(self) -> None:
         """Send BGSAVE soon if the last one has failed. As in Redis, MISCONF lasts until a snapshot succeeds."""
 
-        def look() -> None:
+        def retry() -> None:
             is_sound = not self.disk.is_failing and self.disk.free_bytes is None
             if is_sound and self.is_ready and not self.server.saving.saver.last_bgsave_ok:
                 self.request([["BGSAVE"]], lambda _replies: self._save_again())
 
-        self.scheduler.after(self.child_ms + 100, look)
+        self.scheduler.after(self.child_ms + 100, retry)
 
     @property
     def has_bad_disk(self) -> bool:
@@ -280,7 +280,7 @@ class Node(Host):
 
     @property
     def is_stopping(self) -> bool:
-        return self._owes_shutdown or self.server.stopping.is_requested or self.server.stopping.in_progress
+        return self._has_pending_sigterm or self.server.stopping.is_requested or self.server.stopping.in_progress
 
     @property
     def in_cluster(self) -> bool:

@@ -84,7 +84,7 @@ class Sentinel(Node):
         self.show_state()
         if self.server.statistics.internal_errors:
             self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
-        self.world.look_at_waits()
+        self.world.check_waits()
 
     def process_ends(self) -> None:
         Host.process_ends(self)

@@ -16,7 +16,7 @@ from cluster.simulation.world import POLL_MS, World
 
 ROUNDS: Final = 5
 SOON_MS: Final = 2500
-"""Beyond two node timeouts, the operator waits so long before each look. A master that has started needs 2 s."""
+"""Beyond two node timeouts, the operator waits so long before each check. A master that has started needs 2 s."""
 
 
 def field_of(node: Node, name: str) -> str:
@@ -42,32 +42,34 @@ def _run(world: World, words: str) -> None:
 def _take_over_in_shard(world: World, address: str) -> None:
     members = [node for node in world.shard_of(_node(world, address)) if node.is_ready and not node.is_loading]
     unstopped = [node for node in members if not field_of(node, "durable_stopped")]
-    _furthest(unstopped or members).order("CLUSTER", "FAILOVER", "TAKEOVER")
+    _furthest(unstopped or members).try_command("CLUSTER", "FAILOVER", "TAKEOVER")
 
 
 def _take_over_from_sole_member(world: World, address: str) -> None:
     member = _node(world, address)
     replicas = [node for node in world.shard_of(member) if node is not member and node.is_ready and not node.is_loading]
     if replicas:
-        max(replicas, key=lambda node: node.command("DBSIZE", wait_ms=SOON_MS)).order("CLUSTER", "FAILOVER", "TAKEOVER")
+        max(replicas, key=lambda node: node.command("DBSIZE", wait_ms=SOON_MS)).try_command(
+            "CLUSTER", "FAILOVER", "TAKEOVER"
+        )
         world.run(SOON_MS)
     if not any(node.is_master for node in replicas):
         _take_over(world, address)
 
 
 def _take_over(world: World, address: str) -> None:
-    _node(world, address).order("CLUSTER", "FAILOVER", "TAKEOVER")
+    _node(world, address).try_command("CLUSTER", "FAILOVER", "TAKEOVER")
 
 
 def _replicate(world: World, address: str) -> None:
     node = _node(world, address)
-    node.order("CLUSTER", "REPLICATE", world.shard_of(node)[0].node_id)
+    node.try_command("CLUSTER", "REPLICATE", world.shard_of(node)[0].node_id)
 
 
 def _add_again(world: World, address: str) -> None:
     node = _node(world, address)
     master = world.shard_of(node)[0]
-    node.order("CLUSTER", "RESET")
+    node.try_command("CLUSTER", "RESET")
     world.cli.call("add-node", address, contact(master), "--master-id", master.node_id)
 
 
@@ -75,7 +77,7 @@ def _forget(world: World, node_id: str) -> None:
     nodes = [node for node in world.present if node.is_ready and node.in_cluster and node_id in node.state.nodes]
     if not any(node.state.myself.master is node.state.nodes[node_id] for node in nodes):
         for node in nodes:
-            node.order("CLUSTER", "FORGET", node_id)
+            node.try_command("CLUSTER", "FORGET", node_id)
 
 
 _ADVICE: Final[dict[str, Callable[[World, str], None]]] = {

@@ -93,13 +93,13 @@ class Backup(Job):
         self._seen: list[tuple[bool, set[bytes]]] = []
         """The libraries and users of each node before and after the run, and whether that node was a master."""
 
-    def _look_at_definitions(self) -> list[tuple[bool, set[bytes]]]:
+    def _read_definitions(self) -> list[tuple[bool, set[bytes]]]:
         return [(node.is_master, _definitions(node)) for node in self.world.present if node.is_ready]
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         self._directory = SERIES if "--keep" in self._options else f"/backup-{self.world.now_ms}"
         self._moments, self._changes = [], None
-        self._earlier, self._seen = _series(self.world), self._look_at_definitions()
+        self._earlier, self._seen = _series(self.world), self._read_definitions()
         return "backup", self.contact(), self._directory, *self._options
 
     def watch(self) -> None:
@@ -134,7 +134,7 @@ class Backup(Job):
             if self.cli.status == 1 and _exists(world, self._directory) and not self.cli.has_printed("not all users"):
                 world.fail(f"backup has failed, and has left {self._directory}")
             return
-        self._seen = self._seen + self._look_at_definitions() if self.is_undisturbed() else []
+        self._seen = self._seen + self._read_definitions() if self.is_undisturbed() else []
         disk.lose_power()
         if self._directory == SERIES:
             self._directory = max(_series(world), default=SERIES)
@@ -145,8 +145,8 @@ class Backup(Job):
                 item: value for item, value in canary_keys_in(world).items() if item not in self.writer.written
             }
 
-    def carry_out(self) -> None:
-        super().carry_out()
+    def execute(self) -> None:
+        super().execute()
         (server,) = _servers_with(self.world, self._directory, 1)
         content = content_of(self.world, [server])
         self._check_definitions(_definitions(server, self.cli.disk.read(f"{self._directory}/{USERS_NAME}") or b""))
@@ -192,7 +192,7 @@ class Restore(Load):
         self._has_other_keys = False
         """True if the run has begun beside a key that the backup lacks, or has with another value."""
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         self._has_other_keys = any(
             own not in (None, saved)
             for item, value in values_in(self.world, list(self.content)).items()
@@ -235,7 +235,7 @@ def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all")
     elif part == "--slots":
         options += [part, sample.slot]
         content = {item: value for item, value in content.items() if item.slot == sample.slot}
-    Restore(world, directory, content, options).carry_out()
+    Restore(world, directory, content, options).execute()
 
 
 def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:
@@ -264,7 +264,7 @@ class Import(Load):
         """The number of further steps before which it creates a key there."""
         self._has_created = False
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         self.content = content_of(self.world, self._sources)
         self.begin()
         databases = ["--all-databases"] * any(item.database for item in self.content)
@@ -313,13 +313,13 @@ def import_backup(world: World, _nodes: list[Node], count: int, *options: str) -
     """Import the data of the last backup from a single server, or from a cluster of ``count`` masters."""
     if world.cli.last_backup is not None:
         sources = _servers_with(world, world.cli.last_backup[0], count)
-        Import(world, sources, [option for option in options if option]).carry_out()
+        Import(world, sources, [option for option in options if option]).execute()
         for server in sources:
             server.kill()
 
 
 STEPS: Final[Steps] = {
-    "backup": lambda world, _nodes, *options: Backup(world, options).carry_out(),
+    "backup": lambda world, _nodes, *options: Backup(world, options).execute(),
     "backup-of-nothing": backup_of_nothing,
     "restore": restore,
     "cron-backup": cron_backup,

@@ -66,7 +66,7 @@ def lose_stream(world: World, nodes: list[Node], how: str) -> None:
         for end in ends:  # A master without replicas would confirm writes until it hears of its successor.
             assert end.peer is not None
             end.stalled_until_ms = end.peer.stalled_until_ms = world.now_ms + PATIENCE_MS
-        successors[0].order("CLUSTER", "FAILOVER", "TAKEOVER")
+        successors[0].try_command("CLUSTER", "FAILOVER", "TAKEOVER")
     else:
         for end in ends:
             world.network.reset(end)

@@ -25,14 +25,14 @@ KEEPALIVE_MS: Final = 1500
 
 
 class Job(abc.ABC):
-    """The base class of all jobs. :meth:`carry_out` calls the other methods."""
+    """The base class of all jobs. :meth:`execute` calls the other methods."""
 
     busy_ms, pause_ms_max = 400, SHORT_PAUSE_MS_MAX
     """The time from the start of a run in which the clients hurry, and their longest pause then."""
 
     def __init__(self, world: World) -> None:
         self.world, self.cli = world, world.cli
-        self.is_troubled = False
+        self.may_meet_fault = False
         """True during a run that can meet a disruptive fault."""
         self.writer = Writer(world)
         self._servers: dict[Node, _State] = {}
@@ -42,7 +42,7 @@ class Job(abc.ABC):
     # -- the parts in which commands differ -------------------------------------------------------------
 
     @abc.abstractmethod
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         """Prepare a run, and return its command line; or nothing, if no work is left."""
 
     def before_step(self, node: Node, request: bytes) -> None:
@@ -55,7 +55,7 @@ class Job(abc.ABC):
         own = [slot for slot in world.slots if world.checker.roles.are_of_one_shard(owner_of(world, slot), node)]
         return own or world.slots
 
-    def watch(self) -> None:  # noqa: B027 - Most jobs need no look.
+    def watch(self) -> None:  # noqa: B027 - Most jobs observe nothing.
         """Look at the world after each event of a run."""
 
     def has_succeeded(self) -> bool:
@@ -65,7 +65,7 @@ class Job(abc.ABC):
         """Return whether the manual lets the command fail in this converged world."""
         return False
 
-    def ended(self, *, has_succeeded: bool) -> None:  # noqa: B027 - Most jobs tell nothing.
+    def ended(self, *, has_succeeded: bool) -> None:  # noqa: B027 - Most jobs report nothing.
         """Tell the checker what a run has done, and check what it must have left alone."""
 
     def missing(self, nodes: list[Node]) -> str:
@@ -86,20 +86,20 @@ class Job(abc.ABC):
 
     # -- the course of a job ----------------------------------------------------------------------------
 
-    def carry_out(self) -> None:
+    def execute(self) -> None:
         """Run the command, and again if disruptive faults have come between.
 
         Fail unless its effect is there in a converged world.
         """
         world = self.world
-        remove_ghosts(world)
-        self.is_troubled = world.scripts > 0
+        forget_removed_nodes(world)
+        self.may_meet_fault = world.scripts > 0
         has_succeeded = self.run()
-        if self.is_troubled:
+        if self.may_meet_fault:
             self.recover()
             if not self.is_undisturbed():
                 self.forget_canary_keys()
-            self.is_troubled = False
+            self.may_meet_fault = False
             if not has_succeeded or self.missing(world.present):
                 has_succeeded = self.run()
         if not has_succeeded and not self.is_rightly_refused():
@@ -111,7 +111,7 @@ class Job(abc.ABC):
 
     def run(self) -> bool:
         """Run the command once. Return whether it has succeeded."""
-        if not (words := self.words()):
+        if not (words := self.command_line()):
             return True
         if self._canary_keys is None or self._servers != _states(self.world):
             self._canary_keys, self.writer = canary_keys_in(self.world), Writer(self.world)
@@ -165,7 +165,7 @@ class Job(abc.ABC):
 
     def is_undisturbed(self) -> bool:
         """Return whether no fault has ended a server or changed a role since the start of the run."""
-        return not self.is_troubled or self._servers == _states(self.world)
+        return not self.may_meet_fault or self._servers == _states(self.world)
 
     def contact(self, *unfit: Node) -> str:
         """Return the address of any node of the cluster. Without cluster mode, it is the master's."""
@@ -178,7 +178,7 @@ def _states(world: World) -> dict[Node, _State]:
     return {node: (node.incarnation, node.is_master, node.replication.state.replid * node.is_master) for node in ready}
 
 
-def remove_ghosts(world: World) -> None:
+def forget_removed_nodes(world: World) -> None:
     """Repeat ``del-node`` for a node that has missed a removal, as the command has advised."""
     ids = {node.node_id for node in world.nodes if node.in_cluster}
     for node in world.present:

@@ -74,7 +74,7 @@ def _fed_by(master: Node) -> list[str]:
 
 
 class Load(Job):
-    """A command that writes ``content`` by one of the RULES. Its :meth:`words` calls :meth:`begin`."""
+    """A command that writes ``content`` by one of the RULES. Its :meth:`command_line` calls :meth:`begin`."""
 
     first_write = ""
     """A text that the command prints before it writes the new values."""
@@ -96,7 +96,7 @@ class Load(Job):
         )
         return _distinct(together(list(map(rule, keys_of(item, own), keys_of(item, new)))) for own, new in pairs)
 
-    def _passes(self, item: Item) -> list[Value]:
+    def _intermediate_values(self, item: Item) -> list[Value]:
         """Return the values that an item can have during the command, the final ones last."""
         finals = self._finals(item)
         ends = [*self.world.checker.replies.possible(item), *[None] * (self.rule == "--replace"), *finals]
@@ -108,7 +108,7 @@ class Load(Job):
         self.forget_canary_keys()
         with self.world.clients.stopped():
             has_succeeded = super().run()
-            if self.is_troubled:
+            if self.may_meet_fault:
                 self.world.end_faults()
                 self.world.converge()
         return has_succeeded
@@ -124,7 +124,7 @@ class Load(Job):
     def begin(self) -> None:
         """Note the values that nodes can have from now on."""
         chosen = [item for item in self.world.clients.items if item in self.content]
-        self._on_the_way, self.arrived = {item: self._passes(item) for item in chosen}, set()
+        self._on_the_way, self.arrived = {item: self._intermediate_values(item) for item in chosen}, set()
         self.due = set(filter(self._is_due, chosen))
         for item, values in self._on_the_way.items():
             for value in values:

@@ -11,7 +11,7 @@ from cluster.placement import master_count
 from cluster.simulation import convergence
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import PORT, Node
-from cluster.simulation.operator.job import Job, Words, master_of, remove_ghosts
+from cluster.simulation.operator.job import Job, Words, forget_removed_nodes, master_of
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import POLL_MS, World
 from cluster.slots.hashing import SLOT_COUNT
@@ -29,7 +29,7 @@ def _has_slots(node: Node) -> bool:
     return node.is_master and node.state.myself.slot_count > 0
 
 
-def _knowers(nodes: list[Node], node_id: str) -> list[Node]:
+def _nodes_knowing(nodes: list[Node], node_id: str) -> list[Node]:
     return [node for node in nodes if node.in_cluster and node.node_id != node_id and node_id in node.state.nodes]
 
 
@@ -58,7 +58,7 @@ class Change(Job):
     def _is_joining(self, node: Node) -> bool:
         """Return whether a joining node has met the cluster but lacks some slot owners. ``check`` fails meanwhile."""
         is_up = node in self.world.present and node.is_ready and len(node.state.nodes) > 1
-        return is_up and bool(_knowers(self.world.present, node.node_id)) and None in node.state.owners
+        return is_up and bool(_nodes_knowing(self.world.present, node.node_id)) and None in node.state.owners
 
     def _update_away(self) -> None:
         """Treat joining and leaving nodes without slots as absent while the cluster recovers."""
@@ -77,7 +77,7 @@ class Join(Change):
         super().__init__(world, node)
         self._node, self._peer, self._command = node, peer, command
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         """Return the command. As redis-cli, ``add-node`` adds no node twice, so another command does the rest."""
         node, other = self._node, self.contact(self._node)
         role = ("--master-id", master_of(self.world, self._peer).node_id) if self._peer else ()
@@ -92,7 +92,7 @@ class Join(Change):
         node = self._node
         if node not in nodes or not self.is_undisturbed():
             return ""
-        if not _knowers(nodes, node.node_id):
+        if not _nodes_knowing(nodes, node.node_id):
             return f"no node knows {node}"
         is_elsewhere = self._peer is not None and node not in self.world.shard_of(self._peer)
         return f"{node} is not in the shard of {self._peer}" if is_elsewhere else ""
@@ -103,15 +103,15 @@ def add_node(world: World, nodes: list[Node], command: str = "add-node") -> None
     peer = nodes[0] if nodes else None
     node = _start_empty(world, **peer.directives if peer else {"durable_writes": "no"})
     if command == "meet":
-        Join(world, node, None, command).carry_out()
+        Join(world, node, None, command).execute()
     if command != "meet" or peer is not None:
-        Join(world, node, peer, command).carry_out()
+        Join(world, node, peer, command).execute()
 
 
 def replicate(world: World, nodes: list[Node]) -> None:
     """Make the first node a replica in the shard of the second one, unless it has become a master."""
     if len(nodes) == 2:
-        Join(world, nodes[0], nodes[1], "replicate").carry_out()
+        Join(world, nodes[0], nodes[1], "replicate").execute()
 
 
 class Removal(Change):
@@ -127,13 +127,13 @@ class Removal(Change):
 
     def missing(self, nodes: list[Node]) -> str:
         """Name the nodes that know the old one. The CLI may warn that it has not told a failed node."""
-        told = [node for node in nodes if not self.cli.has_printed(f"Node {contact(node)} has failed")]
-        knowers = _knowers(told if self.is_troubled else nodes, self._old_id)
+        notified = [node for node in nodes if not self.cli.has_printed(f"Node {contact(node)} has failed")]
+        knowers = _nodes_knowing(notified if self.may_meet_fault else nodes, self._old_id)
         return f"{knowers} still know {self._old}" if knowers else ""
 
     def _removal(self, *options: int | str) -> Words:
         """Return the words of ``del-node``, or nothing if no node knows the old one."""
-        if knowers := _knowers(self.world.present, self._old_id):
+        if knowers := _nodes_knowing(self.world.present, self._old_id):
             return "del-node", contact(self.world.rng.choice(knowers)), self._old_id, *options
         self.world.retire(self._old)
         return ()
@@ -146,15 +146,15 @@ class DelNode(Removal):
         super().__init__(world, old)
         self._options = options
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         world, old = self.world, self._old
         successors = [node for node in world.present if node.master is old is not node]
         if _has_slots(old) and successors and "--move-slots" not in self._options:
-            successors[0].order("CLUSTER", "FAILOVER")
-            if self.is_troubled:  # The replica may be down, or the failover may time out. An operator then retries.
+            successors[0].try_command("CLUSTER", "FAILOVER")
+            if self.may_meet_fault:  # The replica may be down, or the failover may time out. An operator then retries.
                 world.run_while(lambda: convergence.why_not_converged(world))
                 if _has_slots(old):
-                    successors[0].order("CLUSTER", "FAILOVER")
+                    successors[0].try_command("CLUSTER", "FAILOVER")
             world.run_while(lambda: _has_slots(old) or convergence.why_not_converged(world), f"{old} is no replica")
         return self._removal(*self._options)
 
@@ -175,10 +175,10 @@ class HandOver(Removal):
     def recover(self) -> None:
         """Repair an undo that was cut short too. Nodes then know the new node's old id."""
         super().recover()
-        remove_ghosts(self.world)
+        forget_removed_nodes(self.world)
 
-    def words(self) -> Words:
-        is_begun = self._old in self.world.nodes and _knowers(self.world.present, self._old_id)
+    def command_line(self) -> Words:
+        is_begun = self._old in self.world.nodes and _nodes_knowing(self.world.present, self._old_id)
         pair = f"{contact(self._old)}={contact(self._new)}"
         options = ["--allow-differences"] * bool(self._old.settings.shares_users)  # They come when the node joins.
         return ("hand-over", self.contact(self._old, self._new), pair, *options) if is_begun else self._removal()
@@ -196,7 +196,7 @@ class Shrink(Change):
         super().__init__(world, *leaving)
         self._leaving = leaving
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         return "shrink", self.contact(*self._leaving), *(node.name for node in self._leaving)
 
     def _update_away(self) -> None:
@@ -211,14 +211,14 @@ class Shrink(Change):
         self._update_away()
 
     def missing(self, nodes: list[Node]) -> str:
-        known = [node for node in self._leaving if _knowers(nodes, node.node_id)]
+        known = [node for node in self._leaving if _nodes_knowing(nodes, node.node_id)]
         return f"{known} are still known" if known else ""
 
 
 def shrink(world: World, nodes: list[Node]) -> None:
     """Remove members with the CLI, switch them off, and shorten the list. ``grow-again`` brings them back."""
     leaving = list(nodes)
-    Shrink(world, leaving).carry_out()
+    Shrink(world, leaving).execute()
     for node in leaving:
         world.retire(node)
     world.retired = leaving
@@ -230,7 +230,7 @@ def _renew_lists(world: World) -> None:
     entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
     for node in world.nodes:
         node.directives["cluster_members"] = entries
-        node.order("CONFIG", "SET", "cluster-members", entries)
+        node.try_command("CONFIG", "SET", "cluster-members", entries)
 
 
 def grow(world: World, _nodes: list[Node]) -> None:
@@ -258,12 +258,12 @@ def grow_again(world: World, _nodes: list[Node]) -> None:
 def del_node(world: World, nodes: list[Node], *options: int | str) -> None:
     """Remove nodes, whether they run or are away."""
     for node in nodes:
-        DelNode(world, node, options).carry_out()
+        DelNode(world, node, options).execute()
 
 
 def hand_over(world: World, nodes: list[Node]) -> None:
     """Replace a node by a new one."""
-    HandOver(world, nodes[0], _start_empty(world, **nodes[0].directives)).carry_out()
+    HandOver(world, nodes[0], _start_empty(world, **nodes[0].directives)).execute()
 
 
 def create(world: World, _nodes: list[Node], count: int, replicas: int) -> None:

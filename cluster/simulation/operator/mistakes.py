@@ -99,8 +99,8 @@ class _Mistakes:
             stranger = ExternalServer(self._world, in_cluster=True, snapshot=self._read("shard-1.rdb"))
             if stranger.key_count:
                 yield "add-node", contact(stranger), self._contact, "--master-id", owner.node_id
-            stranger.order("CLUSTER", "SET-CONFIG-EPOCH", _HIGH_EPOCH)
-            stranger.order("CLUSTER", "ADDSLOTS", slot := self._rng.choice(self._filled))
+            stranger.try_command("CLUSTER", "SET-CONFIG-EPOCH", _HIGH_EPOCH)
+            stranger.try_command("CLUSTER", "ADDSLOTS", slot := self._rng.choice(self._filled))
             if stranger.claims(slot) and owner_of(self._world, slot).is_ready:
                 yield "meet", self._contact, contact(stranger)
             stranger.kill()

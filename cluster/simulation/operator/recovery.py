@@ -61,7 +61,7 @@ def take_over(world: World, nodes: list[Node]) -> None:
 
 def _take_over(world: World, node: Node) -> None:
     lines = len(node.log)
-    node.order("CLUSTER", "FAILOVER", "TAKEOVER")
+    node.try_command("CLUSTER", "FAILOVER", "TAKEOVER")
 
     def is_done() -> bool:
         if node.is_durable:
@@ -114,7 +114,7 @@ class WriteBack(Load):
         self._is_raced = world.rng.random() < 0.5
         """True if a client writes keys just before the command does. The command then leaves these out."""
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         self.content = {item: value for item, value in self._lost.items() if self._may_be_unchanged(item)}
         self.begin()
         return "lost-writes", self.contact(), "--write-back"
@@ -152,7 +152,7 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
         world.converge()
     world.run(pause_ms)
     for _ in range(2):
-        WriteBack(world, former, lost, inherited).carry_out()
+        WriteBack(world, former, lost, inherited).execute()
         lost = {}
 
 
@@ -184,7 +184,7 @@ def _bring_back(world: World, node: Node, path: str, rule: str) -> None:
     if lasting:
         job = Restore(world, path, content, [rule])
         job.cli = cli
-        job.carry_out()
+        job.execute()
     node.disk.write(path, None)
     node.disk.edited.discard(path)  # No start reads this file.
 

@@ -11,7 +11,7 @@ from cluster.simulation.operator.job import Job, Words, master_of
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
 
-_LOOK_MS: Final = 200
+_POLL_MS: Final = 200
 _EXIT_MS: Final = 100
 """A process ends within this time after it has closed its connections."""
 
@@ -41,7 +41,7 @@ def restart_in_turn(world: World, nodes: list[Node]) -> None:
         while not _is_back(world, node):
             if world.now_ms > end_ms:
                 world.fail(f"{node} does not come back")
-            world.run(_LOOK_MS)
+            world.run(_POLL_MS)
 
 
 class Shutdown(Job):
@@ -51,7 +51,7 @@ class Shutdown(Job):
         super().__init__(world)
         self._roles, self._began_ms = self._present_roles(), world.now_ms
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         self._roles, self._began_ms = self._present_roles(), self.world.now_ms
         return "shutdown", self.contact(), "--wait", 3, "--allow-unsaved"
 
@@ -67,14 +67,14 @@ class Shutdown(Job):
         running = [node for node in world.present if self.has_stayed_up(node)]
         if has_succeeded and running:
             world.fail(f"shutdown has succeeded, but {running} still run")
-        if not self.is_troubled and self.cli.has_printed("No node was stopped") and running != world.present:
+        if not self.may_meet_fault and self.cli.has_printed("No node was stopped") and running != world.present:
             world.fail(f"shutdown has refused, but only {running} still run")
         for node in running if self.cli.status != 1 else ():
-            node.order("CLIENT", "UNPAUSE")  # The write pause left by a killed CLI would last for 30 seconds.
+            node.try_command("CLIENT", "UNPAUSE")  # The write pause left by a killed CLI would last for 30 seconds.
         for node in world.rng.sample(world.present, len(world.present)):
             node.start_when_down()
             world.run(world.rng.choice((0, 100)))
-        if not self.is_troubled:
+        if not self.may_meet_fault:
             world.converge()
             self._require_roles()
 
@@ -104,8 +104,8 @@ class Setting(Job):
                 return f"{node} or its file lacks {self._name} {self._value}"
         return ""
 
-    def carry_out(self) -> None:
-        super().carry_out()
+    def execute(self) -> None:
+        super().execute()
         self.world.settings[self._name.replace("-", "_")] = self._value
 
 
@@ -115,7 +115,7 @@ class SetTimeout(Setting):
     def __init__(self, world: World) -> None:
         super().__init__(world, "cluster-node-timeout", int(world.settings["cluster_node_timeout"]) + 100)
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         return "set-timeout", self.contact(), self._value
 
 
@@ -126,19 +126,19 @@ class CopyConfig(Setting):
         super().__init__(world, "slowlog-max-len", world.rng.randrange(200, 10_000))
         self._source = source
 
-    def words(self) -> Words:
-        self._source.order("CONFIG", "SET", self._name, self._value)
-        self._source.order("CONFIG", "REWRITE")
+    def command_line(self) -> Words:
+        self._source.try_command("CONFIG", "SET", self._name, self._value)
+        self._source.try_command("CONFIG", "REWRITE")
         targets = [contact(node) for node in self.world.present if node is not self._source]
         return "copy-config", contact(self._source), *targets, "--setting", self._name
 
     def missing(self, nodes: list[Node]) -> str:
-        return super().missing(nodes) if not self.is_troubled or self.has_stayed_up(self._source) else ""
+        return super().missing(nodes) if not self.may_meet_fault or self.has_stayed_up(self._source) else ""
 
 
 STEPS: Final[Steps] = {
     "restart-in-turn": restart_in_turn,
-    "shutdown": lambda world, _nodes: Shutdown(world).carry_out(),
-    "set-timeout": lambda world, _nodes: SetTimeout(world).carry_out(),
-    "copy-config": lambda world, nodes: CopyConfig(world, nodes[0]).carry_out(),
+    "shutdown": lambda world, _nodes: Shutdown(world).execute(),
+    "set-timeout": lambda world, _nodes: SetTimeout(world).execute(),
+    "copy-config": lambda world, nodes: CopyConfig(world, nodes[0]).execute(),
 }

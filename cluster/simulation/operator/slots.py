@@ -12,7 +12,7 @@ from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 
-_ORDER_MS: Final = 2000
+_COMMAND_TIMEOUT_MS: Final = 2000
 """SETSLOT waits for the replicas, and MIGRATE for its target."""
 _SYNC_MS: Final = 1100
 _THRESHOLD_PERCENT: Final = 0.1
@@ -34,7 +34,7 @@ def _save_moved_keys(world: World) -> None:
     """
     for node in world.present:
         if not node.settings.appendonly and node.settings.save:
-            world.run_until(lambda: node.order("SAVE"))  # noqa: B023
+            world.run_until(lambda: node.try_command("SAVE"))  # noqa: B023
     if any(node.settings.appendonly and node.settings.appendfsync != "always" for node in world.present):
         world.run(_SYNC_MS)
 
@@ -53,7 +53,7 @@ class Reshard(Job):
         roles = self.world.checker.roles
         return [slot for slot in self._slots if not roles.are_of_one_shard(owner_of(self.world, slot), self._target)]
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         ranges, master = ",".join(map(str, self._stayed())), master_of(self.world, self._target)
         return ranges and ("reshard", self.contact(), "--to", master.node_id, "--ranges", ranges, *self._options)
 
@@ -65,7 +65,7 @@ class Reshard(Job):
             advice.repair(self.world)
             self.require_canary_keys(is_done=self.is_undisturbed())
             self.forget_canary_keys()  # The next job writes some.
-            Fix(self.world, ()).carry_out()
+            Fix(self.world, ()).execute()
         super().recover()
 
 
@@ -82,10 +82,10 @@ def reshard(world: World, nodes: list[Node], *options: int | str) -> None:
     near = [(slot, target) for slot, target in migrations if target in lacking or owner_of(world, slot) in lacking]
     if migrations:
         slot, target = world.rng.choice(near or migrations)
-        others = [other for other, taker in migrations if taker is target]
+        others = [other for other, recipient in migrations if recipient is target]
         neighbours = [other for other in others if other != slot and owner_of(world, other) is owner_of(world, slot)]
         second = world.rng.choice(world.rng.choice((others, neighbours, neighbours)) or [slot])
-        Reshard(world, sorted({slot, second}), target, options).carry_out()
+        Reshard(world, sorted({slot, second}), target, options).execute()
         if "--key-by-key" in options:
             _save_moved_keys(world)
 
@@ -97,7 +97,7 @@ class Rebalance(Job):
         super().__init__(world)
         self._node, self._weight, self._others = node, percent / 100, len(_masters(world)) - 1
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         weight = f"{master_of(self.world, self._node).node_id}={self._weight}"
         return "rebalance", self.contact(), "--weight", weight, "--threshold", str(_THRESHOLD_PERCENT)
 
@@ -124,7 +124,7 @@ class Fix(Job):
         self._opened = [slot for node in _masters(world) for slot in (*node.state.migrating, *node.state.importing)]
         self._slots = [*self._opened, *(item.slot for item in strays)]
 
-    def words(self) -> Words:
+    def command_line(self) -> Words:
         is_hidden = any(item.slot not in self._opened for item in self.cli.strays)  # The search costs some seconds.
         return "fix", self.contact(), *self._options, *["--search-multiple-owners"] * is_hidden
 
@@ -161,20 +161,20 @@ def _ordinary_move(world: World) -> tuple[int, Node, Node] | None:
 
 
 def _set_slot(node: Node, slot: int, *words: str) -> None:
-    node.command("CLUSTER", "SETSLOT", slot, *words, wait_ms=_ORDER_MS)
+    node.command("CLUSTER", "SETSLOT", slot, *words, wait_ms=_COMMAND_TIMEOUT_MS)
 
 
 def _migrate(source: Node, target: Node, key: bytes, *options: str) -> None:
-    source.command("MIGRATE", target.ip, PORT, key, 0, _ORDER_MS, *options, wait_ms=_ORDER_MS)
+    source.command("MIGRATE", target.ip, PORT, key, 0, _COMMAND_TIMEOUT_MS, *options, wait_ms=_COMMAND_TIMEOUT_MS)
 
 
 def _leave_copies(world: World, slot: int, source: Node, target: Node) -> None:
     """Leave two copies on the target, as a MIGRATE that times out does. A client then changes one at the source."""
     items = [new_key(world, slot) for _ in range(2)]
     for item in items:
-        source.command("SET", item.keys[0], "old", wait_ms=_ORDER_MS)
+        source.command("SET", item.keys[0], "old", wait_ms=_COMMAND_TIMEOUT_MS)
         _migrate(source, target, item.keys[0], "COPY")
-    source.command("SET", items[0].keys[0], "new", wait_ms=_ORDER_MS)
+    source.command("SET", items[0].keys[0], "new", wait_ms=_COMMAND_TIMEOUT_MS)
     world.cli.strays |= dict.fromkeys(items, target)
 
 
@@ -192,7 +192,7 @@ def abandon_move(world: World, nodes: list[Node], orders: int, copies: str = "")
         if orders > 1:
             _set_slot(source, slot, "MIGRATING", target.node_id)
         lasting = [item.keys[0] for item, value in canary_keys_in(world).items() if item.slot == slot and value]
-        listed = source.command("CLUSTER", "GETKEYSINSLOT", slot, orders, wait_ms=_ORDER_MS)
+        listed = source.command("CLUSTER", "GETKEYSINSLOT", slot, orders, wait_ms=_COMMAND_TIMEOUT_MS)
         keys = dict.fromkeys([*lasting[:1], *listed])
         copied = [item.keys[0] for item in world.cli.strays]
         for key in [key for key in keys if key not in copied][: max(orders - 2, 0)]:
@@ -209,7 +209,7 @@ def leave_strays(world: World, _nodes: list[Node], state: str) -> None:
         _set_slot(target, slot, "IMPORTING", source.node_id)
         _leave_copies(world, slot, source, target)
         item = new_key(world, slot)
-        source.command("SET", item.keys[0], "moved", wait_ms=_ORDER_MS)
+        source.command("SET", item.keys[0], "moved", wait_ms=_COMMAND_TIMEOUT_MS)
         _migrate(source, target, item.keys[0])
         world.cli.strays[item] = target
         if state == "stable":
@@ -230,12 +230,12 @@ def _delete_strays(world: World) -> None:
 def uncover(world: World, _nodes: list[Node]) -> None:
     """Let the master of an ordinary shard give up a slot in use. It keeps the keys."""
     if move := _ordinary_move(world):
-        move[1].order("CLUSTER", "DELSLOTS", move[0])
+        move[1].try_command("CLUSTER", "DELSLOTS", move[0])
 
 
 def fix(world: World, _nodes: list[Node], *options: int | str) -> None:
     """Run ``fix``, which must leave no slot open or without an owner."""
-    Fix(world, options).carry_out()
+    Fix(world, options).execute()
     _delete_strays(world)
     _save_moved_keys(world)
 
@@ -243,7 +243,7 @@ def fix(world: World, _nodes: list[Node], *options: int | str) -> None:
 STEPS: Final[Steps] = {
     "reshard": reshard,
     # Give a master this weight, in percent of the others' weight.
-    "rebalance": lambda world, nodes, percent: Rebalance(world, nodes[0], percent).carry_out(),
+    "rebalance": lambda world, nodes, percent: Rebalance(world, nodes[0], percent).execute(),
     "abandon-move": abandon_move,
     "leave-strays": leave_strays,
     "uncover": uncover,

@@ -41,7 +41,7 @@ def find_anomalies(versions: Versions, requests: Iterable[Request]) -> list[Anom
     return sorted({(each.kind, each.request): each for each in found}.values(), key=lambda each: each.at_ms)
 
 
-def _suspect(kind: _Kind, request: Request, key: Key, sentence: str) -> Anomaly:
+def _anomaly(kind: _Kind, request: Request, key: Key, sentence: str) -> Anomaly:
     return Anomaly(kind, request.outer.at_ms, request.outer.lane, sentence, word_text(key[1]), request.outer)
 
 
@@ -52,17 +52,17 @@ def _quoted(request: Request) -> str:
 def _lost_writes(versions: Versions, key: Key) -> Iterator[Anomaly]:
     """Yield the acknowledged writes that are not ancestors of the key's version on its last master."""
     line = list(versions.last_of(key).line())[::-1]
-    places = {version: place for place, version in enumerate(line)}
+    positions = {version: position for position, version in enumerate(line)}
     for write in versions.writes_to(key):
-        if write.is_acknowledged and (version := write.made[key]) not in places:
-            fork = next((places[each] for each in version.line() if each in places), -1)
+        if write.is_acknowledged and (version := write.made[key]) not in positions:
+            fork = next((positions[each] for each in version.line() if each in positions), -1)
             successors = (each for each in line[fork + 1 :] if each.index > version.index or each.rank > version.rank)
             if (successor := next(successors, None)) is None:
                 continue
             reason = _reason_of_loss(version, successor)
             reply = shortened(write.reply, _QUOTED_LENGTH_MAX)
             text = f"{version.node} acknowledged {_quoted(write)} of {write.outer.lane} with {reply}, but {reason}."
-            yield _suspect("lost", write, key, f"A write was lost: {text}")
+            yield _anomaly("lost", write, key, f"A write was lost: {text}")
 
 
 def _reason_of_loss(lost: Version, successor: Version) -> str:
@@ -100,7 +100,7 @@ def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator
             repetitions.add(again)
             key = next((key for key, version in first.made.items() if has_lasted(key, version)), None)
             if key is not None and all(has_lasted(*made) for made in again.made.items()):
-                yield _suspect("doubled", first, key, _sentence_of_doubled(first, again))._replace(related=again.outer)
+                yield _anomaly("doubled", first, key, _sentence_of_doubled(first, again))._replace(related=again.outer)
 
 
 def _repeats(later: Request, first: Request) -> bool:
@@ -126,7 +126,7 @@ def unanswered_writes(versions: Versions, requests: Iterable[Request]) -> Iterat
             key = next((key for key, version in write.made.items() if version in versions.last_of(key).line()), None)
             if key is not None:
                 text = f"{write.node} ran {_quoted(write)}, but {write.outer.lane} got no reply."
-                yield _suspect("unanswered", write, key, f"A write ran unnoticed: {text}")
+                yield _anomaly("unanswered", write, key, f"A write ran unnoticed: {text}")
 
 
 def _stale_reads(versions: Versions) -> Iterator[Anomaly]:
@@ -136,7 +136,7 @@ def _stale_reads(versions: Versions) -> Iterator[Anomaly]:
         reply = shortened(read.reply, _QUOTED_LENGTH_MAX)
         text = f"{read.node} answered {_quoted(read)} of {read.outer.lane} with {reply}."
         text += f" It lacked {_quoted(write)}, which {age}."
-        yield _suspect("stale", read, key, f"A read was stale: {text}")._replace(related=write.outer)
+        yield _anomaly("stale", read, key, f"A read was stale: {text}")._replace(related=write.outer)
 
 
 def names_key(failure: str, key: str) -> bool:
@@ -144,15 +144,15 @@ def names_key(failure: str, key: str) -> bool:
     return re.search(rf"(?<![\w:{{}}-]){re.escape(key)}(?![\w{{}}-]|:\w)", failure) is not None
 
 
-def most_relevant(suspects: Iterable[Anomaly], failure: str) -> Anomaly | None:
+def most_relevant(anomalies: Iterable[Anomaly], failure: str) -> Anomaly | None:
     """Return the anomaly that best matches a failure: by its key, then by its values, its kind and its effect."""
     words = set(_WORD.findall(failure))
 
-    def weight(suspect: Anomaly) -> tuple[object, ...]:
-        request, related = suspect.request, suspect.related
-        values = set(_WORD.findall(f"{request.text.partition(' ')[2]} {request.reply}")) - {suspect.key, "0", "1"}
-        has_effect = suspect.kind != "doubled" or related is None or related.reply != request.reply
+    def weight(anomaly: Anomaly) -> tuple[object, ...]:
+        request, related = anomaly.request, anomaly.related
+        values = set(_WORD.findall(f"{request.text.partition(' ')[2]} {request.reply}")) - {anomaly.key, "0", "1"}
+        has_effect = anomaly.kind != "doubled" or related is None or related.reply != request.reply
         longest = max(map(len, values & words), default=0)
-        return names_key(failure, suspect.key), longest, suspect.kind != "stale", has_effect, -suspect.at_ms
+        return names_key(failure, anomaly.key), longest, anomaly.kind != "stale", has_effect, -anomaly.at_ms
 
-    return max(suspects, key=weight, default=None)
+    return max(anomalies, key=weight, default=None)

@@ -41,7 +41,7 @@ _NOTES: Final = {
 }
 
 
-class Told(NamedTuple):
+class LastGossip(NamedTuple):
     """The content of the last PING or PONG from one node to another."""
 
     claim: tuple[object, ...]
@@ -99,10 +99,10 @@ class BusLink:
     def _news(self, header: Header, body: Gossip) -> str:
         """Return what the sender has not told this receiver before."""
         claim = (header.master_id,) if header.master_id else (header.config_epoch, header.slots)
-        before = self._recording.told.get(self._pair) or Told(claim, frozenset())
+        before = self._recording.last_gossip.get(self._pair) or LastGossip(claim, frozenset())
         suspected = {entry.node_id for entry in body.entries if entry.flags & (NodeFlags.PFAIL | NodeFlags.FAIL)}
         unnamed = before.suspected - {entry.node_id for entry in body.entries}
-        self._recording.told[self._pair] = Told(claim, unnamed | suspected)
+        self._recording.last_gossip[self._pair] = LastGossip(claim, unnamed | suspected)
         doubted = [entry.node_id for entry in body.entries if entry.flags & NodeFlags.PFAIL]
         news = [f"I suspect {node_id}" for node_id in doubted if node_id not in before.suspected]
         if claim != before.claim:

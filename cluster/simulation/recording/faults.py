@@ -31,7 +31,7 @@ class Faults:
         self._barriers: tuple[set[tuple[str, str]], set[tuple[str, str]]] = set(), set()
         self._of_barriers: dict[str, tuple[str, ...]] = {}
 
-    def look(self, now_ms: int) -> None:
+    def sample(self, now_ms: int) -> None:
         """Begin and end the spans of the faults that have changed."""
         network = self._world.network
         if self._barriers != (network.cut, set(network.rejected)):

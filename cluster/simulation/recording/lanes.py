@@ -48,7 +48,7 @@ class Lanes:
         """Return whether a process has begun, ended, frozen or thawed since the last look."""
         return host.incarnation > 0 and self._signs.get(host) != _signs_of(host)
 
-    def look_at(self, host: Host, now_ms: int) -> bool:
+    def sample_node(self, host: Host, now_ms: int) -> bool:
         """Note the present state of a machine. Return whether it is new."""
         self._signs[host] = _signs_of(host)
         name, state, bands = host.name, _state_of(host), self.bands[host.name]

@@ -15,7 +15,7 @@ import attrs
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.recording.anomalies import Anomaly, find_anomalies
-from cluster.simulation.recording.bus_links import BusLink, Told
+from cluster.simulation.recording.bus_links import BusLink, LastGossip
 from cluster.simulation.recording.conversations import Conversation, OnArrival
 from cluster.simulation.recording.events import Event, Kind, Request
 from cluster.simulation.recording.faults import Faults
@@ -51,7 +51,7 @@ class Recording:
         self.requests: list[Request] = []
         self.passwords = Passwords()
         self.lanes, self.faults, self.versions = Lanes(self.events), Faults(world), Versions(self)
-        self.told: dict[tuple[str, str], Told] = {}
+        self.last_gossip: dict[tuple[str, str], LastGossip] = {}
         """The last gossip from each node to each other one."""
         self.unproxied: dict[str, deque[Request]] = defaultdict(lambda: deque(maxlen=_UNPROXIED_MAX))
         """The requests that each replica has got on its plain port, and has not passed on."""
@@ -62,7 +62,7 @@ class Recording:
         """The time of the last step, until the first look after that time."""
         self._last_suspects: list[Anomaly] | None = None
         world.recording = world.network.tap = self
-        self.look()
+        self.sample()
 
     @property
     def now_ms(self) -> int:
@@ -74,8 +74,8 @@ class Recording:
         if self._last_suspects is not None:
             return self._last_suspects
         self._catch_up()
-        self.look()
-        self.versions.look_at_all(self.world.nodes)
+        self.sample()
+        self.versions.scan_masters(self.world.nodes)
         return find_anomalies(self.versions, self.requests)
 
     def close(self) -> None:
@@ -93,24 +93,24 @@ class Recording:
         first, _, rest = text.partition(" ")
         kind = _PREFIXES.get(first, Kind.LOG) if who == "world" else Kind.LOG
         if kind is Kind.STEP:
-            self.look()
+            self.sample()
             self._step_ms = self.now_ms
         text = printable(self.world.with_names(text if kind is Kind.LOG else rest))
         self.events.append(Event(kind, self.now_ms, who, shortened(text, 4 * TEXT_LENGTH_MAX)))
 
-    def look(self) -> None:
+    def sample(self) -> None:
         """Note the faults, the processes and the passwords that have changed just now."""
-        self._look(self.now_ms)
+        self._sample(self.now_ms)
         for directives in (self.world.settings, *(node.directives for node in self.world.machines)):
             self.passwords.note_directives(directives)
 
-    def look_at(self, node: Node) -> None:
+    def sample_node(self, node: Node) -> None:
         """Note the state of a node whose process has run or has ended."""
         self._catch_up()
-        has_new_state = self.lanes.look_at(node, self.now_ms)
-        self.versions.look_at(node)
+        has_new_state = self.lanes.sample_node(node, self.now_ms)
+        self.versions.sample_node(node)
         if has_new_state or not node.is_running:
-            self.versions.look_again(node)
+            self.versions.rescan(node)
 
     def _catch_up(self) -> None:
         """Sample the state once in each active millisecond.
@@ -119,16 +119,16 @@ class Recording:
         """
         if self._looked_ms != (now_ms := self.now_ms):
             self._looked_ms, step_ms, self._step_ms = now_ms, self._step_ms, None
-            self._look(now_ms if step_ms is None else step_ms)
+            self._sample(now_ms if step_ms is None else step_ms)
             self._open_conversations = [each for each in self._open_conversations if each.note_if_open()]
 
-    def _look(self, at_ms: int) -> None:
-        self.faults.look(at_ms)
+    def _sample(self, at_ms: int) -> None:
+        self.faults.sample(at_ms)
         for host in self.world.network.hosts.values():
             if self.lanes.has_changed(host):
                 known_ms = max(host.started_ms, host.resumed_ms) if host.is_running else host.ended_ms
                 is_known = host.is_powered and not host.is_stopped
-                self.lanes.look_at(host, max(known_ms - EPOCH_MS, 0) if is_known else at_ms)
+                self.lanes.sample_node(host, max(known_ms - EPOCH_MS, 0) if is_known else at_ms)
 
     # -- connections ------------------------------------------------------------------------------------
 

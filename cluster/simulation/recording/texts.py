@@ -65,7 +65,7 @@ def reply_text(value: Value) -> str:
     return f"snapshot ({value:d} bytes)" if isinstance(value, Snapshot) else "nil" if value is None else str(value)
 
 
-def _places_of_passwords(words: Sequence[bytes]) -> Iterable[int]:
+def _password_indexes(words: Sequence[bytes]) -> Iterable[int]:
     name, places = words[0].upper(), range(1, len(words))
     if name == b"AUTH":
         return places[-1:]
@@ -90,7 +90,7 @@ class Passwords:
 
     def _without(self, words: Sequence[bytes]) -> list[bytes]:
         shown = list(words)
-        for at in _places_of_passwords(words):
+        for at in _password_indexes(words):
             is_rule = words[0].upper() == b"ACL"
             self._seen.add(words[at][is_rule:].decode(errors="backslashreplace"))
             shown[at] = words[at][:is_rule] + HIDDEN

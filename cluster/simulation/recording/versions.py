@@ -25,7 +25,7 @@ from cluster.keyspace import strings, values
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.packed import unpack
 from cluster.native.table import PackedValue
-from cluster.simulation.convergence import place_of
+from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 from cluster.simulation.recording.events import Key, Request
 from cluster.simulation.system.network import Endpoint
@@ -142,10 +142,10 @@ class Versions:
         """Note the values that a write finds. The server has not read it yet."""
         node, keys = request.node, list(self.of) if request.flushes else request.written
         if keys := [key for key in keys if _takes_writes(node, key)]:
-            self.look_at(node)
+            self.sample_node(node)
             self._running[node][request] = Running(request, end, {key: self._present(node, key) for key in keys})
 
-    def look_at(self, node: Node) -> None:
+    def sample_node(self, node: Node) -> None:
         """Note what the running writes of a node have done so far."""
         if not (running := self._running.get(node)) or not node.has_started:
             return
@@ -165,7 +165,7 @@ class Versions:
     def replied(self, request: Request) -> None:
         """Note that a server sends the reply to a request."""
         node = request.node
-        self.look_at(node)
+        self.sample_node(node)
         if (running := self._running[node].pop(request, None)) is not None:
             self._credit(running, {key: self._heads[key][node] for key in running.before})
         elif node.is_master and not request.is_refused and not request.is_front:
@@ -217,7 +217,9 @@ class Versions:
             return head
         parent = head if goes_on or not versions else self._origin(node, key, content, is_in_doubt=is_in_doubt)
         now_ms, rank = self._recording.now_ms, self._rank(node)
-        version = Version(node, content, parent, len(versions), history, place_of(node), rank, now_ms, not goes_on)
+        version = Version(
+            node, content, parent, len(versions), history, replication_position(node), rank, now_ms, not goes_on
+        )
         versions.append(version)
         self._heads[key][node] = version
         return version
@@ -242,7 +244,7 @@ class Versions:
             return node.state.myself.config_epoch, 0
         return 0, self._recording.lanes.promoted_ms.get(node.name, 0)
 
-    def look_again(self, node: Node) -> None:
+    def rescan(self, node: Node) -> None:
         """Note the changes that no request has named: evictions, expired fields, and further keys of scripts."""
         if node not in node.world.nodes or not node.has_started or node.replication.state.is_replica:
             return
@@ -252,7 +254,7 @@ class Versions:
             if goes_on and (not node.in_cluster or node.state.owners[key_slot(key[1])] is node.state.myself):
                 self._present(node, key)
 
-    def look_at_all(self, masters: list[Node]) -> None:
+    def scan_masters(self, masters: list[Node]) -> None:
         """Note what these masters have of each key, also if no client has asked them."""
         for key in self.of:
             for node in masters:

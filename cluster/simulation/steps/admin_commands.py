@@ -35,7 +35,7 @@ def slow_save(node: Node, duration_ms: int) -> None:
     """Begin a background save, or a rewrite of the append-only file, whose child runs for so long."""
     if node.is_ready:
         usual_ms, node.child_ms = node.child_ms, duration_ms
-        node.order("BGREWRITEAOF" if node.settings.appendonly and node.world.rng.random() < 0.6 else "BGSAVE")
+        node.try_command("BGREWRITEAOF" if node.settings.appendonly and node.world.rng.random() < 0.6 else "BGSAVE")
         node.child_ms = usual_ms
 
 
@@ -68,7 +68,7 @@ def _flush(world: World, node: Node, options: tuple[str, ...]) -> None:
 
 STEPS: Final[Steps] = {
     # Send any command, and do not wait for its reply. The trace shows a refusal.
-    "send": for_each(Node.order),
+    "send": for_each(Node.try_command),
     "new-history": for_each(new_history),
     "fill-stream": for_each(fill_stream),
     "slow-save": for_each(slow_save),

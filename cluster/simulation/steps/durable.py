@@ -35,12 +35,12 @@ def switch(node: Node, mode: str) -> None:
         world.checker.majorities.answered(node, mode, is_ok=replies == [b"OK"])
 
     if node.is_ready and node.is_awake:
-        world.checker.majorities.ordered(node, mode)
+        world.checker.majorities.mode_requested(node, mode)
         node.request([["CONFIG", "SET", "durable-writes", mode]], on_replies)
         node.process.run_now()
 
 
-def _seeks_its_place(node: Node) -> bool:
+def _awaits_assignment(node: Node) -> bool:
     """Return whether a node with ``cluster-members`` is empty.
 
     After CLUSTER MEET it would join as a new master instead of replacing a node.
@@ -52,7 +52,7 @@ def introduce(world: World, nodes: list[Node]) -> Iterator[Wait]:
     """Repeat CLUSTER MEET until these nodes and all others know each other. A forgotten id is banned for a while."""
 
     def strangers() -> list[tuple[Node, Node]]:
-        running = [node for node in world.present if node.is_ready and not _seeks_its_place(node)]
+        running = [node for node in world.present if node.is_ready and not _awaits_assignment(node)]
         pairs = [(one, other) for one in running for other in running if one in nodes or other in nodes]
         return [(one, other) for one, other in pairs if other.node_id not in one.state.nodes]
 
@@ -60,7 +60,7 @@ def introduce(world: World, nodes: list[Node]) -> Iterator[Wait]:
         if not strangers() and not any(node.is_starting for node in world.present):
             return
         for one, other in strangers():
-            one.order("CLUSTER", "MEET", other.ip, PORT)
+            one.try_command("CLUSTER", "MEET", other.ip, PORT)
         yield Wait(REPEAT_MS)
 
 
@@ -72,8 +72,8 @@ def rejoin(world: World, nodes: list[Node]) -> Iterator[Wait]:
             if node.master is master:
                 return
             if node.is_master and node.key_count and not node.state.myself.slot_count:
-                node.order("FLUSHALL")  # As in Redis, a restart after CLUSTER RESET brings the keys back.
-            node.order("CLUSTER", "REPLICATE", master.node_id)
+                node.try_command("FLUSHALL")  # As in Redis, a restart after CLUSTER RESET brings the keys back.
+            node.try_command("CLUSTER", "REPLICATE", master.node_id)
         yield Wait(REPEAT_MS)
 
 
@@ -84,14 +84,14 @@ def change_dir(node: Node) -> None:
     """
     node.disk.make_directory(_OTHER_DIR)
     node.disk.edited.add(DIR)
-    node.order("CONFIG", "SET", "dir", _OTHER_DIR)
+    node.try_command("CONFIG", "SET", "dir", _OTHER_DIR)
 
 
 def look(world: World, nodes: list[Node]) -> None:
     """Let a second client of each item read it from these nodes."""
     for client in world.clients.all:
         for node in nodes:
-            client.look_at(node)
+            client.read_from(node)
 
 
 # Faults --------------------------------------------------------------------------------------------------------------

@@ -44,7 +44,7 @@ RETRY_MS: Final = 200
 MIGRATE_MS: Final = 5000
 
 
-class Order(NamedTuple):
+class MigrationRequest(NamedTuple):
     """A migration that an operator requests."""
 
     source: Node
@@ -53,14 +53,14 @@ class Order(NamedTuple):
     """One bit for each slot."""
 
 
-def _plan(world: World, nodes: list[Node], what: int | str) -> Order | None:
+def _plan(world: World, nodes: list[Node], what: int | str) -> MigrationRequest | None:
     """Return the migration that a step's arguments describe, or None if a master is missing."""
     if what == "back":
-        if world.last_order is None:
+        if world.last_migration is None:
             return None
-        nodes, slots = [world.last_order.source], world.last_order.slots
+        nodes, slots = [world.last_migration.source], world.last_migration.slots
     else:
-        slots = 1 << (what if isinstance(what, int) else _draw_slot(world, nodes))
+        slots = 1 << (what if isinstance(what, int) else _choose_slot(world, nodes))
     source = world.owner_of(lowest_slot(slots))
     if source is None:
         return None
@@ -70,14 +70,14 @@ def _plan(world: World, nodes: list[Node], what: int | str) -> Order | None:
     if not targets:
         return None
     owned = source.state.myself.slot_bits
-    order = world.last_order = Order(
+    order = world.last_migration = MigrationRequest(
         source, world.rng.choice(targets), owned if what == "every-slot" else owned & slots
     )
     world.names |= {"source": [order.source], "target": [order.target]}
     return order
 
 
-def _draw_slot(world: World, targets: list[Node]) -> int:
+def _choose_slot(world: World, targets: list[Node]) -> int:
     """Return a slot in use. Mostly it is of a shard with an absent node, which then keeps outdated keys."""
 
     def slots_of(nodes: list[Node]) -> list[int]:
@@ -103,9 +103,9 @@ def migrate_from(world: World, nodes: list[Node]) -> None:
         migrate(world, [], world.rng.choice(slots))
 
 
-def _send(world: World, order: Order) -> None:
+def _send(world: World, order: MigrationRequest) -> None:
     ends = [end for one in bits_to_ranges(order.slots) for end in one]
-    if order.source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ends, "NODE", order.target.node_id):
+    if order.source.try_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ends, "NODE", order.target.node_id):
         _rouse_clients(world, order.slots, world.now_ms + ROUSING_MS)
 
 
@@ -157,7 +157,7 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
 
     The operator repeats the request only if the shard has lost it.
     """
-    if (order := world.last_order) is None:
+    if (order := world.last_migration) is None:
         world.fail("no move was ordered")
     slot = lowest_slot(order.slots)
 
@@ -165,14 +165,14 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
         owner, targets = world.owner_of(slot), world.shard_of(order.target)
         if owner in targets:
             return any(node in (owner, world.shard_of(order.source)[0]) for node, _ in _jobs(world))
-        if owner is not None and targets[0].is_master and _has_lost_order(owner, order):
-            _send(world, Order(owner, targets[0], order.slots))
+        if owner is not None and targets[0].is_master and _has_lost_request(owner, order):
+            _send(world, MigrationRequest(owner, targets[0], order.slots))
         return True
 
     world.run_while(is_missing, f"slot {slot} has not moved to the shard of {order.target}", within_ms)
 
 
-def _has_lost_order(source: Node, order: Order) -> bool:
+def _has_lost_request(source: Node, order: MigrationRequest) -> bool:
     entries = source.migrations.engine.ledger.open | source.migrations.engine.ledger.ended
     return not any(entry.slots == order.slots and entry.phase is not Phase.SUCCESS for entry in entries.values())
 

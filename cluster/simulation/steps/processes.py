@@ -28,7 +28,7 @@ def stop(world: World, nodes: list[Node], *options: str) -> Iterator[Wait]:
     for _ in range(WAIT_MS_MAX // REPEAT_MS):
         for node, process in zip(nodes, processes, strict=True):
             if process.is_alive and not node.is_stopping:
-                node.order("SHUTDOWN", *options) if options else node.shut_down()
+                node.try_command("SHUTDOWN", *options) if options else node.shut_down()
         yield Wait(REPEAT_MS, lambda: not any(process.is_alive for process in processes))
         if not any(process.is_alive for process in processes):
             return

@@ -20,15 +20,15 @@ _BASE: Final = "appendonly.aof.1.base.rdb"
 
 def _insist(node: Node, *words: str | int) -> None:
     """Send a command and CONFIG REWRITE, and repeat that in the background until the node accepts both."""
-    if not (node.order(*words) and node.order("CONFIG", "REWRITE")):
+    if not (node.try_command(*words) and node.try_command("CONFIG", "REWRITE")):
         node.scheduler.after(_REPEAT_MS, lambda: _insist(node, *words))
 
 
 def lock_out(_world: World, replicas: list[Node]) -> None:
     """Give replicas a wrong ``masterauth``, and disconnect them. Unlike a partition, that leaves the bus alone."""
     for replica in replicas:
-        replica.order("CONFIG", "SET", "masterauth", "wrong")
-        replica.order("CLIENT", "KILL", "TYPE", "master")
+        replica.try_command("CONFIG", "SET", "masterauth", "wrong")
+        replica.try_command("CLIENT", "KILL", "TYPE", "master")
 
 
 def let_in(world: World, replicas: list[Node]) -> None:
@@ -56,7 +56,7 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
     The options are those of SHUTDOWN. A data set without keys is never a backup, so the step ends early then.
     """
     master = masters[0]
-    world.run_until(lambda: master.order("SAVE"))
+    world.run_until(lambda: master.try_command("SAVE"))
     backup = master.disk.read(_SNAPSHOT)
     values = {item: item.value_on(master) for item in world.clients.items if master.claims(item.slot)}
     if backup is None or all(None in with_absence([value]) for value in values.values()):

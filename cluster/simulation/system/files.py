@@ -60,7 +60,7 @@ class SimulatedFiles(Files):
     def _find(self, path: Path) -> Inode:
         return self._disk.find(self.abspath(os.fsdecode(path)))
 
-    def _place(self, path: Path) -> tuple[Inode, str]:
+    def _parent_and_name(self, path: Path) -> tuple[Inode, str]:
         directory, name = os.path.split(self.abspath(os.fsdecode(path)))
         return self._disk.find(directory), name
 
@@ -99,7 +99,7 @@ class SimulatedFiles(Files):
         return data
 
     def open(self, path: Path, flags: int, mode: int = 0o777) -> int:
-        directory, name = self._place(path)
+        directory, name = self._parent_and_name(path)
         if flags & os.O_CREAT and name not in directory.names:
             self._change()
             self._disk.change_names([(directory, name, self._disk.new_inode(stat.S_IFREG | mode & 0o755))])
@@ -210,26 +210,28 @@ class SimulatedFiles(Files):
 
     def rename(self, source: Path, target: Path) -> None:
         def move() -> None:
-            inode, (directory, name) = self._find(source), self._place(target)
+            inode, (directory, name) = self._find(source), self._parent_and_name(target)
             if name in directory.names and self._disk.flushes_at_rename:
                 inode.synced_data = self._disk.written_back(inode)
-            self._disk.change_names([(*self._place(source), None), (directory, name, inode)])
+            self._disk.change_names([(*self._parent_and_name(source), None), (directory, name, inode)])
 
         self._meet_failure("rename")
         self._change(move, is_seen=True)
 
     def link(self, source: Path, target: Path) -> None:
         inode = self._find(source)
-        self._change(lambda: self._disk.change_names([(*self._place(target), inode)]))
+        self._change(lambda: self._disk.change_names([(*self._parent_and_name(target), inode)]))
 
     def unlink(self, path: Path) -> None:
         self._find(path)
-        self._change(lambda: self._disk.change_names([(*self._place(path), None)]))
+        self._change(lambda: self._disk.change_names([(*self._parent_and_name(path), None)]))
 
     def mkdir(self, path: Path, mode: int = 0o777) -> None:
         if self.exists(path):
             raise os_error(errno.EEXIST)
-        self._change(lambda: self._disk.change_names([(*self._place(path), self._disk.new_inode(stat.S_IFDIR | mode))]))
+        self._change(
+            lambda: self._disk.change_names([(*self._parent_and_name(path), self._disk.new_inode(stat.S_IFDIR | mode))])
+        )
 
     def rmdir(self, path: Path) -> None:
         if self._find(path).names:

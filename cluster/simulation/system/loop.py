@@ -116,7 +116,7 @@ class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
         if key in self._waiting:
             raise trio.BusyResourceError("another task waits for this descriptor")
 
-        def look() -> None:
+        def check() -> None:
             if descriptor.events() & (mask | BROKEN):
                 self._touched[key] = None
                 self._wake()
@@ -125,8 +125,8 @@ class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
             self._forget(key)
             return trio.lowlevel.Abort.SUCCEEDED
 
-        self._waiting[key], descriptor.watchers[key] = task, look
-        look()
+        self._waiting[key], descriptor.watchers[key] = task, check
+        check()
         await trio.lowlevel.wait_task_rescheduled(abort)
         self._process.check_alive()
         if task in self._closed:

@@ -48,7 +48,9 @@ def fitting_rows(kind: str, words: set[str]) -> list[str]:
     return [name for name, row in KINDS[kind].items() if is_met(row.needs, words)]
 
 
-def draw_plan(seed: int, kinds: Sequence[str], words: set[str], request_counts: RequestCounts) -> tuple[Planned, ...]:
+def generate_plan(
+    seed: int, kinds: Sequence[str], words: set[str], request_counts: RequestCounts
+) -> tuple[Planned, ...]:
     """Return the faults of a seed. Each of the kinds has a row that fits."""
     if not kinds or not request_counts.counts:
         return ()

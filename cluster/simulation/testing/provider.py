@@ -27,7 +27,7 @@ class Provider:
         self._former: set[Node] = set()
         """The former masters among them. They disconnect their clients, which then find the new master."""
         self._seen_ms = world.now_ms
-        self._look()
+        self._poll()
 
     def why_not_converged(self) -> str:
         """Return why the last failover is not over, or nothing."""
@@ -40,9 +40,9 @@ class Provider:
         self.master, self._untold, self._seen_ms = successor, list(self._world.nodes), self._world.now_ms
         self._tell_roles()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         world, master = self._world, self.master
-        world.scheduler.after(LOOK_MS, self._look)
+        world.scheduler.after(LOOK_MS, self._poll)
         successors = [node for node in world.nodes if node is not master and node.is_awake and node.is_ready]
         if not successors or any(self._reaches_master(node) for node in successors):
             self._seen_ms = world.now_ms
@@ -60,10 +60,14 @@ class Provider:
     def _tell_roles(self) -> None:
         for node in list(self._untold):
             role = ("NO", "ONE") if node is self.master else (self.master.ip, PORT)
-            if self._reaches_master(node) and node.order("REPLICAOF", *role) and node.order("CONFIG", "REWRITE"):
+            if (
+                self._reaches_master(node)
+                and node.try_command("REPLICAOF", *role)
+                and node.try_command("CONFIG", "REWRITE")
+            ):
                 self._untold.remove(node)
                 for kind in ("normal", "pubsub") if node in self._former and node is not self.master else ():
-                    node.order("CLIENT", "KILL", "TYPE", kind)
+                    node.try_command("CLIENT", "KILL", "TYPE", kind)
                 self._former.discard(node)
 
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from cluster.simulation.recording.recorder import Recording
-from cluster.simulation.testing.plans import Planned, RequestCounts, draw_plan, fitting_rows, read_plan
+from cluster.simulation.testing.plans import Planned, RequestCounts, fitting_rows, generate_plan, read_plan
 from cluster.simulation.testing.servers import RefusedSetup, Servers, Setup
 from cluster.simulation.testing.stage import Stage
 from cluster.simulation.testing.traffic import Send, first_difference
@@ -93,7 +93,7 @@ class Search:
             return Finding(run, len(run.accounts))
 
     def _plan_of(self, seed: int, baseline: Run) -> tuple[Planned, ...]:
-        return draw_plan(seed, self.kinds, self._setup.words, baseline.request_counts)
+        return generate_plan(seed, self.kinds, self._setup.words, baseline.request_counts)
 
     def _shorten(self, run: Run) -> Run:
         """Return a run with the fewest faults that fails in the same place.

@@ -29,7 +29,7 @@ import time_machine
 
 from cluster.simulation.application import hosting, locks
 from cluster.simulation.application.refusals import CannotSimulate
-from cluster.simulation.application.scheduling import really
+from cluster.simulation.application.scheduling import call_unpatched
 
 
 @dataclasses.dataclass
@@ -127,10 +127,10 @@ def test_a_mock_of_a_clock_has_no_effect_in_a_run_and_none_after_its_end(stage: 
         patches.setattr(time, "sleep", calls.append)
         assert seconds() == [60, 60]
         with stage():
-            really(time.sleep, 0)  # As a thread outside the run calls it.
+            call_unpatched(time.sleep, 0)  # As a thread outside the run calls it.
     assert seconds() == [60, 60]
     with stage():
-        really(time.sleep, 0)
+        call_unpatched(time.sleep, 0)
     assert calls == [0]
 
 
@@ -142,8 +142,8 @@ def test_time_machine_has_no_effect_in_a_run(stage: Any) -> None:
 
 
 def test_a_python_that_ignores_the_replaced_locks_is_refused(stage: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    others = {path: row for path, row in hosting._REPLACER._names.items() if path not in locks.NAMES}
-    monkeypatch.setattr(hosting._REPLACER, "_names", others)
+    others = {path: row for path, row in hosting._PATCHER._names.items() if path not in locks.PATCHES}
+    monkeypatch.setattr(hosting._PATCHER, "_names", others)
     with pytest.raises(CannotSimulate, match="the locks of this Python"), stage():
         pass
 

@@ -149,7 +149,7 @@ def call_in_c(name: str, *arguments: object) -> None:
 @pytest.mark.parametrize("is_in_thread", [False, True])
 def test_code_in_c_can_neither_connect_nor_send(stage: Any, listener: socket.socket, is_in_thread: bool) -> None:
     with ThreadPoolExecutor(1) as pool:
-        if not pool.submit(seccomp.enclose_thread).result():
+        if not pool.submit(seccomp.install_filter).result():
             pytest.skip("this system has no seccomp filters")
     host, port = listener.getsockname()
     address = struct.pack("H2s4s8x", socket.AF_INET, port.to_bytes(2), socket.inet_aton(host))

@@ -186,7 +186,7 @@ def test_signals_reach_the_handlers_of_the_instance_only(stage: Any) -> None:
     with stage() as s:
         instances = [s.start(main) for main in (blocking, with_loop, lambda: time.sleep(60))]
         time.sleep(1)
-        assert scheduling.really(signal.getsignal, signal.SIGTERM) is real
+        assert scheduling.call_unpatched(signal.getsignal, signal.SIGTERM) is real
         for instance in instances:
             instance.process.send_signal(signal.SIGTERM)
         time.sleep(1)

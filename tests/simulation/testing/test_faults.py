@@ -12,7 +12,7 @@ from cluster.simulation.steps.table import STEPS
 from cluster.simulation.story import steps_in
 from cluster.simulation.tables.applications import KINDS, ROWS, SENTENCES
 from cluster.simulation.testing import steps
-from cluster.simulation.testing.plans import RequestCounts, draw_plan, read_plan, text_of
+from cluster.simulation.testing.plans import RequestCounts, generate_plan, read_plan, text_of
 from cluster.simulation.testing.search import Run, Search
 from cluster.simulation.testing.servers import Setup
 from cluster.simulation.testing.stage import Stage
@@ -58,7 +58,7 @@ def test_rows_and_sentences_have_only_steps_that_exist() -> None:
 def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_read() -> None:
     request_counts = RequestCounts(Counter(GET=100_000, SET=2), {"SET"}, [("SET", 1)])
     kinds = ["kill", "lagging", "delay", "pause_instance"]
-    plans = [draw_plan(seed, kinds, REPLICATION.words, request_counts) for seed in range(1, 101)]
+    plans = [generate_plan(seed, kinds, REPLICATION.words, request_counts) for seed in range(1, 101)]
     faults = [fault for plan in plans for fault in plan]
 
     assert {fault.row for fault in faults} == {row for kind in kinds for row in KINDS[kind]}
@@ -77,7 +77,7 @@ def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_rea
 def test_a_writer_is_paused_only_at_a_new_key_and_if_instances_may_pause(kinds, new_keys, expected) -> None:
     request_counts = RequestCounts(Counter(SET=50), {"SET"}, new_keys)
     faults = {
-        str(fault) for seed in range(1, 30) for fault in draw_plan(seed, kinds, REPLICATION.words, request_counts)
+        str(fault) for seed in range(1, 30) for fault in generate_plan(seed, kinds, REPLICATION.words, request_counts)
     }
 
     assert {fault for fault in faults if "writer" in fault} == expected
