@@ -175,7 +175,7 @@ def hrandfield(client: Session, argv: list[bytes]) -> bytes:
     if not fields.live_size() or count == 0:
         return client.encoder.null if len(argv) == 2 else EMPTY_ARRAY
     check_repeated_draws(client, count)
-    texts = fields.draw(count, client.server.rng, with_values)
+    texts = fields.sample(count, client.server.rng, with_values)
     if with_values and client.encoder.version == 3:
         return array([bulk_array(texts[index : index + 2]) for index in range(0, len(texts), 2)])
     return bulk(texts[0]) if len(argv) == 2 else bulk_array(texts)

@@ -111,14 +111,14 @@ def srandmember(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3:
         raise CommandError(errors.SYNTAX)
     if len(argv) == 2:
-        drawn = client.db.set_to_read(argv[1]).draw(-1, client.server.rng)
-        return bulk(drawn[0]) if drawn else client.encoder.null
+        sampled = client.db.set_to_read(argv[1]).sample(-1, client.server.rng)
+        return bulk(sampled[0]) if sampled else client.encoder.null
     count = parse_draw_count(argv[2])
     members = client.db.set_to_read(argv[1])
     if not members.size():
         return EMPTY_ARRAY
     check_repeated_draws(client, count)
-    return bulk_array(members.draw(count, client.server.rng))
+    return bulk_array(members.sample(count, client.server.rng))
 
 
 @command("sscan")

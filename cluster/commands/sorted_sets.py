@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.members import draw_places
+from cluster.keyspace.members import sample_positions
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.listpack_entries import compact_score_text
@@ -213,7 +213,7 @@ def zrandmember(client: Session, argv: list[bytes]) -> bytes:
         return client.encoder.null if len(argv) == 2 else EMPTY_ARRAY
     check_repeated_draws(client, count)
     if count < size:
-        drawn, scores = members.at_places(draw_places(size, count, rng))
+        drawn, scores = members.at_positions(sample_positions(size, count, rng))
     else:
         drawn, scores = members.window(0, size)
         drawn.reverse()  # In the same order as Redis.

@@ -280,7 +280,7 @@ def expire_by_command(client: Session, key: bytes) -> None:
     """Delete the request's key, which got an expiry time in the past, and propagate the deletion."""
     db = client.db
     db.delete(key)
-    client.propagated_commands = [[db.keyspace.deletion_word, key]]
+    client.propagated_commands = [[db.keyspace.deletion_command, key]]
     if client.server.settings.compat_mode.counts_past_time_as_expiry:
         db.keyspace.expired_keys += 1
         db.notify("x", b"expired", key)

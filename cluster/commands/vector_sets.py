@@ -13,7 +13,7 @@ from typing import Any, Final
 from cluster import errors
 from cluster.commands.vector_filters import Filter
 from cluster.errors import CommandError
-from cluster.keyspace.members import draw
+from cluster.keyspace.members import sample
 from cluster.keyspace.vector_sets import (
     DIMENSIONS_MAX,
     LINKS_MAX,
@@ -301,9 +301,9 @@ def vrandmember(client: Session, argv: list[bytes]) -> bytes:
     rng = client.server.rng
     if len(argv) == 2:
         value = client.db.vector_set_to_read(argv[1])
-        return client.encoder.null if value is None else bulk(draw(value.records, -1, rng)[0])
+        return client.encoder.null if value is None else bulk(sample(value.records, -1, rng)[0])
     count = parse_integer(argv[2], b"ERR COUNT value is not an integer")
     if count == 0 or (value := client.db.vector_set_to_read(argv[1])) is None:
         return EMPTY_ARRAY
     check_repeated_draws(client, count)
-    return bulk_array(draw(value.records, count, rng))
+    return bulk_array(sample(value.records, count, rng))

@@ -2,6 +2,9 @@
 
 A static path in an open document has one match, and is edited in place: the caller makes its checks before its one
 change. Every other edit works on a tree of its own, which replaces the document only in ``commit``.
+
+A path is static if it has only names and indexes, such as ``$.a[0]``. A document is open while its parsed tree is
+cached (value.py).
 """
 
 from __future__ import annotations
@@ -36,9 +39,9 @@ class Edit:
     def is_root_empty(self) -> bool:
         return self._holder[0] in ({}, [])
 
-    def vacancy(self) -> Match | None:
+    def insertion_point(self) -> Match | None:
         """Return the location for a new member, if the path has no matches. Raises CommandError."""
-        return self._path.vacancy(self._holder, self.work)
+        return self._path.insertion_point(self._holder, self.work)
 
     def reserve(self, match: Match, tree: Any, size: int) -> None:
         """Check that the document has room for ``tree`` at this place. Raises CommandError."""
@@ -68,11 +71,11 @@ class Edit:
                     self._growth -= len(dump(key)) + 1 + len(dump(value)) + bool(container)
             self.has_changed = True
         elif len(keys) == 1:
-            self.replace_part(container, min(keys), min(keys) + 1, [])
+            self.splice(container, min(keys), min(keys) + 1, [])
         else:
-            self.replace_part(container, 0, len(container), [old for at, old in enumerate(container) if at not in keys])
+            self.splice(container, 0, len(container), [old for at, old in enumerate(container) if at not in keys])
 
-    def replace_part(self, array: list[Any], start: int, stop: int, values: list[Any]) -> None:
+    def splice(self, array: list[Any], start: int, stop: int, values: list[Any]) -> None:
         """Replace a part of an array."""
         old = array[start:stop]
         if not self._is_in_place:
@@ -101,16 +104,16 @@ class Edit:
 
     def outermost(self, matches: list[Match]) -> list[Match]:
         """Return the matches without duplicates, and without those nested in another match. Raises CommandError."""
-        places = {(id(match.container), match.key): match for match in matches}
+        locations = {(id(match.container), match.key): match for match in matches}
 
         def is_inside(match: Match) -> bool:
             self.work.spend(match.depth // 4)
             outer = match.parent
-            while outer is not None and (id(outer.container), outer.key) not in places:
+            while outer is not None and (id(outer.container), outer.key) not in locations:
                 outer = outer.parent
             return outer is not None
 
-        return [match for match in places.values() if not is_inside(match)]
+        return [match for match in locations.values() if not is_inside(match)]
 
     def commit(self) -> None:
         """Store the result."""

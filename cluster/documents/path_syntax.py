@@ -19,7 +19,7 @@ PARTS_MAX: Final = 200
 
 _COMPARISONS: Final = ("==", "!=", "<=", ">=", "=~", "<", ">")
 _PARTS: Final = (*_COMPARISONS, "&&", "||", "!", "(", "[", ",")
-_BORDERS: Final = ("&&", "||", "!", "(", ")", "?", ",", "]")
+_DELIMITERS: Final = ("&&", "||", "!", "(", ")", "?", ",", "]")
 """The tokens before and behind a test in a filter."""
 _TOKEN: Final = (
     r"(?P<dots>\.\.?)(?:(?=\[)|(?P<wild>\*)|(?P<name>[^.\[\]()\s%s]+))"
@@ -103,7 +103,7 @@ def translate(path: str, tokens: list[Token]) -> str:
             raise refusal(path, position, "expected a dot or a bracket")
         if text == "$" and depth > 1:  # The library would take the wrong value for the root.
             raise refusal(path, position, "$ cannot stand in a filter within a filter")
-        if text in _BORDERS and depth in comparing:
+        if text in _DELIMITERS and depth in comparing:
             comparing.remove(depth)
             result.append(")")
         if text == "[":
@@ -114,7 +114,7 @@ def translate(path: str, tokens: list[Token]) -> str:
             result.insert(starts[-1], "compare(")
             result.append(f',"{text}",')
             comparing.add(depth)
-        elif text == "@" and before in _BORDERS and after in _BORDERS:
+        elif text == "@" and before in _DELIMITERS and after in _DELIMITERS:
             result.append('compare(0,"==",0)')  # The library would take 0 and false for missing values.
         elif _LONG_INTEGER.fullmatch(text) and (before in _COMPARISONS or after in _COMPARISONS):
             result.append(f'integer("{text}")')  # The library would round it to a double.
@@ -122,7 +122,7 @@ def translate(path: str, tokens: list[Token]) -> str:
             result.append(text if text in ("..", "]") or before == "[" else f" {text}")
         if text == "]":
             starts.pop()
-        elif text in _BORDERS:
+        elif text in _DELIMITERS:
             starts[-1] = len(result)
     return "".join(result)
 

@@ -1,6 +1,6 @@
 """Paths into documents, and the values that they select.
 
-A path of only names and indexes is a row of lookups. The library evaluates all others, as path_syntax.py writes them.
+A path of only names and indexes is a chain of lookups. The library evaluates all others, as path_syntax.py writes them.
 """
 
 from __future__ import annotations
@@ -80,18 +80,18 @@ class Path:
         """Return the selected locations in the tree ``holder[0]``."""
         if self.is_static:
             return _follow(self._keys, holder, work)
-        places = {id(holder[0]): Match(holder, 0, 0, None)}  # Those of the containers, by their identity.
+        locations = {id(holder[0]): Match(holder, 0, 0, None)}  # Those of the containers, by their identity.
 
-        def place_of(node: JSONPathNode) -> Match:
+        def location_of(node: JSONPathNode) -> Match:
             assert node.parent is not None
             container: Any = node.parent.value
-            parent = places.get(id(container)) or places.setdefault(id(container), place_of(node.parent))
+            parent = locations.get(id(container)) or locations.setdefault(id(container), location_of(node.parent))
             key: Any = node.location[-1]
             return Match(container, key % len(container) if type(key) is int else key, parent.depth + 1, parent)
 
-        return [place_of(node) for node in self._nodes(holder[0], work)]
+        return [location_of(node) for node in self._nodes(holder[0], work)]
 
-    def vacancy(self, holder: list[Any], work: Work) -> Match | None:
+    def insertion_point(self, holder: list[Any], work: Work) -> Match | None:
         """Return the location of the new member that the path names, or None if it has no parent object."""
         if not self.is_static:
             raise CommandError(b"ERR wrong static path")

@@ -2,6 +2,8 @@
 
 With JSONPath a reply has one entry for each match, and null for a match of another type. With a legacy path the reply
 is that for the first match, and the commands differ in their replies for a missing key or path.
+
+A legacy path has no leading ``$``, such as ``.a.b``. ``Work`` is the command's CPU budget.
 """
 
 from __future__ import annotations
@@ -175,8 +177,8 @@ def json_arrindex(client: Session, argv: list[bytes]) -> bytes:
     start, stop = [*map(parse_index, argv[4:]), 0, 0][:2]
 
     def position(elements: list[Any], work: Work) -> bytes:
-        places = range(len(elements))[start : stop or None]
-        return integer(next((at for at in places if are_equal(elements[at], wanted, work, mixes_numbers=False)), -1))
+        locations = range(len(elements))[start : stop or None]
+        return integer(next((at for at in locations if are_equal(elements[at], wanted, work, mixes_numbers=False)), -1))
 
     return _describe(client, argv[1], path, list, position, needs_key=True)
 

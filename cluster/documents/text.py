@@ -29,7 +29,7 @@ _SHAPES: Final = bytes.maketrans(b"123456789{:-", b"000000000[,,")
 """A translation after which one search finds all containers, and another all long integers."""
 _LONG_DIGITS: Final = b"0" * 19
 _PLACE: Final = re.compile(r"\(byte (\d+)\)")
-_COMPLAINTS: Final = {
+_ERROR_TEXTS: Final = {
     "truncated": b"EOF while parsing a value",
     "trailing characters": b"trailing characters",
     "trailing comma": b"trailing comma",
@@ -79,9 +79,9 @@ def _other_encoding(text: bytes) -> bytes | None:
 def _refusal(text: bytes, reason: str) -> CommandError:
     if encoding := _other_encoding(text):
         return CommandError(b"ERR Couldn't parse as UTF-8 string: the text seems to be " + encoding)
-    complaint = next((words for part, words in _COMPLAINTS.items() if part in reason), b"expected value")
-    if place := _PLACE.search(reason):
-        text = text[: int(place[1]) + (complaint != b"trailing characters")]
+    complaint = next((words for part, words in _ERROR_TEXTS.items() if part in reason), b"expected value")
+    if location := _PLACE.search(reason):
+        text = text[: int(location[1]) + (complaint != b"trailing characters")]
     column = len(text) - text.rfind(b"\n") - 1
     return CommandError(b"%b at line %d column %d" % (complaint, text.count(b"\n") + 1, column))
 

@@ -1,6 +1,8 @@
 """The commands that change documents. Replicas run them as they were sent.
 
 With a legacy path a command changes all matches of the right type too, and replies for the last one.
+
+A legacy path has no leading ``$``, such as ``.a.b``. ``Work`` is the command's CPU budget.
 """
 
 from __future__ import annotations
@@ -79,9 +81,9 @@ def _assign(
     for match in reversed(edit.matches):  # Inner matches first, because an outer one can remove them.
         edit.reserve(match, tree, len(text))
         (edit.merge if merges else edit.put)(match.container, match.key, tree)
-    if not edit.matches and (place := edit.vacancy()) is not None:
-        edit.reserve(place, tree, len(text) + len(dump(place.key)) + len(b":,"))
-        edit.put(place.container, place.key, tree)
+    if not edit.matches and (location := edit.insertion_point()) is not None:
+        edit.reserve(location, tree, len(text) + len(dump(location.key)) + len(b":,"))
+        edit.put(location.container, location.key, tree)
     edit.commit()
     return document if edit.has_changed else None
 
@@ -272,7 +274,7 @@ def _insert(client: Session, argv: list[bytes], index: int | None, texts: list[b
         if not 0 <= position <= length:
             raise CommandError(b"ERR index out of bounds")
         edit.reserve(match, values, size)
-        edit.replace_part(match.value, position, position, values)
+        edit.splice(match.value, position, position, values)
         return integer(len(match.value))
 
     return _change_each(client, argv, path, (list,), change)
@@ -306,8 +308,8 @@ def json_arrtrim(client: Session, argv: list[bytes]) -> bytes:
     def change(edit: Edit, match: Match) -> bytes:
         length = len(match.value)
         first, last = (max(index + length, 0) if index < 0 else index for index in (start, stop))
-        edit.replace_part(match.value, min(last + 1, length), length, [])
-        edit.replace_part(match.value, 0, first, [])
+        edit.splice(match.value, min(last + 1, length), length, [])
+        edit.splice(match.value, 0, first, [])
         return integer(len(match.value))
 
     return _change_each(client, argv, path, (list,), change)

@@ -27,12 +27,12 @@ def count_ones(content: Bytes, first: int, last: int) -> int:
 
 def find(content: Bytes, wanted: int, first: int, last: int) -> int | None:
     """Return the first bit with the value ``wanted`` from bit ``first`` to bit ``last``, or None. Both must exist."""
-    place, end, filler = first >> 3, last >> 3, 0 if wanted else 0xFF
-    matches = (content[place] ^ filler) & 0xFF >> (first & 7)
-    if not matches and place < end:
-        place += 1 + _count_fillers(content, place + 1, end, wanted == 0)
-        matches = content[place] ^ filler
-    found = place * 8 + 8 - matches.bit_length()
+    position, end, filler = first >> 3, last >> 3, 0 if wanted else 0xFF
+    matches = (content[position] ^ filler) & 0xFF >> (first & 7)
+    if not matches and position < end:
+        position += 1 + _count_fillers(content, position + 1, end, wanted == 0)
+        matches = content[position] ^ filler
+    found = position * 8 + 8 - matches.bit_length()
     return found if found <= last else None
 
 
@@ -62,8 +62,8 @@ def combine(operation: bytes, contents: list[Bytes]) -> bytearray:
 def read_field(content: Bytes, offset: int, width: int) -> int:
     """Return the unsigned integer of ``width`` bits (at most 64) at a bit offset. Zeros follow the string's end."""
     end, window = offset + width + 7 >> 3, 0
-    for place in range(offset >> 3, end):
-        window = window << 8 | (content[place] if place < len(content) else 0)
+    for position in range(offset >> 3, end):
+        window = window << 8 | (content[position] if position < len(content) else 0)
     return window >> end * 8 - offset - width & (1 << width) - 1
 
 
@@ -72,6 +72,6 @@ def write_field(content: bytearray, offset: int, width: int, value: int) -> None
     end = offset + width + 7 >> 3
     shift = end * 8 - offset - width
     mask, bits = (1 << width) - 1 << shift, value << shift
-    for place in range(end - 1, (offset >> 3) - 1, -1):
-        content[place] = (content[place] & ~mask | bits & mask) & 0xFF
+    for position in range(end - 1, (offset >> 3) - 1, -1):
+        content[position] = (content[position] & ~mask | bits & mask) & 0xFF
         mask, bits = mask >> 8, bits >> 8

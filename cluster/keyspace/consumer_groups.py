@@ -96,20 +96,20 @@ class PendingList:
     def __len__(self) -> int:
         return self._count
 
-    def _place(self, entry_id: StreamId) -> int:
+    def _position(self, entry_id: StreamId) -> int:
         """Return the position of an id, or -1. New entries and the first one need no search."""
         ids = self._ids
         if not ids or entry_id > ids[-1]:
             return -1
         if entry_id == ids[self._first]:
             return self._first
-        place = bisect_left(ids, entry_id, self._first)
-        return place if ids[place] == entry_id else -1
+        position = bisect_left(ids, entry_id, self._first)
+        return position if ids[position] == entry_id else -1
 
     def get(self, entry_id: StreamId) -> Pending | None:
         """Return the entry with this id, or None."""
-        place = self._place(entry_id)
-        return None if place < 0 else self._entries[place]
+        position = self._position(entry_id)
+        return None if position < 0 else self._entries[position]
 
     def add(self, pending: Pending) -> None:
         """Add an entry, or replace the entry with the same id."""
@@ -119,25 +119,25 @@ class PendingList:
             entries.append(pending)
             self._count += 1
             return
-        place = bisect_left(ids, entry_id, self._first)
-        if ids[place] != entry_id:
-            if place and entries[place - 1] is None:
-                place -= 1
+        position = bisect_left(ids, entry_id, self._first)
+        if ids[position] != entry_id:
+            if position and entries[position - 1] is None:
+                position -= 1
             else:
-                ids.insert(place, entry_id)
-                entries.insert(place, None)
-        if entries[place] is None:
+                ids.insert(position, entry_id)
+                entries.insert(position, None)
+        if entries[position] is None:
             self._count += 1
-        ids[place], entries[place] = entry_id, pending
-        self._first = min(self._first, place)
+        ids[position], entries[position] = entry_id, pending
+        self._first = min(self._first, position)
 
     def remove(self, entry_id: StreamId) -> Pending | None:
         """Remove and return an entry; return None if it is not in the list."""
-        place, entries = self._place(entry_id), self._entries
-        pending = None if place < 0 else entries[place]
+        position, entries = self._position(entry_id), self._entries
+        pending = None if position < 0 else entries[position]
         if pending is None:
             return None
-        entries[place] = None
+        entries[position] = None
         self._count -= 1
         if not self._count or len(entries) > 2 * self._count + _GAPS_ALWAYS_ALLOWED:
             self._ids = [each.entry_id for each in entries if each is not None]
@@ -162,8 +162,8 @@ class PendingList:
     def ascending(self, start: StreamId = 0, end: StreamId = MAX_ID) -> Iterator[Pending]:
         """Yield the entries with ids from ``start`` to ``end``. Entries may be removed meanwhile, but not added."""
         entries = self._entries
-        for place in range(bisect_left(self._ids, start, self._first), bisect_right(self._ids, end, self._first)):
-            pending = entries[place]
+        for position in range(bisect_left(self._ids, start, self._first), bisect_right(self._ids, end, self._first)):
+            pending = entries[position]
             if pending is not None:
                 yield pending
                 if entries is not self._entries:  # The gaps were closed.

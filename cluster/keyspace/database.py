@@ -3,6 +3,10 @@
 The table (cluster.native.table) finds keys and knows their expiry and last use. This module decides what follows from
 that: it hides or deletes expired keys, counts hits and changes, and calls the observers of the keyspace (keyspace.py).
 Times named ``*_ms`` are Unix milliseconds.
+
+A slot is hidden from clients while an atomic slot migration imports it, or while its keys await deletion.
+
+A packed collection is a small one that the compiled build stores serialized, like a listpack.
 """
 
 from __future__ import annotations
@@ -309,11 +313,11 @@ class Database:
 
     def expire_now(self, key: bytes) -> None:
         """Delete an expired key, propagate the deletion and notify observers (event ``expired``)."""
-        if self.keyspace.deletion_word == b"UNLINK":
+        if self.keyspace.deletion_command == b"UNLINK":
             self.unlink(key)
         else:
             self.remove(key)
-        self._say_expired(key)
+        self._signal_expired(key)
         if self.keyspace.observed:
             self.keyspace.is_housekeeping = True
             try:
@@ -321,11 +325,11 @@ class Database:
             finally:
                 self.keyspace.is_housekeeping = False
 
-    def _say_expired(self, key: bytes) -> None:
+    def _signal_expired(self, key: bytes) -> None:
         keyspace = self.keyspace
         keyspace.expired_keys += 1
         if keyspace.collects_effects:
-            keyspace.propagate(self.index, Housekeeping((keyspace.deletion_word, key)))
+            keyspace.propagate(self.index, Housekeeping((keyspace.deletion_command, key)))
         if keyspace.notifier is not None:
             self.notify("x", b"expired", key)
 
@@ -342,7 +346,7 @@ class Database:
             self._before_put(key)
         keyspace = self.keyspace
         if self.table.put(key, value, keep_ttl) and keyspace.expiry_policy is not _SHOW:
-            self._say_expired(key)
+            self._signal_expired(key)
         if not isinstance(value, (bytes, int, bytearray)):  # A packed value is bytes too.
             if type(value) is ExpiringHash:
                 self.schedule_fields(key, value)

@@ -5,6 +5,8 @@ random keys, and remember the best candidates. They also know the key that expir
 slots are hidden, this module takes the samples, to leave their keys out.
 
 Source: evict.c (evictionPoolPopulate, performEvictions).
+
+A slot is hidden from clients while an atomic slot migration imports it, or while its keys await deletion.
 """
 
 from __future__ import annotations

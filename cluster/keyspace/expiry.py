@@ -12,6 +12,8 @@ The sweep parks the due keys of hidden slots (keyspace.hidden_slots).
 If a key raises an unexpected exception, the sweep reports it and continues with the next key.
 
 Units: Unix ms; µs of budget.
+
+A slot is hidden from clients while an atomic slot migration imports it, or while its keys await deletion.
 """
 
 from __future__ import annotations
@@ -54,7 +56,7 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
         if monotonic_us() > deadline_us:
             return Left.KEYS
     has_fields_left = expire_due_fields(keyspace, deadline_us - budget_us // 2)  # Keys get at least half of the time.
-    is_lazy = keyspace.deletion_word == b"UNLINK"
+    is_lazy = keyspace.deletion_command == b"UNLINK"
     expired = 0
     for database in list(keyspace.used.values()):
         table = database.table

@@ -3,6 +3,11 @@
 ``Keyspace.expiry_policy`` applies as it does to keys. Replicas get HDEL, and subscribers the event ``hexpired``.
 
 Units: Unix ms; monotonic µs for the deadline.
+
+A slot is hidden from clients while an atomic slot migration imports it, or while its keys await deletion.
+
+The schedule orders hashes by their next field expiry. A due hash in a hidden slot is parked: moved to the end of the
+schedule until the slot is visible again.
 """
 
 from __future__ import annotations

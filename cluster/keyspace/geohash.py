@@ -1,7 +1,7 @@
-"""Geohashes: places on the earth as 52-bit integers, their distances, and the squares that cover a search area.
+"""Geohashes: points on the earth as 52-bit integers, their distances, and the squares that cover a search area.
 
 This is the arithmetic of the GEO commands. A geohash interleaves ``step`` bits of the latitude (even bits) and of the
-longitude. Places near each other therefore tend to have similar hashes, and a square of the map is a range of scores in
+longitude. Points near each other therefore tend to have similar hashes, and a square of the map is a range of scores in
 a sorted set.
 
 All floating-point operations are those of Redis in the same order, because replies and scores show every bit. C returns

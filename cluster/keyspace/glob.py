@@ -68,27 +68,27 @@ def compile_glob(pattern: bytes, *, ignore_case: bool = False) -> Matcher:
 def text_within(pattern: bytes) -> bytes:
     """Return the longest literal text in ``pattern``. Every name that matches in the same case contains it."""
     longest = b""
-    place = 0
-    while place < len(pattern):
-        literal = _literal_at(pattern, place, ignore_case=False)
+    pattern_at = 0
+    while pattern_at < len(pattern):
+        literal = _literal_at(pattern, pattern_at, ignore_case=False)
         longest = literal if len(literal) > len(longest) else longest
-        place += len(literal)
-        if pattern[place : place + 1] == b"[":
-            place = _read_class(pattern, place + 1, ignore_case=False)[2]
+        pattern_at += len(literal)
+        if pattern[pattern_at : pattern_at + 1] == b"[":
+            pattern_at = _read_class(pattern, pattern_at + 1, ignore_case=False)[2]
         else:
-            place += 2 if pattern[place : place + 1] == b"\\" else 1
+            pattern_at += 2 if pattern[pattern_at : pattern_at + 1] == b"\\" else 1
     return longest
 
 
 def ends_with_star(pattern: bytes) -> bool:
     """Return True if ``pattern`` ends with a star that is neither escaped nor in a class."""
-    place = 0
-    while place < len(pattern) - 1:
-        if pattern[place] == 0x5B:
-            place = _read_class(pattern, place + 1, ignore_case=False)[2]
+    pattern_at = 0
+    while pattern_at < len(pattern) - 1:
+        if pattern[pattern_at] == 0x5B:
+            pattern_at = _read_class(pattern, pattern_at + 1, ignore_case=False)[2]
         else:
-            place += 2 if pattern[place] == 0x5C else 1
-    return pattern[place:] == b"*"
+            pattern_at += 2 if pattern[pattern_at] == 0x5C else 1
+    return pattern[pattern_at:] == b"*"
 
 
 def is_pattern(name: bytes) -> bool:
@@ -199,14 +199,14 @@ _literal_text: Final = re.compile(rb"[^*?\[\\]*", re.DOTALL).match
 
 
 def _has_too_many_stars(pattern: bytes) -> bool:
-    stars = place = 0
-    while place < len(pattern) and stars <= STARS_MAX:
-        byte = pattern[place]
+    stars = pattern_at = 0
+    while pattern_at < len(pattern) and stars <= STARS_MAX:
+        byte = pattern[pattern_at]
         if byte == 0x5B:
-            place = _read_class(pattern, place + 1, ignore_case=False)[2]
+            pattern_at = _read_class(pattern, pattern_at + 1, ignore_case=False)[2]
             continue
-        place += 2 if byte == 0x5C else 1
-        stars += byte == _STAR and place < len(pattern) and pattern[place] != _STAR
+        pattern_at += 2 if byte == 0x5C else 1
+        stars += byte == _STAR and pattern_at < len(pattern) and pattern[pattern_at] != _STAR
     return stars > STARS_MAX
 
 
@@ -216,15 +216,17 @@ def match_step_by_step(pattern: bytes, name: bytes, *, ignore_case: bool = False
         return pattern == b"*"
     text = name.lower() if ignore_case else name
     size, end = len(pattern), len(text)
-    place = position = 0  # In the pattern and in the text.
+    pattern_at = position = 0  # In the pattern and in the text.
     star = retry = -1  # The position after the last star, and the position where the pattern after it was tried last.
     while True:
-        if place < size and pattern[place] == _STAR:
-            star, retry = place + 1, position
-        elif place < size and position < end and (after := _step(pattern, place, name, position, ignore_case)):
-            place, position = after
+        if pattern_at < size and pattern[pattern_at] == _STAR:
+            star, retry = pattern_at + 1, position
+        elif (
+            pattern_at < size and position < end and (after := _step(pattern, pattern_at, name, position, ignore_case))
+        ):
+            pattern_at, position = after
             continue
-        elif place >= size and position == end:
+        elif pattern_at >= size and position == end:
             return True
         elif star < 0 or position == end:
             return False
@@ -236,34 +238,34 @@ def match_step_by_step(pattern: bytes, name: bytes, *, ignore_case: bool = False
         retry = text.find(literal, retry)
         if retry < 0:
             return False
-        place, position = star + len(literal), retry + len(literal)
+        pattern_at, position = star + len(literal), retry + len(literal)
 
 
-def _literal_at(pattern: bytes, place: int, ignore_case: bool) -> bytes:
+def _literal_at(pattern: bytes, pattern_at: int, ignore_case: bool) -> bytes:
     """Return the text before the next special character."""
-    match = _literal_text(pattern, place)
+    match = _literal_text(pattern, pattern_at)
     literal = match[0] if match is not None else b""
     return literal.lower() if ignore_case else literal
 
 
-def _step(pattern: bytes, place: int, name: bytes, position: int, ignore_case: bool) -> tuple[int, int] | None:
+def _step(pattern: bytes, pattern_at: int, name: bytes, position: int, ignore_case: bool) -> tuple[int, int] | None:
     """Match one class, one character or the text before the next special character; return the positions after it."""
-    byte = pattern[place]
+    byte = pattern[pattern_at]
     if byte == 0x3F:
-        return place + 1, position + 1
+        return pattern_at + 1, position + 1
     if byte == 0x5B:
-        members, negated, place = _read_class(pattern, place + 1, ignore_case)
-        return (place, position + 1) if (name[position] in members) != negated else None
+        members, negated, pattern_at = _read_class(pattern, pattern_at + 1, ignore_case)
+        return (pattern_at, position + 1) if (name[position] in members) != negated else None
     if byte != 0x5C:
-        literal = _literal_at(pattern, place, ignore_case)
+        literal = _literal_at(pattern, pattern_at, ignore_case)
         found = name[position : position + len(literal)]
         return (
-            (place + len(literal), position + len(literal))
+            (pattern_at + len(literal), position + len(literal))
             if (found.lower() if ignore_case else found) == literal
             else None
         )
-    place += place + 1 < len(pattern)  # A backslash at the end stands for itself.
-    return (place + 1, position + 1) if name[position] in _spellings({pattern[place]}, ignore_case) else None
+    pattern_at += pattern_at + 1 < len(pattern)  # A backslash at the end stands for itself.
+    return (pattern_at + 1, position + 1) if name[position] in _spellings({pattern[pattern_at]}, ignore_case) else None
 
 
 def matches(pattern: bytes, name: bytes, *, ignore_case: bool = False) -> bool:

@@ -62,8 +62,8 @@ def is_valid(content: bytes | bytearray) -> bool:
 
 def add(content: bytearray, element: bytes, most_sparse_bytes: int) -> bool:
     """Add an element; return True if a register changed. The caller marks the cache as stale. Raises CorruptedError."""
-    place = _register_of(element)
-    return raise_register(content, place >> 6, place & 63, most_sparse_bytes)
+    position = _register_of(element)
+    return raise_register(content, position >> 6, position & 63, most_sparse_bytes)
 
 
 def raise_register(content: bytearray, index: int, rank: int, most_sparse_bytes: int) -> bool:
@@ -75,18 +75,18 @@ def raise_register(content: bytearray, index: int, rank: int, most_sparse_bytes:
 
 def _set_dense(content: bytearray, index: int, rank: int) -> bool:
     bit = index * 6
-    place, shift = HEADER_BYTES + (bit >> 3), bit & 7
-    low = content[place]
+    position, shift = HEADER_BYTES + (bit >> 3), bit & 7
+    low = content[position]
     if shift <= 2:
         if low >> shift & 63 >= rank:
             return False
-        content[place] = low & ~(63 << shift) | rank << shift
+        content[position] = low & ~(63 << shift) | rank << shift
         return True
-    high = content[place + 1]
+    high = content[position + 1]
     if (low | high << 8) >> shift & 63 >= rank:
         return False
     both = (low | high << 8) & ~(63 << shift) | rank << shift
-    content[place], content[place + 1] = both & 255, both >> 8
+    content[position], content[position + 1] = both & 255, both >> 8
     return True
 
 
@@ -110,8 +110,8 @@ def _set_sparse(content: bytearray, index: int, rank: int, most_sparse_bytes: in
     run = _find_run(content, index)
     if run is None:
         raise CorruptedError
-    place, first, length, before = run
-    code = content[place]
+    position, first, length, before = run
+    code = content[position]
     after = first + length - 1 - index
     if code & 0x80:
         current = (code >> 2 & 31) + 1
@@ -126,28 +126,28 @@ def _set_sparse(content: bytearray, index: int, rank: int, most_sparse_bytes: in
     replaced = 2 if 0x40 <= code < 0x80 else 1
     if len(runs) > replaced and len(content) + len(runs) - replaced > most_sparse_bytes:
         return _promote_and_set(content, index, rank)
-    content[place : place + replaced] = runs
+    content[position : position + replaced] = runs
     _merge_neighbours(content, before if before >= 0 else HEADER_BYTES)
     content[15] |= _STALE
     return True
 
 
-def _merge_neighbours(content: bytearray, place: int) -> None:
-    """Join runs of the same value, within a few opcodes from ``place`` on."""
+def _merge_neighbours(content: bytearray, position: int) -> None:
+    """Join runs of the same value, within a few opcodes from ``position`` on."""
     for _ in range(_MERGE_SCAN_OPCODES):
-        if place >= len(content):
+        if position >= len(content):
             return
-        code = content[place]
+        code = content[position]
         if code < 0x80:
-            place += 2 if code & 0x40 else 1
+            position += 2 if code & 0x40 else 1
             continue
-        if place + 1 < len(content):
-            following = content[place + 1]
+        if position + 1 < len(content):
+            following = content[position + 1]
             length = (code & 3) + (following & 3) + 2
             if code & 0xFC == following & 0xFC and length <= _LONGEST_VALUE_RUN:
-                content[place : place + 2] = bytes((code & 0xFC | (length - 1),))
+                content[position : position + 2] = bytes((code & 0xFC | (length - 1),))
                 continue
-        place += 1
+        position += 1
 
 
 def _promote_and_set(content: bytearray, index: int, rank: int) -> bool:
@@ -181,17 +181,17 @@ def registers(content: bytes | bytearray, floor: bytes = NO_REGISTERS) -> bytes:
 def describe_runs(content: bytes | bytearray) -> bytes:
     """Describe the runs as PFDEBUG DECODE does: ``z:length``, ``Z:length`` and ``v:value,length``."""
     words = []
-    place = HEADER_BYTES
-    while place < len(content):
-        code = content[place]
+    position = HEADER_BYTES
+    while position < len(content):
+        code = content[position]
         if code & 0x80:
             words.append(b"v:%d,%d" % ((code >> 2 & 31) + 1, (code & 3) + 1))
         elif code & 0x40:
-            words.append(b"Z:%d" % long_zeros_length(content, place))
-            place += 1
+            words.append(b"Z:%d" % long_zeros_length(content, position))
+            position += 1
         else:
             words.append(b"z:%d" % (code + 1))
-        place += 1
+        position += 1
     return b" ".join(words)
 
 

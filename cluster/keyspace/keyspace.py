@@ -10,6 +10,8 @@ Effects are collected only while a replica, a backlog or an append-only file rec
 spends no time on replication.
 
 Units: ``*_ms``: Unix milliseconds. The caller sets ``now_ms`` before each batch of commands.
+
+A slot is hidden from clients while an atomic slot migration imports it, or while its keys await deletion.
 """
 
 from __future__ import annotations
@@ -68,7 +70,7 @@ class Keyspace:
         self.dirty = 0
         """Changes since the last successful save (rdb_changes_since_last_save)."""
         self.expiry_policy = ExpiryPolicy.DELETE
-        self.deletion_word = b"DEL"
+        self.deletion_command = b"DEL"
         """The command that replicas get for an expired key: UNLINK with lazyfree-lazy-expire."""
         self.is_housekeeping = False
         """True while the server itself removes a key, because the key expired or memory is short."""

@@ -50,7 +50,7 @@ def scan(members: AnyMembers[V], cursor: int, count: int) -> tuple[int, list[tup
     return 0, list(members.items())
 
 
-def draw_places(size: int, count: int, rng: random.Random) -> list[int]:
+def sample_positions(size: int, count: int, rng: random.Random) -> list[int]:
     """Return ``count`` different random numbers below ``size``, or all in order if there are no more.
 
     A negative count lets them repeat. Otherwise they come from a partial Fisher-Yates shuffle.
@@ -59,19 +59,19 @@ def draw_places(size: int, count: int, rng: random.Random) -> list[int]:
         return list(range(size))
     if count <= 1:
         return [int(rng.random() * size) for _ in range(abs(count))]
-    places: list[int] = []
+    positions: list[int] = []
     swapped: dict[int, int] = {}
     for index in range(count):
         other = index + int(rng.random() * (size - index))
-        places.append(swapped.get(other, other))
+        positions.append(swapped.get(other, other))
         swapped[other] = swapped.get(index, index)
-    return places
+    return positions
 
 
-def draw(members: AnyMembers[V], count: int, rng: random.Random) -> list[bytes]:
-    """Return random members, as :func:`draw_places` chooses them."""
+def sample(members: AnyMembers[V], count: int, rng: random.Random) -> list[bytes]:
+    """Return random members, as :func:`sample_positions` chooses them."""
     size = len(members)
     if isinstance(members, MEMBER_TABLE) and -size < count < size:
-        return [members.member_at(place) for place in draw_places(size, count, rng)]
+        return [members.member_at(position) for position in sample_positions(size, count, rng)]
     names = list(members)
-    return names if count >= size else [names[place] for place in draw_places(size, count, rng)]
+    return names if count >= size else [names[position] for position in sample_positions(size, count, rng)]

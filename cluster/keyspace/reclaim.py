@@ -36,7 +36,7 @@ Container = list[Any] | dict[Any, Any] | deque[Any] | Table
 LARGE: Final = members.LARGE
 LAZY_EFFORT: Final = 64
 """UNLINK counts a value of more elements as lazily freed (LAZYFREE_THRESHOLD)."""
-_PIECE: Final = 256
+_BATCH: Final = 256
 _SPARE_BYTES: Final = 4 << 20
 """How much the data set may grow before commands have to help with lazy freeing."""
 _NO_LIMIT_US: Final = 1 << 60
@@ -122,7 +122,7 @@ class Reclaimer:
                 self.freed_objects += waiting.objects
                 continue
             try:
-                left_bytes = self._free_piece(waiting.container, waiting.size_bytes)
+                left_bytes = self._free_batch(waiting.container, waiting.size_bytes)
             except Exception:
                 self._remove_first()
                 self.report_exception()
@@ -139,22 +139,22 @@ class Reclaimer:
         if not self:
             self._ceiling_bytes = None
 
-    def _free_piece(self, container: Container, size_bytes: int) -> int:
+    def _free_batch(self, container: Container, size_bytes: int) -> int:
         """Free some elements, and return the memory of the others. Only a table knows it exactly."""
         count = len(container)
         if isinstance(container, dict):
-            for _ in range(min(_PIECE, count)):
+            for _ in range(min(_BATCH, count)):
                 container.popitem()
         elif isinstance(container, (list, deque)):
-            self._pop_piece(container)
+            self._pop_batch(container)
         else:
-            container.drain(_PIECE)
+            container.drain(_BATCH)
             return container.memory_bytes
         return size_bytes * len(container) // count
 
-    def _pop_piece(self, container: list[Any] | deque[Any]) -> None:
+    def _pop_batch(self, container: list[Any] | deque[Any]) -> None:
         freed = 0
-        while container and freed < _PIECE:
+        while container and freed < _BATCH:
             element = container.pop()
             if isinstance(element, (dict, list, deque)):
                 if len(element) > LARGE:

@@ -26,9 +26,9 @@ from cluster.keyspace.members import (
     SMALL_MEMBERS,
     VALUE_BYTES,
     Members,
-    draw,
-    draw_places,
     members_bytes,
+    sample,
+    sample_positions,
     scan,
     table_of,
 )
@@ -119,14 +119,14 @@ class SetValue:
         return True
 
     def _add_integer(self, integers: array[int], number: int, most_integers: int) -> bool:
-        place = bisect_left(integers, number)
-        if place < len(integers) and integers[place] == number:
+        position = bisect_left(integers, number)
+        if position < len(integers) and integers[position] == number:
             return False
         try:
-            integers.insert(place, number)
+            integers.insert(position, number)
         except OverflowError:
             integers = self.integers = array(_typecode(number, number), integers)
-            integers.insert(place, number)
+            integers.insert(position, number)
         if len(integers) > min(most_integers, 1 << 30):
             self.expand()
             self.is_listpack = False
@@ -177,10 +177,10 @@ class SetValue:
         number = parse_int64(member)
         if number is None:
             return False
-        place = bisect_left(integers, number)
-        if place == len(integers) or integers[place] != number:
+        position = bisect_left(integers, number)
+        if position == len(integers) or integers[position] != number:
             return False
-        del integers[place]
+        del integers[position]
         return True
 
     def __contains__(self, member: bytes) -> bool:
@@ -190,8 +190,8 @@ class SetValue:
         number = parse_int64(member)
         if number is None:
             return False
-        place = bisect_left(integers, number)
-        return place < len(integers) and integers[place] == number
+        position = bisect_left(integers, number)
+        return position < len(integers) and integers[position] == number
 
     def __iter__(self) -> Iterator[bytes]:
         """Iterate over the members, those of an intset in ascending order."""
@@ -220,16 +220,16 @@ class SetValue:
         members = self.members
         if not isinstance(members, dict):
             return members.pop_at(int(rng.random() * len(members)))
-        member = draw(members, -1, rng)[0]
+        member = sample(members, -1, rng)[0]
         del members[member]
         return member
 
-    def draw(self, count: int, rng: random.Random) -> list[bytes]:
+    def sample(self, count: int, rng: random.Random) -> list[bytes]:
         """Return ``count`` different random members, or all if there are fewer. A negative count lets them repeat."""
         integers = self.integers
         if integers is None:
-            return draw(self.members, count, rng)
-        return [b"%d" % integers[place] for place in draw_places(len(integers), count, rng)]
+            return sample(self.members, count, rng)
+        return [b"%d" % integers[position] for position in sample_positions(len(integers), count, rng)]
 
     # As any value: see CollectionValue ----------------------------------------------------------------------
 

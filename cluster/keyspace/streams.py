@@ -140,11 +140,11 @@ class StreamValue:
             nodes.append(node)
             return node
         self._counted = self._counted_bytes = 0
-        place = bisect_right(nodes, node.master_id, key=_master_id)
-        if place and nodes[place - 1].master_id == node.master_id:
-            nodes[place - 1] = node
+        node_index = bisect_right(nodes, node.master_id, key=_master_id)
+        if node_index and nodes[node_index - 1].master_id == node.master_id:
+            nodes[node_index - 1] = node
         else:
-            nodes.insert(place, node)
+            nodes.insert(node_index, node)
         return node
 
     # Finding --------------------------------------------------------------------------------------------------
@@ -155,9 +155,9 @@ class StreamValue:
         if start > MAX_ID:
             return found
         nodes = self.nodes
-        place = self._place_of(end) if backwards else max(self._place_of(start), 0) if start else 0
-        while 0 <= place < len(nodes):
-            node = nodes[place]
+        node_index = self._node_index(end) if backwards else max(self._node_index(start), 0) if start else 0
+        while 0 <= node_index < len(nodes):
+            node = nodes[node_index]
             positions = node.span(start, end, most, backwards)
             if positions:
                 found.append((node, positions))
@@ -166,10 +166,10 @@ class StreamValue:
                 most = max(most - len(positions), 0)
             elif (node.last_id < start if backwards else node.master_id > end) and node.is_sorted:
                 break
-            place += -1 if backwards else 1
+            node_index += -1 if backwards else 1
         return found
 
-    def _place_of(self, entry_id: StreamId) -> int:
+    def _node_index(self, entry_id: StreamId) -> int:
         """Return the position of the last node that begins at or before an id, or -1. Most readers ask for the end."""
         nodes = self.nodes
         if not nodes or nodes[-1].master_id <= entry_id:
@@ -235,7 +235,7 @@ class StreamValue:
                 continue
             node, position = found
             if node.live_count == 1:
-                self._drop_nodes(self._place_of(node.master_id), 1)
+                self._drop_nodes(self._node_index(node.master_id), 1)
             else:
                 node.delete([position])
             self.length -= 1

@@ -22,7 +22,7 @@ SHARED_REFERENCES: Final = 2**31 - 1  # OBJ_SHARED_REFCOUNT
 
 
 class CollectionValue(Protocol):
-    """A value that is not a string. It is never empty: the command that removes the last element removes the key."""
+    """A value that is not a string. Only a stream can be empty: other keys go with their last element."""
 
     type_name: ClassVar[bytes]
     """The answer of TYPE: list, set, zset, hash or stream."""

@@ -19,17 +19,17 @@ _OPERATORS: Final = {b"&": and_, b"|": or_, b"^": xor}
 
 def count_bits(content: bytes | bytearray, start: int, stop: int) -> int:
     """Return the number of bits that are 1 in the bytes from ``start`` up to ``stop``, which must exist."""
-    pieces = (content[place : min(place + _PIECE_BYTES, stop)] for place in range(start, stop, _PIECE_BYTES))
+    pieces = (content[position : min(position + _PIECE_BYTES, stop)] for position in range(start, stop, _PIECE_BYTES))
     return sum(int.from_bytes(piece, "little").bit_count() for piece in pieces)
 
 
 def count_fillers(content: bytes | bytearray, start: int, stop: int, of_ones: bool) -> int:
     """Return the length of the leading run of bytes that are all ones, or all zeros."""
-    filler, place = _FILLERS[of_ones], start
-    while place + _PIECE_BYTES <= stop and content.startswith(filler, place):
-        place += _PIECE_BYTES
-    piece = content[place : min(place + _PIECE_BYTES, stop)]
-    return place - start + len(piece) - len(piece.lstrip(filler[:1]))
+    filler, position = _FILLERS[of_ones], start
+    while position + _PIECE_BYTES <= stop and content.startswith(filler, position):
+        position += _PIECE_BYTES
+    piece = content[position : min(position + _PIECE_BYTES, stop)]
+    return position - start + len(piece) - len(piece.lstrip(filler[:1]))
 
 
 def combine_bits(operator: bytes, contents: list[bytes | bytearray]) -> bytearray:

@@ -48,7 +48,7 @@ class MemberTable(Generic[V]):
         self._values: dict[bytes, V] = {}
         self._members: list[bytes] | None = None
         """The members by their positions. None until a method needs them."""
-        self._places: dict[bytes, int] = {}
+        self._positions: dict[bytes, int] = {}
         self._scan_order: ScanOrder | None = None
         """None while the table is small and was not scanned."""
         self.memory_bytes = 0
@@ -79,7 +79,7 @@ class MemberTable(Generic[V]):
             return False
         self.memory_bytes += _PLACE_BYTES + sys.getsizeof(member) + sys.getsizeof(value)
         if self._members is not None:
-            self._places[member] = len(self._members)
+            self._positions[member] = len(self._members)
             self._members.append(member)
         self._values[member] = value
         if self._scan_order is not None:
@@ -98,25 +98,25 @@ class MemberTable(Generic[V]):
             self._scan_order.remove(member)
             self.memory_bytes -= NAME_BYTES
         if self._members is not None:
-            place, last = self._places.pop(member), self._members.pop()
+            position, last = self._positions.pop(member), self._members.pop()
             if last != member:
-                self._members[place] = last
-                self._places[last] = place
+                self._members[position] = last
+                self._positions[last] = position
         return True
 
     def _all_members(self) -> list[bytes]:
         if self._members is None:
             self._members = list(self._values)
-            self._places = {member: place for place, member in enumerate(self._members)}
+            self._positions = {member: position for position, member in enumerate(self._members)}
         return self._members
 
-    def member_at(self, place: int) -> bytes:
+    def member_at(self, position: int) -> bytes:
         """Return the member at a zero-based position, for random sampling."""
-        return self._all_members()[place]
+        return self._all_members()[position]
 
-    def pop_at(self, place: int) -> bytes:
+    def pop_at(self, position: int) -> bytes:
         """Remove and return the member at a position."""
-        member = self._all_members()[place]
+        member = self._all_members()[position]
         self.discard(member)
         return member
 
@@ -149,10 +149,10 @@ class MemberTable(Generic[V]):
         other.memory_bytes = self.memory_bytes
         return other
 
-    def look_ahead(self, requests: list[list[bytes]], first: int, place: int) -> None:
+    def look_ahead(self, requests: list[list[bytes]], first: int, position: int) -> None:
         """Prefetch the memory for the members of requests that run soon, from ``first`` on.
 
-        Each is the argument at ``place``. Only the compiled build does it.
+        Each is the argument at ``position``. Only the compiled build does it.
         """
 
 
@@ -215,8 +215,8 @@ class RankedTable(MemberTable[float]):
             return [], []
         if start < 0 or stop > len(self):
             raise IndexError("the table has no such ranks")
-        places = self._in_order()[start:stop]
-        return [member for _score, member in places], [score for score, _member in places]
+        positions = self._in_order()[start:stop]
+        return [member for _score, member in positions], [score for score, _member in positions]
 
     def remove_span(self, start: int, stop: int) -> None:
         """Remove the ranks from ``start`` up to ``stop``, exclusive. All must exist."""

@@ -61,29 +61,29 @@ def find_run(content: bytearray, index: int) -> tuple[int, int, int, int] | None
     """
     spans = content.translate(_SPANS)
     end = len(content)
-    place, first, before = HEADER_BYTES, 0, -1
-    while place < end:
-        found = _LONG_ZEROS.search(content, place)
+    position, first, before = HEADER_BYTES, 0, -1
+    while position < end:
+        found = _LONG_ZEROS.search(content, position)
         stop = found.start() if found else end
         # Opcodes of one byte up to `stop`: add them up in strides until the stride with the register.
-        while place < stop:
-            stride_end = min(place + _STRIDE, stop)
-            covered = sum(spans[place:stride_end])
+        while position < stop:
+            stride_end = min(position + _STRIDE, stop)
+            covered = sum(spans[position:stride_end])
             if first + covered > index:
                 break
             first += covered
-            before, place = stride_end - 1, stride_end
-        while place < stop:
-            if first + spans[place] > index:
-                return place, first, spans[place], before
-            first += spans[place]
-            before, place = place, place + 1
+            before, position = stride_end - 1, stride_end
+        while position < stop:
+            if first + spans[position] > index:
+                return position, first, spans[position], before
+            first += spans[position]
+            before, position = position, position + 1
         if found:
-            length = long_zeros_length(content, place)
+            length = long_zeros_length(content, position)
             if first + length > index:
-                return place, first, length, before
+                return position, first, length, before
             first += length
-            before, place = place, place + 2
+            before, position = position, position + 2
     return None
 
 
@@ -108,27 +108,27 @@ def _expand(content: bytes | bytearray) -> bytes | None:
     """
     parts: list[bytes] = []
     covered = 0
-    place, end = HEADER_BYTES, len(content)
-    while place < end:
-        found = _LONG_ZEROS.search(content, place)
+    position, end = HEADER_BYTES, len(content)
+    while position < end:
+        found = _LONG_ZEROS.search(content, position)
         stop = found.start() if found else end
-        if stop - place > REGISTER_COUNT:
+        if stop - position > REGISTER_COUNT:
             return None
-        part = b"".join(map(_RUNS.__getitem__, content[place:stop]))
+        part = b"".join(map(_RUNS.__getitem__, content[position:stop]))
         if found:
             part += bytes(long_zeros_length(content, stop))
         parts.append(part)
         covered += len(part)
         if covered > REGISTER_COUNT:
             return None
-        place = stop + 2
+        position = stop + 2
     return b"".join(parts) if covered == REGISTER_COUNT else None
 
 
-def long_zeros_length(content: bytes | bytearray, place: int) -> int:
-    """Return the length of the run whose opcode of two bytes is at ``place``."""
-    low = content[place + 1] if place + 1 < len(content) else 0
-    return ((content[place] & 63) << 8 | low) + 1
+def long_zeros_length(content: bytes | bytearray, position: int) -> int:
+    """Return the length of the run whose opcode of two bytes is at ``position``."""
+    low = content[position + 1] if position + 1 < len(content) else 0
+    return ((content[position] & 63) << 8 | low) + 1
 
 
 def pack_registers(unpacked: bytes) -> bytes:

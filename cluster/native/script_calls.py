@@ -1,4 +1,8 @@
-"""Loads ``redis.call`` and ``cjson`` in C (script_calls.c, script_json.c). ``LuaEngine._call`` is the reference."""
+"""Loads ``redis.call`` and ``cjson`` in C (script_calls.c, script_json.c). ``LuaEngine._call`` is the reference.
+
+``quicken`` wraps ``redis.call`` in the C fast path. ``take_outcome`` returns the reply of a call that C has run and
+left for Python to convert.
+"""
 
 from __future__ import annotations
 

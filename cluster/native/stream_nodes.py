@@ -120,7 +120,9 @@ class StreamNode:
         They are at most ``most`` (0: all), the last ones first if ``backwards``.
         """
         dead = self.dead
-        found = [place for place, entry in enumerate(self.entries) if start <= entry[0] <= end and place not in dead]
+        found = [
+            position for position, entry in enumerate(self.entries) if start <= entry[0] <= end and position not in dead
+        ]
         if backwards:
             found.reverse()
         return found[:most] if most else found

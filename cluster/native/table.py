@@ -102,7 +102,7 @@ class Table:
         self._clock = clock
         self._values: dict[bytes, Any] = {}
         self._keys: list[bytes] = []
-        self._places: dict[bytes, int] = {}
+        self._positions: dict[bytes, int] = {}
         """The position of each key in ``_keys``. Both are empty until a method needs them, to save memory."""
         self._long_keys: dict[bytes, bytes] = {}
         """The shared copy of each long key."""
@@ -130,20 +130,20 @@ class Table:
         self._bytes = 0
         self._sizes: dict[bytes, int] = {}
         """The memory that ``_bytes`` has for each value that can change."""
-        self._lent: set[bytes] = set()
+        self._exposed: set[bytes] = set()
 
     @property
     def memory_bytes(self) -> int:
         """The memory of all keys, values and expiry times."""
-        while self._lent:
-            key = self._lent.pop()
+        while self._exposed:
+            key = self._exposed.pop()
             value = self._values[key]
             size = sys.getsizeof(value) if isinstance(value, bytearray) else value.memory_bytes(_SIZE_SAMPLES)
             self._bytes += size - self._sizes[key]
             self._sizes[key] = size
             if size >= LARGE_BYTES:
                 self._large[self._long_keys.get(key, key)] = None
-        self._lent.clear()  # A set that was large would stay slow.
+        self._exposed.clear()  # A set that was large would stay slow.
         return self._bytes + _EXPIRY_BYTES * len(self._expiries)
 
     def _count(self, key: bytes, value: Any) -> None:
@@ -153,11 +153,11 @@ class Table:
                 self._large[self._long_keys.get(key, key)] = None
         else:
             self._sizes[self._long_keys.get(key, key)] = 0
-            self._lent.add(key)
+            self._exposed.add(key)
 
     def _discount(self, key: bytes, value: Any) -> None:
         self._bytes -= self._sizes.pop(key) if key in self._sizes else sys.getsizeof(value)
-        self._lent.discard(key)
+        self._exposed.discard(key)
 
     def __len__(self) -> int:
         return len(self._values)
@@ -170,7 +170,7 @@ class Table:
     def peek(self, key: bytes) -> Any:
         """Return the value, even if it has expired, or None."""
         if key in self._sizes:
-            self._lent.add(key)
+            self._exposed.add(key)
         return self._values.get(key)
 
     def look(self, key: bytes) -> Any:
@@ -208,7 +208,7 @@ class Table:
             self._count(key, value)
             self._scan_order.add(key)
             if self._keys:
-                self._places[key] = len(self._keys)
+                self._positions[key] = len(self._keys)
                 self._keys.append(key)
             if self._slots is not None:
                 self._slots.setdefault(kernel.key_slot(key), {})[key] = None
@@ -243,10 +243,10 @@ class Table:
             if self._removed_bytes > _EXPIRY_BYTES * len(self._heap):
                 self._clean_heap()
         if self._keys:
-            place, last = self._places.pop(key), self._keys.pop()
+            position, last = self._positions.pop(key), self._keys.pop()
             if last != key:
-                self._keys[place] = last
-                self._places[last] = place
+                self._keys[position] = last
+                self._positions[last] = position
         if self._slots is not None:
             slot = kernel.key_slot(key)
             del self._slots[slot][key]
@@ -260,7 +260,7 @@ class Table:
     def _shrink(self) -> None:
         """Replace the dicts by copies, because a dict keeps the memory of removed keys."""
         self._most_keys = 0
-        self._values, self._places, self._uses = dict(self._values), dict(self._places), dict(self._uses)
+        self._values, self._positions, self._uses = dict(self._values), dict(self._positions), dict(self._uses)
         self._expiries, self._sizes, self._long_keys = dict(self._expiries), dict(self._sizes), dict(self._long_keys)
         self._clean_heap()
 
@@ -295,7 +295,7 @@ class Table:
         """Return all keys in their order."""
         if not self._keys:
             self._keys = list(self._values)
-            self._places = {key: place for place, key in enumerate(self._keys)}
+            self._positions = {key: position for position, key in enumerate(self._keys)}
         return self._keys
 
     # Small collections --------------------------------------------------------------------------------------

@@ -87,7 +87,7 @@ class Conditions:
         limits = settings.client_output_buffer_limit
         self.unlimited_output_bytes = min(limits[name].hard_bytes or sys.maxsize for name in ("normal", "pubsub"))
         keyspace = server.keyspace
-        keyspace.deletion_word = b"UNLINK" if settings.lazyfree_lazy_expire else b"DEL"
+        keyspace.deletion_command = b"UNLINK" if settings.lazyfree_lazy_expire else b"DEL"
         keyspace.expiry_policy = self._expiry_policy()
         keyspace.collects_effects = (
             replication.feed.active or server.aof.wants_effects or server.event_loop.export_writes is not None

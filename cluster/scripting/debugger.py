@@ -74,7 +74,7 @@ HELP: Final = (
 
 
 @attrs.frozen
-class _Words:
+class _Wording:
     """The debugger texts that differ between compatibility modes."""
 
     calling_verbs: tuple[bytes, ...]
@@ -84,8 +84,8 @@ class _Words:
     debugger_name: bytes
 
 
-_REDIS_WORDS: Final = _Words((b"r", b"redis"), b"<redis> ", b"redis", b"Redis Lua debugger")
-_VALKEY_WORDS: Final = _Words((b"r", b"redis", b"v", b"valkey", b"server"), b"<command> ", b"server", b"debugger")
+_REDIS_WORDS: Final = _Wording((b"r", b"redis"), b"<redis> ", b"redis", b"Redis Lua debugger")
+_VALKEY_WORDS: Final = _Wording((b"r", b"redis", b"v", b"valkey", b"server"), b"<command> ", b"server", b"debugger")
 
 
 class Console(Protocol):
@@ -104,7 +104,7 @@ class Console(Protocol):
         """Record that the script continues after a stop."""
 
 
-class _Broken(Exception):
+class _ProtocolError(Exception):
     """An invalid command of the client; the message ends the script."""
 
     def __init__(self, message: bytes) -> None:
@@ -189,19 +189,19 @@ class DebugSession:
             if self._must_answer:
                 self.send_logs()
             try:
-                words = self._next_command()
-            except _Broken as problem:
+                argv = self._next_command()
+            except _ProtocolError as problem:
                 return b"fail", problem.message
-            if words is None:
+            if argv is None:
                 return self._client_has_left()
             self._must_answer = True
-            verb = _text(words[0]).lower()
+            verb = _text(argv[0]).lower()
             if verb in _RESUMING:
                 self._steps = verb in _STEPPING
                 self._must_answer = False
                 self._console.resumed()
                 return _RESUME
-            task = self._obey(verb, words)
+            task = self._execute(verb, argv)
             if task is not None:
                 return task
 
@@ -225,45 +225,45 @@ class DebugSession:
     def _next_command(self) -> list[bytes] | None:
         """Return the words of the next command; None if the client has disconnected. Raises _Broken."""
         while True:
-            words = _parse(self._buffer)
-            if words is not None:
+            argv = _parse(self._buffer)
+            if argv is not None:
                 self._buffer = b""
-                return words
+                return argv
             data = self._console.receive()
             if not data:
                 return None
             self._buffer += data
             if len(self._buffer) > _BUFFER_BYTES_MAX:
                 self._buffer = b""
-                raise _Broken(b"max client buffer reached")
+                raise _ProtocolError(b"max client buffer reached")
 
-    def _obey(self, verb: bytes, words: list[bytes]) -> Task | None:
+    def _execute(self, verb: bytes, argv: list[bytes]) -> Task | None:
         if verb in (b"e", b"eval"):
-            code = b" ".join(words[1:])
+            code = b" ".join(argv[1:])
             return b"eval", b"return " + code, code
         if verb in (b"p", b"print"):
-            return (b"print", _text(words[1])) if len(words) == 2 else (b"print_all",)
+            return (b"print", _text(argv[1])) if len(argv) == 2 else (b"print_all",)
         if verb in (b"t", b"trace"):
             return (b"trace",)
         if verb in (b"a", b"abort"):
             self._must_answer = False
             return b"fail", b"script aborted for user request"
         handler = _HANDLERS.get(verb)
-        if verb in self._words.calling_verbs and len(words) > 1:
-            self._run_command(words)
+        if verb in self._words.calling_verbs and len(argv) > 1:
+            self._run_command(argv)
         elif handler is None:
             self.log(b"<error> Unknown %b command or wrong number of arguments." % self._words.debugger_name)
         else:
-            handler(self, words)
+            handler(self, argv)
         return None
 
     def _help(self, _words: Sequence[bytes]) -> None:
         for line in HELP:
             self.log(line)
 
-    def _list(self, words: Sequence[bytes]) -> None:
-        line = atoi(words[1]) if len(words) > 1 else 0
-        context = atoi(words[2]) if len(words) > 2 else _CONTEXT_LINES
+    def _list(self, argv: Sequence[bytes]) -> None:
+        line = atoi(argv[1]) if len(argv) > 1 else 0
+        context = atoi(argv[2]) if len(argv) > 2 else _CONTEXT_LINES
         self._list_around(line if line > 0 else self._current_line, context)
 
     def _whole(self, _words: Sequence[bytes]) -> None:
@@ -275,8 +275,8 @@ class DebugSession:
         for number in range(max(line - context, 1), min(line + context, len(self._lines)) + 1):
             self._log_line(number)
 
-    def _break(self, words: Sequence[bytes]) -> None:
-        if len(words) == 1:
+    def _break(self, argv: Sequence[bytes]) -> None:
+        if len(argv) == 1:
             if not self._breakpoints:
                 self.log(b"No breakpoints set. Use 'b <line>' to add one.")
                 return
@@ -284,7 +284,7 @@ class DebugSession:
             for line in self._breakpoints:
                 self._log_line(line)
             return
-        for word in words[1:]:
+        for word in argv[1:]:
             number = _exact_integer(word)
             if number is None:
                 self.log(b"Invalid argument:'%b'" % _text(word))
@@ -308,20 +308,20 @@ class DebugSession:
             self._breakpoints.append(line)
             self._list_around(line, 1)
 
-    def _limit_length(self, words: Sequence[bytes]) -> None:
-        if len(words) == 2:
+    def _limit_length(self, argv: Sequence[bytes]) -> None:
+        if len(argv) == 2:
             self._hint_given = True
-            length = atoi(words[1])
+            length = atoi(argv[1])
             self._length_max = _LENGTH_MAX_LEAST if length != 0 and length <= _LENGTH_MAX_LEAST else length
         if self._length_max:
             self.log(b"<value> replies are truncated at %d bytes." % self._length_max)
         else:
             self.log(b"<value> replies are unlimited.")
 
-    def _run_command(self, words: Sequence[bytes]) -> None:
+    def _run_command(self, argv: Sequence[bytes]) -> None:
         self._steps = True  # Steps are logged, so the command and its reply are too.
         try:
-            self._call(list(words[1:]))
+            self._call(list(argv[1:]))
         except ScriptFailure as failure:
             self.note_failure(failure)
         self._steps = False
@@ -438,32 +438,32 @@ def _parse(data: bytes) -> list[bytes] | None:
         return None
     start = data.find(b"*", 0, _end_of_text(data, 0))
     if start < 0:
-        raise _Broken(_PROTOCOL_ERROR)
+        raise _ProtocolError(_PROTOCOL_ERROR)
     header = _header(data, start)
     if header is None:
         return None
     count, position = header
     if not 0 < count <= _WORDS_MAX:
-        raise _Broken(_PROTOCOL_ERROR)
-    words: list[bytes] = []
-    while len(words) < count:
+        raise _ProtocolError(_PROTOCOL_ERROR)
+    argv: list[bytes] = []
+    while len(argv) < count:
         if data[position : position + 1] in (b"", b"\0"):
             return None
         if data[position : position + 1] != b"$":
-            raise _Broken(_PROTOCOL_ERROR)
+            raise _ProtocolError(_PROTOCOL_ERROR)
         header = _header(data, position)
         if header is None:
             return None
         size, position = header
         if not 0 < size <= _WORD_BYTES_MAX:
-            raise _Broken(_PROTOCOL_ERROR)
+            raise _ProtocolError(_PROTOCOL_ERROR)
         if position + size + 2 > len(data):
             return None
-        words.append(data[position : position + size])
+        argv.append(data[position : position + size])
         position += size + 2
         if data[position - 2 : position] != b"\r\n":
-            raise _Broken(_PROTOCOL_ERROR)
-    return words
+            raise _ProtocolError(_PROTOCOL_ERROR)
+    return argv
 
 
 def _end_of_text(data: bytes, start: int) -> int:

@@ -218,7 +218,7 @@ class LuaEngine:
         self._debugger_tools = sandbox[b"tools"]
 
     def _quick_calls(self, in_c: dict[bytes, Any]) -> dict[bytes, Any]:
-        """Return what api.lua needs to let script_calls.c run commands."""
+        """Return what api.lua needs for ``quicken``, which wraps redis.call in the fast path of script_calls.c."""
         self._take_outcome: Callable[[], bytes] = in_c[b"take_outcome"]
         run = self._host.call
         return {

@@ -2,6 +2,8 @@
 
 A shard runs APPLY and FILTER up to the first SORTBY, LIMIT or GROUPBY, and its local part of that step. With KNN a
 shard only loads, because the coordinator must first choose the nearest documents.
+
+A ``Part`` is one shard's partial result. ``Work`` is a generator that yields where the query may pause.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ from cluster.search.parts import Budget, Entry, Part, merge
 from cluster.search.pieces import listed, paced
 from cluster.search.reducers import parse_reducer
 from cluster.search.requests import PROPERTIES_MAX, Request, parse_limit, parse_names
-from cluster.search.schema import Definition, Words
+from cluster.search.schema import ArgumentReader, Definition
 from cluster.search.steps import Apply, Arrange, Filter, Group, Step
 from cluster.search.values import Row
-from cluster.search.walk import Walk
+from cluster.search.walk import HitIterator
 
 if TYPE_CHECKING:
     from cluster.search.hits import Hits
@@ -60,25 +62,25 @@ class Aggregate(Request):
         self._divided = self._steps[self._local_count] if is_divided else None
         """The step that shards and the coordinator share."""
 
-    def _parse_option(self, option: bytes, words: Words) -> bool:
+    def _parse_option(self, option: bytes, args: ArgumentReader) -> bool:
         if option == b"LOAD":
-            self._parse_load(words)
+            self._parse_load(args)
         elif option == b"ADDSCORES":
             self._adds_scores = True
         elif option == b"APPLY":
-            text = words.take(option)
-            self._parsed.append((text, words.take(b"AS") if words.accept(b"AS") else text))
+            text = args.take(option)
+            self._parsed.append((text, args.take(b"AS") if args.accept(b"AS") else text))
         elif option == b"FILTER":
-            self._parsed.append((words.take(option), None))
+            self._parsed.append((args.take(option), None))
         elif option == b"GROUPBY":
-            self._parsed.append(_parse_group(words))
+            self._parsed.append(_parse_group(args))
         elif option in (b"SORTBY", b"LIMIT"):
-            self._parse_arrange(option, words)
+            self._parse_arrange(option, args)
         elif option == b"WITHCURSOR":
             self._cursor = {}
-            while words.peek() in (b"COUNT", b"MAXIDLE"):
-                name = words.take().upper()
-                self._cursor[name] = words.whole(name)
+            while args.peek() in (b"COUNT", b"MAXIDLE"):
+                name = args.take().upper()
+                self._cursor[name] = args.integer(name)
         else:
             return False
         if len(self._parsed) > STEPS_MAX:
@@ -89,26 +91,26 @@ class Aggregate(Request):
         paths = {source.path for source in self._sources.values()}
         return super().fields_read() | {field.name for field in self.definition.fields if field.path in paths}
 
-    def _parse_load(self, words: Words) -> None:
+    def _parse_load(self, args: ArgumentReader) -> None:
         if any(isinstance(step, Group) for step in self._parsed):
             raise CommandError(b"LOAD cannot be applied after projectors or reducers")
-        if words.accept(b"*"):
+        if args.accept(b"*"):
             self._loads_all = True
             return
-        for word, name in parse_names(words, b"LOAD"):
+        for word, name in parse_names(args, b"LOAD"):
             source = source_of(self.definition, word.removeprefix(b"@"), name)
             self._sources[source.name] = source
 
-    def _parse_arrange(self, option: bytes, words: Words) -> None:
+    def _parse_arrange(self, option: bytes, args: ArgumentReader) -> None:
         """Parse SORTBY or LIMIT. Side by side, in either order, they are one step."""
         step = self._parsed[-1] if self._parsed else None
         if not isinstance(step, Arrange) or (step.has_limit if option == b"LIMIT" else step.order):
             step = Arrange()
             self._parsed.append(step)
         if option == b"LIMIT":
-            (step.start, step.end), step.has_limit = parse_limit(words), True
+            (step.start, step.end), step.has_limit = parse_limit(args), True
             return
-        for word in words.counted(option):
+        for word in args.counted(option):
             if word.startswith(b"@"):
                 step.order.append((word[1:], False))
             elif step.order and word.upper() in (b"ASC", b"DESC"):
@@ -117,7 +119,7 @@ class Aggregate(Request):
                 raise CommandError(b"MISSING ASC or DESC after sort field (%b)" % word[:128])
         if not 0 < len(step.order) <= SORT_PROPERTIES_MAX:
             raise CommandError(b"SORTBY takes 1 to %d properties" % SORT_PROPERTIES_MAX)
-        if words.accept(b"MAX") and (most := words.whole(b"MAX")) and not step.has_limit:
+        if args.accept(b"MAX") and (most := args.integer(b"MAX")) and not step.has_limit:
             step.end = most
 
     def _compiled(self, text: bytes, name: bytes | None) -> Step:
@@ -149,11 +151,11 @@ class Aggregate(Request):
         shows_matches = is_json and self._dialect >= 3 and not any(isinstance(each, Group) for each in self._steps)
         self._sources[name] = source_of(self.definition, name, as_sorted=not (self._loads_all or shows_matches))
 
-    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]:
+    def _partial_result(self, iterator: HitIterator, loader: Loader, is_only_shard: bool) -> Work[Part]:
         local, divided, budget = self._steps[: self._local_count], self._divided, loader.budget
         filters = any(isinstance(step, Filter) for step in local)
         end = divided.end if isinstance(divided, Arrange) and not divided.order and not filters else None
-        hits = walk.hits
+        hits = iterator.hits
         keys: list[bytes] = []
         rows: list[Row] = budget.new_list()
         nearest: list[Entry] = []
@@ -167,15 +169,15 @@ class Aggregate(Request):
         if end is None:
             if self._adds_scores:
                 yield from paced(hits.scoring(), budget)
-            yield from walk.visit(hits.keys(), take)
+            yield from iterator.visit(hits.keys(), take)
         else:
-            yield from walk.visit_page(lambda count: listed(hits.keys(count), budget), 0, end, take)
+            yield from iterator.visit_page(lambda count: listed(hits.keys(count), budget), 0, end, take)
         if self._nearest is not None:
-            return Part(len(walk), nearest)
+            return Part(len(iterator), nearest)
         for step in local:
             assert not isinstance(step, Group)
             rows = yield from step.run(rows, budget)
-        total = len(rows) if filters else len(walk)
+        total = len(rows) if filters else len(iterator)
         if isinstance(divided, Group):
             rows = yield from divided.collect(rows, budget)
         elif isinstance(divided, Arrange):
@@ -191,14 +193,14 @@ class Aggregate(Request):
         row |= self._distances(hits, key)
         return row | loaded | row if row else loaded  # Scores and distances come first, and win.
 
-    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_only_shard: bool = False) -> Work[bytes]:
         total, entries = merge(parts, self._nearest)
         rows: list[Row] = [entry.row for entry in entries]
         for step in self._steps[self._local_count :]:
             if isinstance(step, Group):
                 states = rows if step is self._divided else (yield from step.collect(rows, budget))
                 rows = yield from step.combine(
-                    states, budget, client.server.rng, has_shards=step is self._divided and not is_alone
+                    states, budget, client.server.rng, has_shards=step is self._divided and not is_only_shard
                 )
             else:
                 rows = yield from step.run(rows, budget)
@@ -211,14 +213,14 @@ class Aggregate(Request):
         return (yield from open_cursor(client, cursor, rows, budget))
 
 
-def _parse_group(words: Words) -> Group:
-    names = words.counted(b"GROUPBY")
+def _parse_group(args: ArgumentReader) -> Group:
+    names = args.counted(b"GROUPBY")
     for name in names:
         if not name.startswith(b"@"):
             raise CommandError(b"Bad arguments for GROUPBY: Unknown property `%b`. Did you mean `@%b`?" % (name, name))
     group = Group([name[1:] for name in names], [])
-    while words.accept(b"REDUCE"):
-        group.reducers.append(parse_reducer(words))
+    while args.accept(b"REDUCE"):
+        group.reducers.append(parse_reducer(args))
     properties = [*group.names, *(reducer.name for reducer in group.reducers)]
     if len(properties) > PROPERTIES_MAX:
         raise CommandError(b"GROUPBY has more than %d properties" % PROPERTIES_MAX)

@@ -1,4 +1,9 @@
-"""The scores of many hits at once, in numpy. An array has one score for each document of the batch."""
+"""The scores of many hits at once, in numpy. An array has one score for each document of the batch.
+
+A field id is the field's position in the schema.
+
+A row is the id that a document has in the posting lists of one text field (texts.py).
+"""
 
 from __future__ import annotations
 
@@ -62,10 +67,10 @@ class Batch:
         """Return the scores of some documents, and 0 for the others."""
         return np.where(self.array(map(set(documents).__contains__, self.documents)), scores, 0.0)
 
-    def finding_rows(self, places: Sequence[int]) -> Work[None]:
+    def finding_rows(self, field_ids: Sequence[int]) -> Work[None]:
         """Look up the rows of the documents in some text fields, which ``join_term`` needs."""
-        for place in places:
-            texts = self._index.structures[place]
+        for field_id in field_ids:
+            texts = self._index.structures[field_id]
             if texts not in self._rows:
                 unsorted = np.fromiter(texts.rows_of(self.documents), np.int64, len(self.documents))
                 order = np.argsort(unsorted, kind="stable")
@@ -73,11 +78,11 @@ class Batch:
                 yield
 
     @np.errstate(all="ignore")
-    def join_term(self, scores: Array, term: str, places: Sequence[int]) -> None:
+    def join_term(self, scores: Array, term: str, field_ids: Sequence[int]) -> None:
         """Join the scores of a term in some text fields to ``scores``, as a union does."""
         index = self._index
-        weights = {place: weight for place in places if (weight := index.definition.fields[place].weight)}
-        found = [self._frequencies(index.structures[place], term, weight) for place, weight in weights.items()]
+        weights = {field_id: weight for field_id in field_ids if (weight := index.definition.fields[field_id].weight)}
+        found = [self._frequencies(index.structures[field_id], term, weight) for field_id, weight in weights.items()]
         if not found:
             return
         positions, frequencies = found[0]

@@ -10,6 +10,8 @@ added field must first pass :meth:`Catalog.wait_until_built`, and every query ru
 
 A query waits for a running build, because applications query right after FT.CREATE and expect no error. Only the
 rebuild after a load answers LOADING, which applications already handle at that point. Times are monotonic.
+
+A ``Follower`` holds one index and keeps it up to date with the keyspace.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A master of Redis sends its replicas variants that tolerate a repetition, such as FT._CREATEIFNX. Its append-only files
 have them too.
+
+A ``Follower`` holds one index and keeps it up to date with the keyspace.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The reply of FT.INFO. Its first entries have Redis's order, because libraries read them by position."""
+"""The reply of FT.INFO. Its first entries have Redis's order, because libraries read them by position.
+
+A ``Follower`` holds one index and keeps it up to date with the keyspace.
+"""
 
 from __future__ import annotations
 

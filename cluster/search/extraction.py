@@ -37,7 +37,7 @@ def _number(text: bytes) -> float:
     return number
 
 
-def _place(text: bytes) -> tuple[float, float]:
+def _geo_point(text: bytes) -> tuple[float, float]:
     parts = text.replace(b",", b" ").split(None, 2)
     longitude, latitude = map(read_double, parts) if len(parts) == 2 else (None, None)
     if longitude is None or latitude is None:
@@ -49,7 +49,7 @@ _FROM_HASH: Final[dict[Kind, Callable[[bytes], object]]] = {
     Kind.TEXT: bytes,
     Kind.TAG: bytes,
     Kind.NUMERIC: _number,
-    Kind.GEO: _place,
+    Kind.GEO: _geo_point,
     Kind.VECTOR: bytes,
 }
 
@@ -70,7 +70,7 @@ _FROM_JSON: Final[dict[tuple[Kind, type], Callable[[Any], object]]] = {
     (Kind.TAG, bool): _truth,
     (Kind.NUMERIC, int): float,
     (Kind.NUMERIC, float): float,
-    (Kind.GEO, str): lambda text: _place(text.encode()),
+    (Kind.GEO, str): lambda text: _geo_point(text.encode()),
     (Kind.VECTOR, list): _vector,
 }
 _WRONG_TYPE: Final[dict[type, bytes]] = {

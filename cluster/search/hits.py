@@ -9,7 +9,7 @@ from itertools import islice, pairwise, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.search.matching import Ball, Clause
+from cluster.search.matching import Clause, VectorRange
 from cluster.search.pacing import Work, finished
 from cluster.search.query import Knn, Query
 from cluster.search.runs import Search
@@ -61,7 +61,7 @@ class Hits:
         if len(self._documents) <= _COPIED_MAX:
             self.copy_documents()
         elif not isinstance(self._documents, list):
-            index.borrowers.add(self)  # A copy would make `*` with a LIMIT cost by the size of the index.
+            index.sharing_hits.add(self)  # A copy would make `*` with a LIMIT cost by the size of the index.
 
     def copy_documents(self) -> None:
         """Stop sharing the collection of the documents with the index."""
@@ -87,7 +87,7 @@ class Hits:
         """Return the matches among the documents that were written since the plan was made."""
         newer = self._index.newer_than(self._search.last_id)
         root = self._root = self._search.planned(self._query.plan)
-        return (yield from self._search.selected(newer, lambda piece: self._admitted(root.select(piece))))
+        return (yield from self._search.selected(newer, lambda chunk: self._admitted(root.select(chunk))))
 
     def _nearest(self, knn: Knn) -> Work[Documents]:
         search, admits, last_id = self._search, self._admits, self._search.last_id
@@ -100,14 +100,14 @@ class Hits:
             is_match = document.number <= last_id and (wanted is None or document in wanted)
             return is_match and (admits is None or admits(document.key))
 
-        ball = Ball(knn.field, knn.blob, math.inf, knn.name, search)
-        pairs = yield from ball.pairs(among)
-        found = yield from ball.taken(pairs, knn.count, accepts)
+        vector_range = VectorRange(knn.field, knn.blob, math.inf, knn.name, search)
+        pairs = yield from vector_range.pairs(among)
+        found = yield from vector_range.taken(pairs, knn.count, accepts)
         if search.is_outdated:
             found = search.unchanged(found)
-            found += finished(ball.taken(pairs, knn.count - len(found), accepts))
+            found += finished(vector_range.taken(pairs, knn.count - len(found), accepts))
             found += finished(self._newer_matches())
-            found = finished(ball.nearest(found, knn.count))
+            found = finished(vector_range.nearest(found, knn.count))
         return found
 
     def still_matches(self, key: bytes) -> bool:
@@ -142,7 +142,7 @@ class Hits:
 
     def values(self, key: bytes, name: bytes) -> Sequence[Any]:
         """Return what the index has for a field of a hit."""
-        return self.document(key).value(self._index.places[name])
+        return self.document(key).value(self._index.field_ids[name])
 
     def matching_words(self, key: bytes, name: bytes) -> set[str]:
         """Return the words in a text field of a hit that the query asks for, also by their stems."""
@@ -176,9 +176,9 @@ class Hits:
         else:
             best = heapq.nlargest(count, range(len(scores)), key=scores.__getitem__)
         keys: list[bytes] = []
-        for piece in self._search.pieces(best):
-            self._scores.update({documents[position]: scores[position] for position in piece})
-            keys += [documents[position].key for position in piece]
+        for chunk in self._search.chunks(best):
+            self._scores.update({documents[position]: scores[position] for position in chunk})
+            keys += [documents[position].key for position in chunk]
             yield
         return keys
 
@@ -220,9 +220,9 @@ class Hits:
                 scores += batch.times_own_scores(sums).tolist()
                 return scores
             totals = iter(sums.tolist())
-        for piece in search.pieces(documents):
+        for chunk in search.chunks(documents):
             search.check_time()
-            scores += map(self._score_of, piece, totals)
+            scores += map(self._score_of, chunk, totals)
             yield
         return scores
 

@@ -1,4 +1,7 @@
-"""An index: the documents of one definition, and a structure for each field. It knows nothing of the server."""
+"""An index: the documents of one definition, and a structure for each field. It knows nothing of the server.
+
+A field id is the field's position in the schema.
+"""
 
 from __future__ import annotations
 
@@ -50,8 +53,8 @@ class Index:
     def __init__(self, definition: Definition) -> None:
         self.documents: dict[bytes, Document] = {}
         """By key, in the order of their numbers."""
-        self.places: dict[bytes, int] = {}
-        self.text_places: list[int] = []
+        self.field_ids: dict[bytes, int] = {}
+        self.text_field_ids: list[int] = []
         self.structures: list[Any] = []
         """For each field, its ``Texts``, ``Tags``, ``Numbers`` or ``Vectors``."""
         self.missing: dict[bytes, dict[Document, None]] = {}
@@ -62,10 +65,10 @@ class Index:
         self.last_id = 0
         self.version = 0
         """Grows with each change of a document."""
-        self.borrowers: WeakSet[Hits] = WeakSet()
+        self.sharing_hits: WeakSet[Hits] = WeakSet()
         """The hits whose documents are a part of the index. They copy that part before the next change."""
-        self._sorted_places: dict[int, int] = {}
-        """For the place of a SORTABLE field, its position in ``Document.sort_values``."""
+        self._sort_positions: dict[int, int] = {}
+        """For the id of a SORTABLE field, its position in ``Document.sort_values``."""
         self._own_bytes = 0
         self.extend(definition)
 
@@ -73,15 +76,15 @@ class Index:
         """Add the fields that a longer definition has at its end. The next ``put`` of a key fills them."""
         self.definition = definition
         for field in definition.fields[len(self.structures) :]:
-            place = self.places[field.name] = len(self.structures)
+            field_id = self.field_ids[field.name] = len(self.structures)
             self.structures.append(_structure_for(field, self.vocabulary, definition.language))
             self._own_bytes += _INDEX_BYTES
             if field.kind is Kind.TEXT:
-                self.text_places.append(place)
+                self.text_field_ids.append(field_id)
             if field.indexes_missing:
                 self.missing[field.name] = {}
             if field.is_sortable and field.kind is not Kind.GEO:
-                self._sorted_places[place] = len(self._sorted_places)
+                self._sort_positions[field_id] = len(self._sort_positions)
 
     def __len__(self) -> int:
         return len(self.documents)
@@ -127,9 +130,9 @@ class Index:
     def newer_than(self, number: int) -> list[Document]:
         return list(takewhile(lambda document: document.number > number, reversed(self.documents.values())))[::-1]
 
-    def sort_value(self, document: Document, place: int) -> bytes | float | None:
+    def sort_value(self, document: Document, field_id: int) -> bytes | float | None:
         """Return the first value of a SORTABLE text, tag or number, or else None."""
-        position = self._sorted_places.get(place)
+        position = self._sort_positions.get(field_id)
         return document.sort_values[position] if position is not None and position < len(document.sort_values) else None
 
     # Writing ------------------------------------------------------------------------------------------------
@@ -145,7 +148,11 @@ class Index:
         old = self.documents.get(key, _NO_DOCUMENT)
         digests = [_digest(field, values.get(field.name), language) for field in fields]
         known = old.digests.ljust(_DIGEST_BYTES * len(fields), b"\0")
-        changed = [place for place, digest in enumerate(digests) if not known.startswith(digest, _DIGEST_BYTES * place)]
+        changed = [
+            field_id
+            for field_id, digest in enumerate(digests)
+            if not known.startswith(digest, _DIGEST_BYTES * field_id)
+        ]
         if not changed and score == old.score and old is not _NO_DOCUMENT:
             return
         try:
@@ -156,16 +163,16 @@ class Index:
         self.last_id += 1
         new = Document(key, self.last_id, score)
         new.digests = b"".join(digests)
-        for place in self._sorted_places:
+        for field_id in self._sort_positions:
             new.sort_values += (
-                self._sortable(fields[place], values) if place in prepared else self.sort_value(old, place),
+                self._sortable(fields[field_id], values) if field_id in prepared else self.sort_value(old, field_id),
             )
         self._replace(old, new, prepared)
         for name, documents in self.missing.items():
             if name not in values:
                 documents[new] = None
                 self._own_bytes += ENTRY_BYTES
-        if self.text_places and len(self.documents) == LARGE_DOCUMENTS:
+        if self.text_field_ids and len(self.documents) == LARGE_DOCUMENTS:
             importlib.import_module("cluster.search.batches")  # No query waits for numpy.
 
     def remove(self, key: bytes) -> bool:
@@ -177,29 +184,29 @@ class Index:
         return old is not None
 
     def _prepared(
-        self, places: list[int], values: Mapping[bytes, Sequence[Any]], language: str
+        self, field_ids: list[int], values: Mapping[bytes, Sequence[Any]], language: str
     ) -> dict[int, Sequence[Any]]:
         """Return the values of some fields as their structures take them. Raises CommandError."""
         fields = self.definition.fields
         size_bytes = sum([_size_of(field, values.get(field.name, ())) for field in fields])
         if size_bytes > INDEXED_BYTES_MAX:
             raise CommandError(b"The indexed values of a document are limited to %d bytes" % INDEXED_BYTES_MAX)
-        if size_bytes > 2 * STEMS_MAX and not set(places).isdisjoint(self.text_places):  # A word takes two bytes.
+        if size_bytes > 2 * STEMS_MAX and not set(field_ids).isdisjoint(self.text_field_ids):  # A word takes two bytes.
             self._check_stems(values)
         prepared: dict[int, Sequence[Any]] = {}
-        for place in places:
-            field = fields[place]
+        for field_id in field_ids:
+            field = fields[field_id]
             if not (found := values.get(field.name)) or not field.is_indexed:
-                prepared[place] = ()
+                prepared[field_id] = ()
             elif field.kind is Kind.TEXT:
                 words = entries_of(found, field, self.definition.stopwords)
-                prepared[place] = Text(words, language) if words else ()
+                prepared[field_id] = Text(words, language) if words else ()
             elif field.kind is Kind.TAG:
-                prepared[place] = tags_of(found, field)
+                prepared[field_id] = tags_of(found, field)
             elif field.kind is Kind.GEO:
-                prepared[place] = [geohash_of(*value) for value in found]
+                prepared[field_id] = [geohash_of(*value) for value in found]
             else:
-                prepared[place] = list(map(self.structures[place].converted, found)) if field.vector else found
+                prepared[field_id] = list(map(self.structures[field_id].converted, found)) if field.vector else found
         return prepared
 
     def _check_stems(self, values: Mapping[bytes, Sequence[Any]]) -> None:
@@ -219,25 +226,25 @@ class Index:
 
     def _replace(self, old: Document, new: Document, prepared: Mapping[int, Sequence[Any]]) -> None:
         """Put one document in the place of another. The new one inherits the fields that are not prepared."""
-        while self.borrowers:
-            self.borrowers.pop().copy_documents()
+        while self.sharing_hits:
+            self.sharing_hits.pop().copy_documents()
         self.version += 1
         values = []
         structure: Any
         value: Any
-        for place, (structure, value) in enumerate(zip_longest(self.structures, old.values, fillvalue=())):
+        for field_id, (structure, value) in enumerate(zip_longest(self.structures, old.values, fillvalue=())):
             self._own_bytes -= structure.memory_bytes
-            if place in prepared:
+            if field_id in prepared:
                 if value:
                     structure.remove(old, value)
-                value = structure.add(new, prepared[place]) if prepared[place] else ()
+                value = structure.add(new, prepared[field_id]) if prepared[field_id] else ()
             elif value:
                 structure.move(old, new, value)
             self._own_bytes += structure.memory_bytes
             values.append(value)
         if new is not _NO_DOCUMENT:
             new.values, new.length = tuple(values), old.length
-        if not prepared.keys().isdisjoint(self.text_places):
+        if not prepared.keys().isdisjoint(self.text_field_ids):
             self._count_texts(old, new)
         if old is not _NO_DOCUMENT:
             self._leave(old)
@@ -246,13 +253,15 @@ class Index:
             self._count(new, 1)
 
     def _count_texts(self, old: Document, new: Document) -> None:
-        places = self.text_places
-        if len(places) > 1:
-            self.vocabulary.replace([old.value(place) for place in places], [new.value(place) for place in places])
+        field_ids = self.text_field_ids
+        if len(field_ids) > 1:
+            self.vocabulary.replace(
+                [old.value(field_id) for field_id in field_ids], [new.value(field_id) for field_id in field_ids]
+            )
         new.length = 0.0
-        for place in places if new.values else ():
-            if isinstance(text := new.values[place], str):
-                new.length += self.definition.fields[place].weight * word_count(text)
+        for field_id in field_ids if new.values else ():
+            if isinstance(text := new.values[field_id], str):
+                new.length += self.definition.fields[field_id].weight * word_count(text)
 
     def _leave(self, document: Document) -> None:
         document.is_current = False

@@ -35,8 +35,8 @@ class Source:
     path: bytes
     """The field of a hash, a JSONPath, or KEY."""
     is_number: bool = False
-    place: int | None = None
-    """The place of the field in the schema, if the value comes from the index."""
+    field_id: int | None = None
+    """The position of the field in the schema, if the value comes from the index."""
 
 
 def source_of(definition: Definition, word: bytes, name: bytes | None = None, *, as_sorted: bool = False) -> Source:
@@ -45,8 +45,8 @@ def source_of(definition: Definition, word: bytes, name: bytes | None = None, *,
     if field is None:
         return Source(name or word, word)
     is_stored = as_sorted and field.is_sortable and field.kind in (Kind.TEXT, Kind.TAG, Kind.NUMERIC)
-    place = list(definition.by_name).index(word) if is_stored else None
-    return Source(name or word, field.path, field.kind is Kind.NUMERIC, place)
+    field_id = list(definition.by_name).index(word) if is_stored else None
+    return Source(name or word, field.path, field.kind is Kind.NUMERIC, field_id)
 
 
 @attrs.define
@@ -69,9 +69,9 @@ class Loader:
         self.budget.used_bytes += ROW_BYTES + sum([VALUE_BYTES + len(name) + len(text) for name, text in texts.items()])
         return cast(Row, texts)  # The visit of this key checks the budget.
 
-    def stored(self, key: bytes, place: int) -> Value:
+    def stored(self, key: bytes, field_id: int) -> Value:
         """Return the value of a SORTABLE field from the index, or None."""
-        value: Value = self.index.sort_value(self.index.documents[key], place)
+        value: Value = self.index.sort_value(self.index.documents[key], field_id)
         return value
 
     def load(self, key: bytes, sources: Iterable[Source], *, as_text: bool = False) -> Row:
@@ -81,8 +81,8 @@ class Loader:
         for source in sources:
             if source.path == KEY:
                 row[source.name] = key
-            elif source.place is not None and not as_text:
-                if (value := self.stored(key, source.place)) is not None:
+            elif source.field_id is not None and not as_text:
+                if (value := self.stored(key, source.field_id)) is not None:
                     row[source.name] = value
             elif not self.is_json:
                 document = hash_fields(self.database, key) or {} if document is None else document

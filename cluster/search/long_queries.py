@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 PAUSED_MAX: Final = 4
 INTERNAL_ERROR: Final = b"ERR The query has failed because of an internal error. See the node's log"
 
-Ground: TypeAlias = Callable[[], object] | None
+Dependencies: TypeAlias = Callable[[], object] | None
 """Returns the values that must not change. None: the request cannot restart, as after taking a cursor's rows."""
 
 
@@ -40,7 +40,7 @@ class LongQuery:
     """A query that has used up its first time slice."""
 
     begin: Callable[[Budget], Work[Any]]
-    ground: Ground
+    dependencies: Dependencies
     end: Callable[[Any, int], None]
     """Gets the result, a CommandError, or None if a dependency has changed; and the time of all time slices."""
     budget: Budget
@@ -56,25 +56,32 @@ class LongQueries:
     def __init__(self, server: Server) -> None:
         self._server = server
         self.paused: list[LongQuery] = []
-        """The queries with a place, the oldest first."""
+        """The admitted queries, the oldest first."""
         self.waiting: dict[LongQuery, None] = {}
         self.answered_ms: dict[str, int] = {}
-        """For each master, the time of its last answer to a question of this node."""
+        """For each master, the time of its last answer to a request of this node."""
         self._garbage: list[list[Any]] = []
         """The rows of ended queries. To free them at once would take longer than a time slice."""
-        self._pieces = 0
+        self._slice_count = 0
         self._has_timer = False
 
     def reply(
-        self, client: Session, begin: Callable[[Budget], Work[bytes]], ground: Ground, *, goes_first: bool = False
+        self,
+        client: Session,
+        begin: Callable[[Budget], Work[bytes]],
+        dependencies: Dependencies,
+        *,
+        goes_first: bool = False,
     ) -> bytes | None:
         """Return the reply that the work makes, or block the client until then. Raises CommandError."""
         if not may_block(client):
             return finished(begin(Budget()))
-        reply = self.start(begin, ground, lambda result, ms: self._release(client, result, ms), goes_first=goes_first)
+        reply = self.start(
+            begin, dependencies, lambda result, ms: self._release(client, result, ms), goes_first=goes_first
+        )
         if not isinstance(reply, LongQuery):
             return reply
-        kind = "cursor" if ground is None else "query"
+        kind = "cursor" if dependencies is None else "query"
         self._server.sessions.block(client, BlockedState(kind, None, lambda: None, lambda: self.cancel(reply)))
         return None
 
@@ -94,13 +101,13 @@ class LongQueries:
     def start(
         self,
         begin: Callable[[Budget], Work[Result]],
-        ground: Ground,
+        dependencies: Dependencies,
         end: Callable[[Result | CommandError | None, int], None],
         *,
         goes_first: bool = False,
     ) -> Result | LongQuery:
         """Run a first time slice. Return the result, or the query for which ``end`` gets it. Raises CommandError."""
-        budget = Budget(piece_ms=self._server.time_slices.query_slice_ms)
+        budget = Budget(slice_ms=self._server.time_slices.query_slice_ms)
         work = begin(budget)
         try:
             next(work)
@@ -108,13 +115,13 @@ class LongQueries:
             result: Result = finished.value
             return result
         budget.pause()
-        query = LongQuery(begin, ground, end, budget, work, now_ms=self._server.keyspace.now_ms)
+        query = LongQuery(begin, dependencies, end, budget, work, now_ms=self._server.keyspace.now_ms)
         query.preconditions = self._preconditions(query)
         if len(self.paused) < PAUSED_MAX and not self.waiting:
             self.paused.append(query)
         else:
             work.close()
-            query.budget = Budget(piece_ms=self._server.time_slices.query_slice_ms)
+            query.budget = Budget(slice_ms=self._server.time_slices.query_slice_ms)
             query.budget.pause()
             query.work = begin(query.budget)
             self.waiting = {query: None} | self.waiting if goes_first else self.waiting
@@ -124,9 +131,9 @@ class LongQueries:
 
     def _preconditions(self, query: LongQuery) -> object:
         server = self._server
-        if query.ground is None:
+        if query.dependencies is None:
             return None
-        return server.scripting.is_busy, server.loader.is_loading, server.conditions.refuses_data, query.ground()
+        return server.scripting.is_busy, server.loader.is_loading, server.conditions.refuses_data, query.dependencies()
 
     def cancel(self, query: LongQuery) -> None:
         """Cancel a query, and admit the next waiting one."""
@@ -142,9 +149,9 @@ class LongQueries:
     def _start_timer(self, due_ms: int) -> None:
         if not self._has_timer:
             self._has_timer = True
-            self._server.timers.call_at(due_ms, self._run_piece)
+            self._server.timers.call_at(due_ms, self._run_slice)
 
-    def _run_piece(self) -> None:
+    def _run_slice(self) -> None:
         self._has_timer = False
         began_ms = clock.monotonic_ms()
         try:
@@ -165,10 +172,12 @@ class LongQueries:
                 return
 
     def _next(self) -> LongQuery:
-        self._pieces += 1
+        self._slice_count += 1
         oldest, *others = self.paused
         is_full = sum(query.budget.used_bytes for query in self.paused) > parts.RESULT_BYTES_MAX
-        return oldest if is_full or not others or self._pieces % 3 else others[self._pieces // 3 % len(others)]
+        return (
+            oldest if is_full or not others or self._slice_count % 3 else others[self._slice_count // 3 % len(others)]
+        )
 
     def _advance(self, query: LongQuery) -> None:
         keyspace, result = self._server.keyspace, None

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
 from cluster.search.pacing import Work, finished
-from cluster.search.runs import PIECE_MAX, Search
+from cluster.search.runs import BATCH_MAX, Search
 from cluster.search.schema import Field, Kind
 from cluster.search.structures import Document, Documents, Numbers, in_order
 from cluster.search.words import GAP, GAP_WORDS, STEM, Pattern, is_word
@@ -102,12 +102,12 @@ Plan = Callable[[Search], Clause]
 """A clause without an index, as the parser returns it."""
 
 
-class Words(Clause):
+class Terms(Clause):
     """The documents with one of some terms in one of some fields: a word with its stem, a pattern, or tags."""
 
     def __init__(self, fields: Sequence[Field], terms: frozenset[str] | Pattern, search: Search) -> None:
         super().__init__(search)
-        self._places = [search.index.places[field.name] for field in fields]
+        self._field_ids = [search.index.field_ids[field.name] for field in fields]
         self._is_text = fields[0].kind is Kind.TEXT
         self._terms = terms
         self._exact = sorted(terms) if self._is_text and isinstance(terms, frozenset) else []
@@ -123,28 +123,32 @@ class Words(Clause):
         if self._postings is None:
             assert self._occurring is not None
             structures = self.search.index.structures
-            found = [structures[place].documents_with(term) for place in self._places for term in self._occurring]
+            found = [
+                structures[field_id].documents_with(term) for field_id in self._field_ids for term in self._occurring
+            ]
             self._postings = list(filter(None, found))
         return self._postings
 
     def _candidate_count(self, pattern: Pattern) -> int:
-        return sum([self.search.index.structures[place].starting_with(pattern.prefix)[0] for place in self._places])
+        return sum(
+            [self.search.index.structures[field_id].starting_with(pattern.prefix)[0] for field_id in self._field_ids]
+        )
 
     def expand(self, bound: float) -> Work[None]:
         pattern = self._terms
         if self._occurring is not None or not isinstance(pattern, Pattern):
             return
-        for place in self._places:
-            yield from self.search.index.structures[place].sorting()
+        for field_id in self._field_ids:
+            yield from self.search.index.structures[field_id].sorting()
         if self._candidate_count(pattern) >= bound:
             return
         occurring: dict[str, None] = {}
         postings: list[Documents] = []
-        for place in self._places:
-            structure = self.search.index.structures[place]
-            for piece in self.search.pieces(structure.starting_with(pattern.prefix)[1]):
-                self.search.spend(len(piece) * pattern.steps)
-                accepted = dict.fromkeys(filter(pattern.accepts, piece))
+        for field_id in self._field_ids:
+            structure = self.search.index.structures[field_id]
+            for chunk in self.search.chunks(structure.starting_with(pattern.prefix)[1]):
+                self.search.spend(len(chunk) * pattern.steps)
+                accepted = dict.fromkeys(filter(pattern.accepts, chunk))
                 occurring |= accepted
                 postings += map(structure.documents_with, accepted)
                 yield
@@ -160,7 +164,7 @@ class Words(Clause):
         return list(filter(terms.__contains__, entries))
 
     def _has(self, document: Document) -> bool:
-        return any(self._within(document.value(place)) for place in self._places)
+        return any(self._within(document.value(field_id)) for field_id in self._field_ids)
 
     def _may_have(self, document: Document) -> bool:
         """Rule out most documents without a look at their words."""
@@ -190,9 +194,9 @@ class Words(Clause):
         if self.expands and len(self._found()) > EXPANSIONS_MAX:
             raise CommandError(b"A pattern of the query matches more than %d terms" % EXPANSIONS_MAX)
         for posting in self._found():
-            for piece in self.search.pieces(posting):
-                self.search.spend(len(piece))
-                found.update(piece)
+            for chunk in self.search.chunks(posting):
+                self.search.spend(len(chunk))
+                found.update(chunk)
                 yield
 
     def select(self, documents: Documents) -> Documents:
@@ -202,10 +206,10 @@ class Words(Clause):
         found = {document for posting in self._found() for document in documents if document in posting}
         return [each for each in documents if each in found or (not each.is_current and self._has(each))]
 
-    def _frequencies(self, document: Document, place: int) -> Iterable[tuple[str, int]]:
+    def _frequencies(self, document: Document, field_id: int) -> Iterable[tuple[str, int]]:
         if isinstance(self._terms, Pattern) or not document.is_current:
-            return Counter(self._within(document.value(place))).items()
-        texts = self.search.index.structures[place]
+            return Counter(self._within(document.value(field_id))).items()
+        texts = self.search.index.structures[field_id]
         return [(term, count) for term in self._exact if (count := texts.frequency(term, document))]
 
     @cached_property
@@ -217,12 +221,12 @@ class Words(Clause):
         if not self._is_text or (self._few is not None and document not in self._few and document.is_current):
             return 0.0
         index, scorer = self.search.index, self.search.scorer
-        self.search.spend(4 * len(self._places))
+        self.search.spend(4 * len(self._field_ids))
         frequencies: dict[str, float] = {}
-        for place in self._places:
-            for term, found in self._frequencies(document, place):
+        for field_id in self._field_ids:
+            for term, found in self._frequencies(document, field_id):
                 counted = 1 if b"NOFREQS" in index.definition.hints else found
-                frequencies[term] = frequencies.get(term, 0.0) + counted * index.definition.fields[place].weight
+                frequencies[term] = frequencies.get(term, 0.0) + counted * index.definition.fields[field_id].weight
         scores = [scorer.of_term(index, term, count, document.length) for term, count in frequencies.items() if count]
         return scorer.of_union(scores) if scores else 0.0
 
@@ -231,16 +235,16 @@ class Words(Clause):
             return batch.zeros()
         if self._occurring is None or 2 * len(self._found()) > len(batch.documents):  # The documents cost less.
             one_by_one: list[float] = []
-            for piece in self.search.pieces(batch.documents):
-                one_by_one += map(self.score, piece)
+            for chunk in self.search.chunks(batch.documents):
+                one_by_one += map(self.score, chunk)
                 yield
             return batch.array(one_by_one)
         scores = batch.zeros()
         for term in sorted(self._occurring):
             if count := self.search.index.vocabulary.count(term):
-                self.search.spend(50 * len(self._places) + count // 8)
-                yield from batch.finding_rows(self._places)
-                batch.join_term(scores, term, self._places)
+                self.search.spend(50 * len(self._field_ids) + count // 8)
+                yield from batch.finding_rows(self._field_ids)
+                batch.join_term(scores, term, self._field_ids)
                 yield
         return scores
 
@@ -250,10 +254,10 @@ class Words(Clause):
         # As in Redis, the positions run on from one field to the next.
         found: dict[int, None] = {}
         position = 0
-        for place in self.search.index.text_places:
-            entries = document.value(place)
-            terms = set(self._within(entries)) if place in self._places else ()
-            if not terms and place >= max(self._places):
+        for field_id in self.search.index.text_field_ids:
+            entries = document.value(field_id)
+            terms = set(self._within(entries)) if field_id in self._field_ids else ()
+            if not terms and field_id >= max(self._field_ids):
                 break
             self.search.spend(1 + len(entries) // 2)
             for entry in entries:
@@ -271,8 +275,8 @@ class Range(Clause):
 
     def __init__(self, name: bytes, low: float, high: float, search: Search) -> None:
         super().__init__(search)
-        self._place = search.index.places[name]
-        self._numbers: Numbers = search.index.structures[self._place]
+        self._field_id = search.index.field_ids[name]
+        self._numbers: Numbers = search.index.structures[self._field_id]
         self._low, self._high = low, high
 
     def size(self) -> int:
@@ -286,8 +290,8 @@ class Range(Clause):
 
     def select(self, documents: Documents) -> Documents:
         self.search.spend(1 + len(documents))
-        place, low, high = self._place, self._low, self._high
-        return {each: None for each in documents for number in each.value(place) if low <= number <= high}
+        field_id, low, high = self._field_id, self._low, self._high
+        return {each: None for each in documents for number in each.value(field_id) if low <= number <= high}
 
 
 class Circle(Clause):
@@ -295,8 +299,8 @@ class Circle(Clause):
 
     def __init__(self, name: bytes, shape: geohash.Shape, search: Search) -> None:
         super().__init__(search)
-        self._place = search.index.places[name]
-        self._numbers: Numbers = search.index.structures[self._place]
+        self._field_id = search.index.field_ids[name]
+        self._numbers: Numbers = search.index.structures[self._field_id]
         self._shape = shape
         self._squares = set(geohash.scores_to_search(shape))
 
@@ -313,29 +317,29 @@ class Circle(Clause):
         return {
             document: None
             for document in documents
-            for number in document.value(self._place)
+            for number in document.value(self._field_id)
             if self._shape.distance_m(*geohash.place_of(number)) is not None
         }
 
 
-class Ball(Clause):
-    """The documents with a vector within a radius. KNN is a ball without a limit."""
+class VectorRange(Clause):
+    """The documents with a vector within a radius. KNN uses an infinite radius."""
 
     def __init__(self, name: bytes, blob: bytes, radius: float, yields: bytes | None, search: Search) -> None:
         super().__init__(search)
-        self._place = search.index.places[name]
-        self._vectors: Vectors = search.index.structures[self._place]
+        self._field_id = search.index.field_ids[name]
+        self._vectors: Vectors = search.index.structures[self._field_id]
         self._blob = blob
         self._radius = radius
         self._distances = {} if yields is None else search.distances.setdefault(yields, {})
-        search.named_balls += yields is not None
+        search.named_distances += yields is not None
 
     def pairs(self, among: Documents | None) -> Work[Iterator[tuple[Document, float]]]:
         """Return some or all documents with their distances, the nearest first."""
         vectors = self._vectors
         rows = len(vectors) if among is None else len(among)
         self.search.spend(200 + rows + (rows + 8) * vectors.shape.dimensions // _ELEMENTS_PER_STEP)
-        return vectors.nearest(vectors.converted(self._blob), self._place, among)
+        return vectors.nearest(vectors.converted(self._blob), self._field_id, among)
 
     def taken(
         self, pairs: Iterator[tuple[Document, float]], count: int, accepts: Callable[[Document], object]
@@ -351,7 +355,7 @@ class Ball(Clause):
                 self._distances[document] = distance
                 if len(found) == count:
                     break
-            if not seen % PIECE_MAX:
+            if not seen % BATCH_MAX:
                 yield
         return found
 
@@ -419,9 +423,9 @@ class Optional(Clause):
 
     def __init__(self, plan: Plan, search: Search) -> None:
         super().__init__(search)
-        named = search.named_balls
+        named = search.named_distances
         self._part = plan(search)
-        self._yields = search.named_balls > named
+        self._yields = search.named_distances > named
 
     def select(self, documents: Documents) -> Documents:
         if self._yields:
@@ -552,7 +556,7 @@ class Intersection(Clause):
         self.size()
         first, *others = self._by_size
         documents = yield from first.documents()
-        return (yield from self.search.selected(documents, lambda piece: self._selected(piece, others)))
+        return (yield from self.search.selected(documents, lambda chunk: self._selected(chunk, others)))
 
     def select(self, documents: Documents) -> Documents:
         return self._selected(documents, self._by_size)
@@ -573,10 +577,10 @@ class Intersection(Clause):
         for start in starts:
             last = start - 1
             for positions in lists:
-                place = bisect_left(positions, last + 1 if self._is_ordered else start)
-                if place == len(positions):
+                at = bisect_left(positions, last + 1 if self._is_ordered else start)
+                if at == len(positions):
                     break
-                last = max(last, positions[place])
+                last = max(last, positions[at])
             else:
                 if last - start + 1 - len(lists) <= self._slop:
                     return True

@@ -1,4 +1,7 @@
-"""Decides whether a query needs the build of its index. After FT.ALTER, only one that reads a new field does."""
+"""Decides whether a query needs the build of its index. After FT.ALTER, only one that reads a new field does.
+
+A ``Follower`` holds one index and keeps it up to date with the keyspace.
+"""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def row_bytes(row: Row) -> int:
 class Budget:
     """The time and the memory that are left to a request."""
 
-    def __init__(self, timeout_ms: int = TIMEOUT_MS_MAX, *, piece_ms: float = math.inf) -> None:
+    def __init__(self, timeout_ms: int = TIMEOUT_MS_MAX, *, slice_ms: float = math.inf) -> None:
         self.timeout_ms = timeout_ms
         self.used_bytes = 0
         self.used_ms = 0
@@ -71,8 +71,8 @@ class Budget:
         """The lists that the node empties in time slices after a long query."""
         self._origin_ms = clock.monotonic_ms()
         """The time at which the request would have begun without its pauses."""
-        self._piece_ms = piece_ms
-        self._pause_ms = self._origin_ms + piece_ms
+        self._slice_ms = slice_ms
+        self._pause_ms = self._origin_ms + slice_ms
 
     def spend(self, size_bytes: int = 0) -> bool:
         """Count memory for results, and return whether a pause is due. Raises CommandError at a limit."""
@@ -105,4 +105,4 @@ class Budget:
     def resume(self) -> None:
         """Begin the next time slice."""
         now_ms = clock.monotonic_ms()
-        self._origin_ms, self._pause_ms = now_ms - self.used_ms, now_ms + self._piece_ms
+        self._origin_ms, self._pause_ms = now_ms - self.used_ms, now_ms + self._slice_ms

@@ -77,24 +77,28 @@ def shared_defaults(server: Server, argv: list[bytes]) -> list[NeededPrefix]:
 # For handlers -----------------------------------------------------------------------------------------------
 
 
-def _row(client: Session, name: bytes) -> Command | None:
+def _find_command(client: Session, name: bytes) -> Command | None:
     """Return a command by its present or its original name. None: rename-command has removed it."""
     commands, own_name = client.server.commands, name.lower()
-    return commands.find(own_name) or next((row for row in commands.by_name.values() if row.name == own_name), None)
+    return commands.find(own_name) or next(
+        (command for command in commands.by_name.values() if command.name == own_name), None
+    )
 
 
 def may_use(client: Session, argv: list[bytes], prefixes: Iterable[bytes], permission: int = READ) -> bool:
     """Return whether one selector allows a request, and gives a permission on whole prefixes of database 0."""
     if client.user.is_unrestricted:
         return True
-    row = _row(client, argv[0])
-    return row is not None and client.server.acl.may_use_prefixes(client.user, row, argv, list(prefixes), permission)
+    command = _find_command(client, argv[0])
+    return command is not None and client.server.acl.may_use_prefixes(
+        client.user, command, argv, list(prefixes), permission
+    )
 
 
 def check_again(client: Session, argv: list[bytes]) -> None:
     """Check a request whose names may stand for other indexes than at its first check. Raises CommandError."""
     server = client.server
-    if not client.user.is_unrestricted and (row := _row(client, argv[0])) is not None:
-        if (denial := server.acl.check(client.user, row, argv, client.db.index)) is not None:
+    if not client.user.is_unrestricted and (command := _find_command(client, argv[0])) is not None:
+        if (denial := server.acl.check(client.user, command, argv, client.db.index)) is not None:
             server.access.note_denial(client, denial.reason, denial.subject(argv))
             raise CommandError(denial.reply_text())

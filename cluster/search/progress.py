@@ -2,6 +2,8 @@
 
 Only a build that begins before the node is ready, as after a restart or a full sync, delays /ready. FT.CREATE and
 FT.ALTER reach all nodes at once, so their builds would otherwise take every node out of a load balancer.
+
+A ``Follower`` holds one index and keeps it up to date with the keyspace.
 """
 
 from __future__ import annotations
@@ -21,11 +23,11 @@ FIRST_LINE_MS: Final = 1000
 LINE_EVERY_MS: Final = 30_000
 
 
-def refusal_for(follower: Follower, place: bytes = b"") -> bytes:
-    """Return the error for a request that needs a build. ``place`` names the node, if the client has asked another."""
+def refusal_for(follower: Follower, location: bytes = b"") -> bytes:
+    """Return the error for a request that needs a build. ``location`` names the node if it is remote."""
     name = follower.definition.name[:128]
     subject = b"The index %b is" if follower.lacks_keys else b"The new fields of the index %b are"
-    return b"LOADING %b being built%b: %d%% done" % (subject % name, place, 100 * follower.progress)
+    return b"LOADING %b being built%b: %d%% done" % (subject % name, location, 100 * follower.progress)
 
 
 class Progress:

@@ -17,7 +17,7 @@ import attrs
 from cluster.errors import CommandError
 from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
 from cluster.search import matching, words
-from cluster.search.matching import Intersection, Plan, Union, Words, nothing
+from cluster.search.matching import Intersection, Plan, Terms, Union, nothing
 from cluster.search.schema import LANGUAGES, Definition, Field, Kind
 from cluster.search.scorers import SCORERS, Scorer
 from cluster.search.structures import on_the_map
@@ -162,7 +162,7 @@ class _Parser:
     def __init__(self, definition: Definition, params: Mapping[bytes, bytes], dialect: int, options: Options) -> None:
         self._definition = definition
         self._params = params
-        self._is_old = dialect == 1
+        self._is_dialect_1 = dialect == 1
         self._options = options
         self._stop_words = frozenset() if options.keeps_stop_words else definition.stopwords
         self._language = folded(options.language) if options.language else definition.language
@@ -229,7 +229,7 @@ class _Parser:
         return _error(b"%b at offset %b near %b", reason, b"%d" % self._offset, self._near)
 
     def _need_dialect_2(self) -> None:
-        if self._is_old:
+        if self._is_dialect_1:
             raise self._refusal()
 
     def _refuse_with(self, hint: bytes, feature: bytes) -> None:
@@ -265,7 +265,7 @@ class _Parser:
         if field is not None and kind in (None, field.kind):
             self.fields.add(field.name)
             return field
-        if self._is_old:
+        if self._is_dialect_1:
             return None
         self._near = name
         raise self._refusal(b"Unknown field" if field is None or kind is None else b"Expected a %b field" % kind.value)
@@ -275,7 +275,7 @@ class _Parser:
     def query(self, text: bytes, *, counts_conditions: bool = False) -> tuple[Plan, Knn | None]:
         self._counts_conditions = counts_conditions
         self._count(len(text), 0)
-        self._tokens = (_OLD_TOKEN if self._is_old else _TOKEN).finditer(text)
+        self._tokens = (_OLD_TOKEN if self._is_dialect_1 else _TOKEN).finditer(text)
         self._take()
         plan = None if self._kind == "end" else self._expression(None)
         knn = self._knn() if self._kind == "knn" else None
@@ -293,15 +293,15 @@ class _Parser:
         return _joined(plans, lambda present: partial(Intersection, present, slop=limit, is_ordered=is_ordered))
 
     def _expression(self, scope: Scope) -> Plan | None:
-        if self._kind == "*" and scope is None and not (self._is_old and self._depth):
+        if self._kind == "*" and scope is None and not (self._is_dialect_1 and self._depth):
             self._take()
             return matching.Clause
         rows = [[self._operand(scope)]]
         while self._kind not in ("end", ")", "knn"):
-            if self._skip("|") != self._is_old:
+            if self._skip("|") != self._is_dialect_1:
                 rows.append([])
             rows[-1].append(self._operand(scope))
-        if self._is_old:
+        if self._is_dialect_1:
             return self._intersection([_union(row) for row in rows])
         return _union([self._intersection(row) for row in rows])
 
@@ -322,10 +322,10 @@ class _Parser:
             plan = self._expression(scope)
             self._expect(")")
         elif self._kind in ("fields", "comparison", "missing"):
-            if scope is not None and not self._is_old:
+            if scope is not None and not self._is_dialect_1:
                 raise self._refusal()
             plan = self._modified(scope) if self._kind == "fields" else self._condition(self._predicate())
-        elif self._is_old and self._kind == "word":
+        elif self._is_dialect_1 and self._kind == "word":
             run = [self._text(scope)]
             while self._kind == "word":
                 run.append(self._text(scope))
@@ -512,10 +512,10 @@ class _Parser:
         if operator in _SHAPE_OPERATORS:
             raise _error(b"%b is not supported: it needs GEOSHAPE", operator)
         if operator == b"VECTOR_RANGE" and len(arguments) == 3:
-            return self._ball(name, *arguments[1:])
+            return self._vector_range(name, *arguments[1:])
         if len(arguments) == 4:
             plan = self._circle(name, arguments)
-        elif len(arguments) == 2 or (len(arguments) == 1 and not self._is_old and operator[:1] != b"("):
+        elif len(arguments) == 2 or (len(arguments) == 1 and not self._is_dialect_1 and operator[:1] != b"("):
             plan = self._between(name, arguments[0], arguments[-1])
         else:
             raise self._refusal()
@@ -572,7 +572,7 @@ class _Parser:
             self.distance_names[name] = None
         return name
 
-    def _ball(self, name: bytes, radius_word: bytes, blob_word: bytes) -> Plan | None:
+    def _vector_range(self, name: bytes, radius_word: bytes, blob_word: bytes) -> Plan | None:
         name, blob = self._vector(name, blob_word)
         radius = self._number(radius_word)
         if radius < 0:
@@ -580,7 +580,7 @@ class _Parser:
             raise CommandError(text % radius)
         self._take()
         attributes = self._attributes()
-        plan = partial(matching.Ball, name, blob, radius, self._distance_name(attributes, None))
+        plan = partial(matching.VectorRange, name, blob, radius, self._distance_name(attributes, None))
         self.boosts_conditions |= b"weight" in attributes
         return self._with_attributes(self._condition(plan), attributes)
 
@@ -617,4 +617,4 @@ def _ends_with_star(word: bytes) -> bool:
 
 
 def _words(fields: Sequence[Field], terms: frozenset[str] | Pattern) -> Plan:
-    return partial(Words, fields, terms) if fields else nothing
+    return partial(Terms, fields, terms) if fields else nothing

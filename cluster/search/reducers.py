@@ -13,7 +13,7 @@ from cluster.errors import CommandError
 from cluster.search.pacing import Work
 from cluster.search.parts import Budget
 from cluster.search.pieces import in_batches, listed, ordered
-from cluster.search.schema import Words
+from cluster.search.schema import ArgumentReader
 from cluster.search.values import Row, Value, identity_of, number_or_none, sort_by
 
 SAMPLE_MAX: Final = 1000
@@ -108,12 +108,12 @@ _OF_DISTINCT_VALUES: Final[dict[bytes, _Halves]] = {
 """The same for those whose second half gets each value once."""
 
 
-def parse_reducer(words: Words) -> Reducer:
+def parse_reducer(args: ArgumentReader) -> Reducer:
     """Parse ``function count argument … [AS name]``. Raises CommandError."""
-    function = words.take(b"REDUCE").upper()
-    arguments = [argument.removeprefix(b"@") for argument in words.counted(function[:128])]
+    function = args.take(b"REDUCE").upper()
+    arguments = [argument.removeprefix(b"@") for argument in args.counted(function[:128])]
     generated = (b"__generated_alias" + function + b",".join(arguments)).lower()
-    name = words.take(b"AS") if words.accept(b"AS") else generated
+    name = args.take(b"AS") if args.accept(b"AS") else generated
     match function, arguments:
         case b"COUNT", []:
             return Reducer(name, (), lambda rows: [float(len(rows))], lambda counts, _: float(sum(counts)))
@@ -126,7 +126,7 @@ def parse_reducer(words: Words) -> Reducer:
         case b"QUANTILE", [source, share] | [source, share, _]:  # Redis's third argument tunes its approximation.
             return _of_property(name, source, _numbers, _quantile(number_or_none(share)), _ascending)
         case b"RANDOM_SAMPLE", [source, text]:
-            size = Words([text]).whole(function)
+            size = ArgumentReader([text]).integer(function)
             if size > SAMPLE_MAX:
                 raise CommandError(b"Sample size too large")
             return _of_property(name, source, _present, lambda values, rng: rng.sample(values, min(size, len(values))))

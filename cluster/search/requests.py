@@ -2,6 +2,8 @@
 
 ``run`` works on the keys of one shard, and ``finish`` makes the reply from the parts of all shards. Both can
 pause (long_queries.py).
+
+A ``Part`` is one shard's partial result. ``Work`` is a generator that yields where the query may pause.
 """
 
 from __future__ import annotations
@@ -17,9 +19,9 @@ from cluster.search.pacing import Work
 from cluster.search.parts import TIMEOUT_MS_MAX, Budget, Part
 from cluster.search.pieces import Item, paced
 from cluster.search.query import Options, parse_query
-from cluster.search.schema import Definition, Words
+from cluster.search.schema import ArgumentReader, Definition
 from cluster.search.values import Row, Value, number_text
-from cluster.search.walk import Walk
+from cluster.search.walk import HitIterator
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
@@ -32,16 +34,16 @@ Admits: TypeAlias = Callable[[bytes], bool] | None
 ARGUMENTS_MAX: Final = 100_000
 RESULTS_MAX: Final = 1_000_000
 PROPERTIES_MAX: Final = 1024
-_LACKING: Final = frozenset(b"EXPANDER EXPLAINSCORE HIGHLIGHT PAYLOAD SUMMARIZE WITHSCHEMA".split())
-_QUERY_OPTIONS: Final[dict[bytes, tuple[str, Callable[[Words], object]]]] = {
+_UNSUPPORTED: Final = frozenset(b"EXPANDER EXPLAINSCORE HIGHLIGHT PAYLOAD SUMMARIZE WITHSCHEMA".split())
+_QUERY_OPTIONS: Final[dict[bytes, tuple[str, Callable[[ArgumentReader], object]]]] = {
     b"VERBATIM": ("verbatim", lambda _: True),
     b"NOSTOPWORDS": ("keeps_stop_words", lambda _: True),
     b"INORDER": ("in_order", lambda _: True),
-    b"SLOP": ("slop", lambda words: words.whole(b"SLOP")),
-    b"LANGUAGE": ("language", lambda words: words.take(b"LANGUAGE")),
-    b"SCORER": ("scorer", lambda words: words.take(b"SCORER")),
-    b"INKEYS": ("in_keys", lambda words: tuple(words.counted(b"INKEYS"))),
-    b"INFIELDS": ("in_fields", lambda words: tuple(words.counted(b"INFIELDS")) or None),
+    b"SLOP": ("slop", lambda args: args.integer(b"SLOP")),
+    b"LANGUAGE": ("language", lambda args: args.take(b"LANGUAGE")),
+    b"SCORER": ("scorer", lambda args: args.take(b"SCORER")),
+    b"INKEYS": ("in_keys", lambda args: tuple(args.counted(b"INKEYS"))),
+    b"INFIELDS": ("in_fields", lambda args: tuple(args.counted(b"INFIELDS")) or None),
 }
 """The attribute of ``Options`` that each word sets, and the function that reads its value."""
 
@@ -49,7 +51,7 @@ _QUERY_OPTIONS: Final[dict[bytes, tuple[str, Callable[[Words], object]]]] = {
 class Request(abc.ABC):
     """A parsed request. The constructor and both halves raise CommandError."""
 
-    walk: Walk
+    iterator: HitIterator
     """The hits of the last ``run``."""
 
     def __init__(self, argv: list[bytes], definition: Definition) -> None:
@@ -60,10 +62,10 @@ class Request(abc.ABC):
         self._dialect = 1
         self._params: dict[bytes, bytes] = {}
         self._options: dict[str, Any] = {}
-        words = Words(argv[3:])
-        while words:
-            word = words.take()
-            if not (self._parse_option(word.upper(), words) or self._parse_common_option(word.upper(), words)):
+        args = ArgumentReader(argv[3:])
+        while args:
+            word = args.take()
+            if not (self._parse_option(word.upper(), args) or self._parse_common_option(word.upper(), args)):
                 raise CommandError(b"Unknown argument `%b`" % word[:128])
         self._query = parse_query(argv[2], definition, self._params, self._dialect, Options(**self._options))
         self._nearest = None if self._query.knn is None else self._query.knn.count
@@ -78,25 +80,25 @@ class Request(abc.ABC):
         return self._query.scorer.divides_by_best
 
     @abc.abstractmethod
-    def _parse_option(self, option: bytes, words: Words) -> bool:
+    def _parse_option(self, option: bytes, args: ArgumentReader) -> bool:
         """Parse an option that only this command has. Return False for any other."""
 
-    def _parse_common_option(self, option: bytes, words: Words) -> bool:
+    def _parse_common_option(self, option: bytes, args: ArgumentReader) -> bool:
         if option in _QUERY_OPTIONS:
             attribute, read = _QUERY_OPTIONS[option]
-            self._options[attribute] = read(words)
+            self._options[attribute] = read(args)
         elif option == b"PARAMS":
-            self._parse_params(words.counted(option))
+            self._parse_params(args.counted(option))
         elif option == b"TIMEOUT":
-            self.timeout_ms = min(words.whole(option) or TIMEOUT_MS_MAX, TIMEOUT_MS_MAX)
+            self.timeout_ms = min(args.integer(option) or TIMEOUT_MS_MAX, TIMEOUT_MS_MAX)
         elif option == b"DIALECT":
-            self._dialect = words.whole(option)
+            self._dialect = args.integer(option)
             if not 1 <= self._dialect <= 4:
                 raise CommandError(b"DIALECT requires a non negative integer >=1 and <= 4")
-        elif option in _LACKING:
+        elif option in _UNSUPPORTED:
             raise CommandError(b"%b is not supported" % option)
         elif option == b"FORMAT":
-            if (layout := words.take(option).upper()) != b"STRING":
+            if (layout := args.take(option).upper()) != b"STRING":
                 raise CommandError(b"FORMAT %b is not supported" % layout[:128])
         else:
             return option in (b"WITHCOUNT", b"WITHOUTCOUNT")  # The count is always exact.
@@ -106,36 +108,38 @@ class Request(abc.ABC):
         """Return the names of the fields for which the request may use the index."""
         return set(self._query.fields)
 
-    def _parse_params(self, words: list[bytes]) -> None:
-        if not words or len(words) % 2:
+    def _parse_params(self, args: list[bytes]) -> None:
+        if not args or len(args) % 2:
             raise CommandError(b"Parameters must be specified in PARAM VALUE pairs")
-        for name, value in zip(words[::2], words[1::2], strict=True):
+        for name, value in zip(args[::2], args[1::2], strict=True):
             if name in self._params:
                 raise CommandError(b"Duplicate parameter `%b`" % name[:128])
             self._params[name] = value
 
     def reply(self, index: Index, client: Session, admits: Admits, budget: Budget) -> Work[bytes]:
         """Return the reply of a node that has all documents."""
-        part = yield from self.run(index, client.db, admits, budget, is_alone=True)
-        return (yield from self.finish([part], client, budget, is_alone=True))
+        part = yield from self.run(index, client.db, admits, budget, is_only_shard=True)
+        return (yield from self.finish([part], client, budget, is_only_shard=True))
 
     def run(
-        self, index: Index, database: Database, admits: Admits, budget: Budget, *, is_alone: bool = False
+        self, index: Index, database: Database, admits: Admits, budget: Budget, *, is_only_shard: bool = False
     ) -> Work[Part]:
-        """Return one shard's partial result. ``is_alone`` means that there is no other shard, which saves work."""
+        """Return one shard's partial result. ``is_only_shard`` means that there is no other shard, which saves work."""
         budget.timeout_ms = self.timeout_ms
-        self.walk = walk = Walk((yield from paced(index.search(self._query, admits, budget.check), budget)), budget)
+        self.iterator = iterator = HitIterator(
+            (yield from paced(index.search(self._query, admits, budget.check), budget)), budget
+        )
         if budget.spend():
             yield
         loader = Loader(index, database, self.definition.is_json, self._dialect >= 3, budget)
-        return (yield from self._part_of(walk, loader, is_alone))
+        return (yield from self._partial_result(iterator, loader, is_only_shard))
 
     @abc.abstractmethod
-    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]: ...
+    def _partial_result(self, iterator: HitIterator, loader: Loader, is_only_shard: bool) -> Work[Part]: ...
 
     @abc.abstractmethod
-    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
-        """Return the reply. ``is_alone`` is that of ``run``."""
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_only_shard: bool = False) -> Work[bytes]:
+        """Return the reply. ``is_only_shard`` is that of ``run``."""
 
     def _distances(self, hits: Hits, key: bytes) -> dict[bytes, float]:
         return hits.distances(key) if self._query.distance_names else {}
@@ -144,9 +148,9 @@ class Request(abc.ABC):
         return 0.0 if self._query.knn is None else hits.distances(key)[self._query.knn.name]
 
 
-def parse_limit(words: Words) -> tuple[int, int]:
+def parse_limit(args: ArgumentReader) -> tuple[int, int]:
     """Parse the offset and the count of LIMIT. Return where the page starts and ends."""
-    offset, count = words.whole(b"LIMIT"), words.whole(b"LIMIT")
+    offset, count = args.integer(b"LIMIT"), args.integer(b"LIMIT")
     if max(offset, count) > RESULTS_MAX:
         raise CommandError(b"%b exceeds maximum of %d" % (b"LIMIT" if count > RESULTS_MAX else b"OFFSET", RESULTS_MAX))
     if offset and not count:
@@ -154,12 +158,12 @@ def parse_limit(words: Words) -> tuple[int, int]:
     return offset, offset + count
 
 
-def parse_names(words: Words, option: bytes) -> Iterator[tuple[bytes, bytes | None]]:
+def parse_names(args: ArgumentReader, option: bytes) -> Iterator[tuple[bytes, bytes | None]]:
     """Parse ``count identifier [AS name] …``."""
-    listed = words.counted(option)
+    listed = args.counted(option)
     if len(listed) > 3 * PROPERTIES_MAX:
         raise CommandError(b"%b has more than %d arguments" % (option, 3 * PROPERTIES_MAX))
-    rest = Words(listed)
+    rest = ArgumentReader(listed)
     while rest:
         yield rest.take(), rest.take(b"AS") if rest.accept(b"AS") else None
 

@@ -1,4 +1,7 @@
-"""The handlers of FT.SEARCH, FT.AGGREGATE, FT.TAGVALS and FT.CURSOR."""
+"""The handlers of FT.SEARCH, FT.AGGREGATE, FT.TAGVALS and FT.CURSOR.
+
+A ``Follower`` holds one index and keeps it up to date with the keyspace.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,11 @@ from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
-from cluster.search.cluster.routes import ground_of, needs_other_shards, query_shards
+from cluster.search.cluster.routes import dependencies_of, needs_other_shards, query_shards
 from cluster.search.configuration import with_defaults
 from cluster.search.needs import needs_build
 from cluster.search.requests import Request
-from cluster.search.schema import Definition, Words
+from cluster.search.schema import ArgumentReader, Definition
 from cluster.search.searching import Search
 from cluster.search.tag_values import TagValues
 from cluster.search.visibility import admits_of
@@ -55,18 +58,18 @@ def _answer(client: Session, argv: list[bytes]) -> bytes | None:
         lambda budget: catalog.after_expiry(
             definition.name, request.reply(index, client, admits_of(client.db), budget), budget
         ),
-        lambda: (ground_of(client, argv, request.definition), needs_other_shards(client)),
+        lambda: (dependencies_of(client, argv, request.definition), needs_other_shards(client)),
     )
 
 
 def ft_cursor(client: Session, argv: list[bytes]) -> bytes | None:
-    action, words = argv[1].upper(), Words(argv[4:])
+    action, args = argv[1].upper(), ArgumentReader(argv[4:])
     if action not in (b"READ", b"DEL"):
         raise CommandError(b"Unknown subcommand `%b`" % argv[1][:128])
     number = parse_integer(argv[3], b"Bad cursor ID")
-    count = words.whole(b"COUNT") if action == b"READ" and words.accept(b"COUNT") else 0
-    if words:
-        raise CommandError(b"Unknown argument `%b`" % words.take()[:128])
+    count = args.integer(b"COUNT") if action == b"READ" and args.accept(b"COUNT") else 0
+    if args:
+        raise CommandError(b"Unknown argument `%b`" % args.take()[:128])
     catalog = catalog_of(client.server)
     cursors = catalog.cursors
     cursor = cursors.find(client, catalog.follower(argv[2], client.db).definition.name, number)

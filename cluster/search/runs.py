@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 STEPS_MAX: Final = 20_000_000
 _STEPS_PER_CHECK: Final = 1000
-PIECE_STEPS: Final = 10_000
+BATCH_STEPS: Final = 10_000
 """The work between two pauses."""
-_PIECE_MIN: Final = 8
-PIECE_MAX: Final = 2048
+_BATCH_MIN: Final = 8
+BATCH_MAX: Final = 2048
 _Item = TypeVar("_Item")
 
 
@@ -35,7 +35,7 @@ class Search:
         """The words that clauses ask for, outside of negations. The clauses themselves would make a cycle."""
         self.distances: dict[bytes, dict[Document, float]] = {}
         """By the name that the query gives them."""
-        self.named_balls = 0
+        self.named_distances = 0
         self.last_id = self._version = 0
         """Those of the index when the plan was made."""
         self._steps = self._checked_steps = 0
@@ -54,23 +54,23 @@ class Search:
         last_id = self.last_id
         return [document for document in documents if document.is_current and document.number <= last_id]
 
-    def pieces(self, items: Iterable[_Item]) -> Iterator[list[_Item]]:
-        """Split items into batches of about PIECE_STEPS steps.
+    def chunks(self, items: Iterable[_Item]) -> Iterator[list[_Item]]:
+        """Split items into batches of about BATCH_STEPS steps.
 
         The cost of one batch determines the size of the next.
         """
-        listed, start, size = list(items), 0, 2 * _PIECE_MIN
+        listed, start, size = list(items), 0, 2 * _BATCH_MIN
         while start < len(listed):
             before = self._steps
             yield listed[start : start + size]
             start += size
-            size = max(_PIECE_MIN, min(4 * size, PIECE_MAX, size * PIECE_STEPS // (self._steps - before + 1)))
+            size = max(_BATCH_MIN, min(4 * size, BATCH_MAX, size * BATCH_STEPS // (self._steps - before + 1)))
 
     def selected(self, documents: Documents, select: Callable[[Documents], Documents]) -> Work[list[Document]]:
         """Filter documents batch by batch."""
         found: list[Document] = []
-        for piece in self.pieces(documents):
-            found += select(piece)
+        for chunk in self.chunks(documents):
+            found += select(chunk)
             yield
         return found
 

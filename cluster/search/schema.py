@@ -1,6 +1,6 @@
 """The definition of an index, and the parser of FT.CREATE and FT.ALTER.
 
-A definition keeps the words that made it. Files, replicas and other masters get these words, so there is one parser.
+A definition keeps its FT.CREATE arguments (``words``). Files and other nodes get these, so there is one parser.
 """
 
 from __future__ import annotations
@@ -123,15 +123,15 @@ class Definition:
         return {field.name: field for field in self.fields}
 
 
-def _error(text: bytes, *words: bytes) -> CommandError:
-    return CommandError(text % tuple(word[:128].replace(b"\r", b" ").replace(b"\n", b" ") for word in words))
+def _error(text: bytes, *args: bytes) -> CommandError:
+    return CommandError(text % tuple(word[:128].replace(b"\r", b" ").replace(b"\n", b" ") for word in args))
 
 
-class Words:
+class ArgumentReader:
     """The arguments that remain to be parsed."""
 
-    def __init__(self, words: list[bytes]) -> None:
-        self._rest = words[::-1]
+    def __init__(self, args: list[bytes]) -> None:
+        self._rest = args[::-1]
 
     def __bool__(self) -> bool:
         return bool(self._rest)
@@ -148,11 +148,11 @@ class Words:
         """Take the next word if it is this one, in any case."""
         return self.peek() == word and bool(self._rest.pop())
 
-    def whole(self, option: bytes) -> int:
+    def integer(self, option: bytes) -> int:
         return int(_number(self.take(option), option, is_whole=True))
 
     def counted(self, option: bytes) -> list[bytes]:
-        return [self.take(option) for _ in range(self.whole(option))]
+        return [self.take(option) for _ in range(self.integer(option))]
 
 
 def _number(word: bytes, option: bytes, *, is_whole: bool = False) -> float:
@@ -165,15 +165,15 @@ def _number(word: bytes, option: bytes, *, is_whole: bool = False) -> float:
     return number
 
 
-def _is_json(words: Words) -> bool:
-    kind = words.take(b"ON").upper()
+def _is_json(args: ArgumentReader) -> bool:
+    kind = args.take(b"ON").upper()
     if kind not in (b"HASH", b"JSON"):
         raise CommandError(b"Invalid rule type")
     return kind == b"JSON"
 
 
-def _language(words: Words) -> str:
-    word = words.take(b"LANGUAGE").lower()
+def _language(args: ArgumentReader) -> str:
+    word = args.take(b"LANGUAGE").lower()
     if word == b"chinese":
         raise CommandError(b"LANGUAGE chinese is not supported")
     if word.decode("latin-1") not in LANGUAGES:
@@ -181,31 +181,31 @@ def _language(words: Words) -> str:
     return word.decode()
 
 
-def _score(words: Words) -> float:
-    score = _number(words.take(b"SCORE"), b"SCORE")
+def _score(args: ArgumentReader) -> float:
+    score = _number(args.take(b"SCORE"), b"SCORE")
     if score > 1:
         raise CommandError(b"Invalid score")
     return score
 
 
-def _separator(words: Words) -> bytes:
-    word = words.take(b"SEPARATOR")
+def _separator(args: ArgumentReader) -> bytes:
+    word = args.take(b"SEPARATOR")
     if len(word) != 1:
         raise _error(b"Tag separator must be a single character. Got `%b`", word)
     return word
 
 
-_Option = tuple[str, Callable[[Words], object]]
+_Option = tuple[str, Callable[[ArgumentReader], object]]
 """The attribute that an option sets, and the function that reads its value."""
 _INDEX_OPTIONS: Final[dict[bytes, _Option]] = {
     b"ON": ("is_json", _is_json),
-    b"PREFIX": ("prefixes", lambda words: tuple(words.counted(b"PREFIX")) or (b"",)),
-    b"FILTER": ("filter", lambda words: words.take(b"FILTER")),
+    b"PREFIX": ("prefixes", lambda args: tuple(args.counted(b"PREFIX")) or (b"",)),
+    b"FILTER": ("filter", lambda args: args.take(b"FILTER")),
     b"LANGUAGE": ("language", _language),
-    b"LANGUAGE_FIELD": ("language_field", lambda words: words.take(b"LANGUAGE_FIELD")),
+    b"LANGUAGE_FIELD": ("language_field", lambda args: args.take(b"LANGUAGE_FIELD")),
     b"SCORE": ("score", _score),
-    b"SCORE_FIELD": ("score_field", lambda words: words.take(b"SCORE_FIELD")),
-    b"STOPWORDS": ("stopwords", lambda words: frozenset(map(caseless_bytes, words.counted(b"STOPWORDS")))),
+    b"SCORE_FIELD": ("score_field", lambda args: args.take(b"SCORE_FIELD")),
+    b"STOPWORDS": ("stopwords", lambda args: frozenset(map(caseless_bytes, args.counted(b"STOPWORDS")))),
     b"SKIPINITIALSCAN": ("skips_initial_scan", lambda _: True),
 }
 _ANY_FIELD: Final[dict[bytes, _Option]] = {
@@ -223,7 +223,7 @@ _FIELD_OPTIONS: Final[dict[Kind, dict[bytes, _Option]]] = {
     Kind.TEXT: {
         **_WORD_FIELD,
         b"NOSTEM": ("is_stemmed", lambda _: False),
-        b"WEIGHT": ("weight", lambda words: _number(words.take(b"weight"), b"weight")),
+        b"WEIGHT": ("weight", lambda args: _number(args.take(b"weight"), b"weight")),
     },
     Kind.TAG: {
         **_WORD_FIELD,
@@ -234,7 +234,7 @@ _FIELD_OPTIONS: Final[dict[Kind, dict[bytes, _Option]]] = {
     Kind.GEO: _ANY_FIELD,
     Kind.VECTOR: {b"INDEXMISSING": _ANY_FIELD[b"INDEXMISSING"]},
 }
-_LACKING: Final = (b"TEMPORARY", b"PAYLOAD_FIELD", b"ASYNC", b"INDEXALL")
+_UNSUPPORTED: Final = (b"TEMPORARY", b"PAYLOAD_FIELD", b"ASYNC", b"INDEXALL")
 _TUNING: Final = {
     b"FLAT": b"INITIAL_CAP BLOCK_SIZE".split(),
     b"HNSW": b"INITIAL_CAP BLOCK_SIZE M EF_CONSTRUCTION EF_RUNTIME EPSILON".split(),
@@ -249,11 +249,11 @@ _CHOICES: Final = {
 _MANDATORY: Final = (b"TYPE", b"DIM", b"DISTANCE_METRIC")
 
 
-def _vector(words: Words) -> Vector:
-    algorithm = words.take(b"vector similarity algorithm").upper()
+def _vector(args: ArgumentReader) -> Vector:
+    algorithm = args.take(b"vector similarity algorithm").upper()
     if algorithm not in _TUNING:
         raise CommandError(b"Bad arguments for vector similarity algorithm: Unknown argument")
-    pairs = words.counted(b"vector similarity number of parameters")
+    pairs = args.counted(b"vector similarity number of parameters")
     if len(pairs) % 2:
         raise _error(
             b"Bad number of arguments for vector similarity index: got %b but expected even number as algorithm"
@@ -279,26 +279,26 @@ def _vector(words: Words) -> Vector:
     return Vector(algorithm.decode(), element_type, int(dimensions), metric, tuple(given.items()))
 
 
-def _field(words: Words, is_json: bool) -> Field:
-    name = path = words.take()
-    if words.peek() == b"AS":
-        words.take()
-        name = words.take(b"AS")
-    if not words:
+def _field(args: ArgumentReader, is_json: bool) -> Field:
+    name = path = args.take()
+    if args.peek() == b"AS":
+        args.take()
+        name = args.take(b"AS")
+    if not args:
         raise _error(b"Field `%b` does not have a type", name)
-    if words.peek() == b"GEOSHAPE":
+    if args.peek() == b"GEOSHAPE":
         raise CommandError(b"GEOSHAPE is not supported")
     try:
-        kind = Kind(words.take().upper())
+        kind = Kind(args.take().upper())
     except ValueError:
         raise _error(b"Invalid field type for field `%b`", name) from None
     given: dict[str, Any] = {"separator": b"," if kind is Kind.TAG and not is_json else b""}
     if kind is Kind.VECTOR:
-        given["vector"] = _vector(words)
-    while words.peek() in _FIELD_OPTIONS[kind]:
-        attribute, read = _FIELD_OPTIONS[kind][words.take().upper()]
-        given[attribute] = read(words)
-    if kind is Kind.TEXT and words.peek() == b"PHONETIC":
+        given["vector"] = _vector(args)
+    while args.peek() in _FIELD_OPTIONS[kind]:
+        attribute, read = _FIELD_OPTIONS[kind][args.take().upper()]
+        given[attribute] = read(args)
+    if kind is Kind.TEXT and args.peek() == b"PHONETIC":
         raise CommandError(b"PHONETIC is not supported")
     field = Field(name, path, kind, **given)
     if field.indexes_missing and not field.is_indexed:
@@ -306,12 +306,12 @@ def _field(words: Words, is_json: bool) -> Field:
     return field
 
 
-def _fields(words: Words, is_json: bool) -> tuple[Field, ...]:
+def _fields(args: ArgumentReader, is_json: bool) -> tuple[Field, ...]:
     fields: dict[bytes, Field] = {}
-    if not words:
+    if not args:
         raise CommandError(b"Fields arguments are missing")
-    while words:
-        field = _field(words, is_json)
+    while args:
+        field = _field(args, is_json)
         if fields.setdefault(field.name, field) is not field:
             raise _error(b"Duplicate field in schema - %b", field.name)
         if len(fields) > MAX_FIELDS:
@@ -323,22 +323,22 @@ def parse_definition(arguments: list[bytes]) -> Definition:
     """Return the definition for the arguments of FT.CREATE, from the name on. Raises CommandError."""
     if sum(len(word) + 1 for word in arguments) > MAX_DEFINITION_BYTES:
         raise CommandError(b"The definition of an index is limited to %d bytes" % MAX_DEFINITION_BYTES)
-    words = Words(arguments[1:])
+    args = ArgumentReader(arguments[1:])
     given: dict[str, Any] = {}
     hints = set()
-    while (option := words.peek()) != b"SCHEMA":
-        if not words:
+    while (option := args.peek()) != b"SCHEMA":
+        if not args:
             raise CommandError(b"No schema found")
-        word = words.take()
+        word = args.take()
         if option in HINTS:
             hints.add(option)
         elif option in _INDEX_OPTIONS:
             attribute, read = _INDEX_OPTIONS[option]
-            given[attribute] = read(words)
+            given[attribute] = read(args)
         else:
-            raise _error(b"%b is not supported" if option in _LACKING else b"Unknown argument `%b`", word)
-    words.take()
-    fields = _fields(words, given.get("is_json", False))
+            raise _error(b"%b is not supported" if option in _UNSUPPORTED else b"Unknown argument `%b`", word)
+    args.take()
+    fields = _fields(args, given.get("is_json", False))
     return Definition(arguments[0], fields, tuple(arguments), hints=frozenset(hints), **given)
 
 

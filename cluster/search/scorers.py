@@ -45,17 +45,17 @@ def spread(lists: list[list[int]]) -> int:
     return math.isqrt(squares) or max(1, len(lists) - 1)
 
 
-def _rarity(index: Index, term: str) -> int:
+def _idf(index: Index, term: str) -> int:
     """Return a weight for a term. A hit may have left the index, so the term may be in no document."""
     return int(math.log2(1 + (len(index) + 1) / (index.vocabulary.count(term) or 1)))
 
 
 def _tfidf(index: Index, term: str, frequency: Any, length: Any) -> Any:
-    return frequency * _rarity(index, term)
+    return frequency * _idf(index, term)
 
 
 def _bm25(index: Index, term: str, frequency: Any, length: Any) -> Any:
-    return _rarity(index, term) * frequency / (frequency + _K1 * (0.5 + 0.5 * index.total_length / (len(index) or 1)))
+    return _idf(index, term) * frequency / (frequency + _K1 * (0.5 + 0.5 * index.total_length / (len(index) or 1)))
 
 
 def _bm25_standard(index: Index, term: str, frequency: Any, length: Any) -> Any:
@@ -67,9 +67,9 @@ def _bm25_standard(index: Index, term: str, frequency: Any, length: Any) -> Any:
 
 def _by_top_frequency(index: Index, document: Document, total: float) -> float:
     frequencies: dict[str, float] = {}
-    for place in index.text_places:
-        for term, count in Counter(document.value(place)).items():
-            frequencies[term] = frequencies.get(term, 0.0) + count * index.definition.fields[place].weight
+    for field_id in index.text_field_ids:
+        for term, count in Counter(document.value(field_id)).items():
+            frequencies[term] = frequencies.get(term, 0.0) + count * index.definition.fields[field_id].weight
     frequencies.pop(GAP, None)
     return document.score * total / (max(frequencies.values(), default=0.0) or 1.0)
 

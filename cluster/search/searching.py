@@ -1,4 +1,7 @@
-"""FT.SEARCH: orders the hits of a query, and loads the documents of one page."""
+"""FT.SEARCH: orders the hits of a query, and loads the documents of one page.
+
+A ``Part`` is one shard's partial result. ``Work`` is a generator that yields where the query may pause.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,9 @@ from cluster.search.pacing import Work
 from cluster.search.parts import Budget, Entry, Part, merge
 from cluster.search.pieces import in_batches, listed, ordered, paced
 from cluster.search.requests import Request, encode_results, encode_row, parse_limit, parse_names
-from cluster.search.schema import Definition, Field, Kind, Words
+from cluster.search.schema import ArgumentReader, Definition, Field, Kind
 from cluster.search.values import Row, Value, number_text
-from cluster.search.walk import Walk
+from cluster.search.walk import HitIterator
 from cluster.search.words import marked
 
 if TYPE_CHECKING:
@@ -46,7 +49,7 @@ class Search(Request):
         if self._sort and self._sort.name not in (*definition.by_name, *self._query.distance_names):
             raise CommandError(b"Property `%b` not loaded nor in schema" % self._sort.name[:128])
 
-    def _parse_option(self, option: bytes, words: Words) -> bool:
+    def _parse_option(self, option: bytes, words: ArgumentReader) -> bool:
         if option in _FLAGS:
             self._flags.add(option)
         elif option == b"LIMIT":
@@ -70,7 +73,7 @@ class Search(Request):
         sorted_by = {self._sort.name} if self._sort else set()
         return super().fields_read() | sorted_by | {field.name for field in self._highlighted}
 
-    def _parse_highlight(self, words: Words) -> None:
+    def _parse_highlight(self, words: ArgumentReader) -> None:
         definition = self.definition
         if definition.is_json or definition.hints & {b"NOHL", b"NOOFFSETS"}:
             raise CommandError(b"HIGHLIGHT is not supported for an index on JSON, or with NOHL or NOOFFSETS")
@@ -82,7 +85,7 @@ class Search(Request):
         if words.accept(b"TAGS"):
             self._tags = words.take(b"TAGS"), words.take(b"TAGS")
 
-    def _parse_filter(self, option: bytes, words: Words) -> bytes:
+    def _parse_filter(self, option: bytes, words: ArgumentReader) -> bytes:
         """Return FILTER or GEOFILTER as a query."""
         kind, count = _FILTERS[option]
         name, *values = [words.take(option) for _ in range(count + 1)]
@@ -93,11 +96,11 @@ class Search(Request):
         escaped = b"".join(b"%c" % byte if chr(byte).isalnum() or byte > 127 else b"\\%c" % byte for byte in name)
         return b"@%b:[%b]" % (escaped, b" ".join(values))
 
-    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]:
+    def _partial_result(self, iterator: HitIterator, loader: Loader, is_only_shard: bool) -> Work[Part]:
         # KNN chooses among the hits of all shards before the page is cut.
-        end = self._end if is_alone or self._nearest is None else len(walk)
-        start = self._start if is_alone else 0
-        hits, budget = walk.hits, loader.budget
+        end = self._end if is_only_shard or self._nearest is None else len(iterator)
+        start = self._start if is_only_shard else 0
+        hits, budget = iterator.hits, loader.budget
         entries: list[Entry] = budget.new_list()
 
         def take(key: bytes) -> None:
@@ -116,14 +119,16 @@ class Search(Request):
             return paced(hits.ranking(count), budget)
 
         if start < end:
-            first = best if self._sort is None else (yield from self._sorted(walk, loader))
-            yield from walk.visit_page(first, start, end, take)
-        return Part(len(walk), entries)
+            first = best if self._sort is None else (yield from self._sorted(iterator, loader))
+            yield from iterator.visit_page(first, start, end, take)
+        return Part(len(iterator), entries)
 
-    def _sorted(self, walk: Walk, loader: Loader) -> Work[Callable[[int], Work[list[bytes]]]]:
+    def _sorted(self, iterator: HitIterator, loader: Loader) -> Work[Callable[[int], Work[list[bytes]]]]:
         """Return the function that gives the first keys in the order of SORTBY."""
         pairs: list[tuple[Value, bytes]] = loader.budget.new_list()
-        yield from walk.visit(walk.keys(), lambda key: pairs.append((self._sort_value(key, walk.hits, loader), key)))
+        yield from iterator.visit(
+            iterator.keys(), lambda key: pairs.append((self._sort_value(key, iterator.hits, loader), key))
+        )
         rest = map(itemgetter(1), (yield from ordered(pairs, itemgetter(0), self._descends, loader.budget)))
         keys: list[bytes] = []
 
@@ -138,10 +143,10 @@ class Search(Request):
         name = self._sort.name
         if name in self._query.distance_names:
             return hits.distances(key).get(name)
-        if self._sort.is_number and (numbers := loader.index.documents[key].value(loader.index.places[name])):
+        if self._sort.is_number and (numbers := loader.index.documents[key].value(loader.index.field_ids[name])):
             return float(numbers[0])
-        if self._sort.place is not None:
-            return loader.stored(key, self._sort.place)
+        if self._sort.field_id is not None:
+            return loader.stored(key, self._sort.field_id)
         return loader.load(key, [self._sort]).get(name)
 
     def _highlight(self, entry: Entry, hits: Hits, loader: Loader) -> None:
@@ -167,10 +172,10 @@ class Search(Request):
             row |= loader.load(entry.key, [self._sort], as_text=True)
         return row | loader.everything(entry.key)
 
-    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_only_shard: bool = False) -> Work[bytes]:
         total, entries = merge(parts, self._nearest)
-        page = slice(self._end - self._start) if is_alone else slice(self._start, self._end)
-        if not is_alone or budget.has_paused or self._nearest is not None:
+        page = slice(self._end - self._start) if is_only_shard else slice(self._start, self._end)
+        if not is_only_shard or budget.has_paused or self._nearest is not None:
             value_of = attrgetter("sort_value" if self._sort else "score")
             in_order = yield from ordered(entries, value_of, self._descends or not self._sort, budget)
             entries = yield from listed(islice(in_order, page.stop), budget)

@@ -47,9 +47,9 @@ class Document:
         self.is_current = True
         """False once the key is removed or indexed anew."""
 
-    def value(self, place: int) -> Sequence[Any]:
+    def value(self, field_id: int) -> Sequence[Any]:
         """Return the values of a field. A document that is older than the field has none."""
-        value = self.values[place] if place < len(self.values) else ()
+        value = self.values[field_id] if field_id < len(self.values) else ()
         return unpacked_text(value) if type(value) is str else value
 
 

@@ -1,4 +1,7 @@
-"""FT.TAGVALS: the different tags of a field, among the documents that a query would see."""
+"""FT.TAGVALS: the different tags of a field, among the documents that a query would see.
+
+A ``Part`` is one shard's partial result. ``Work`` is a generator that yields where the query may pause.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,12 @@ from cluster.search.pacing import Work
 from cluster.search.parts import Budget, Entry, Part
 from cluster.search.pieces import in_batches, listed, ordered
 from cluster.search.requests import Request
-from cluster.search.schema import Definition, Kind, Words
+from cluster.search.schema import ArgumentReader, Definition, Kind
 from cluster.search.words import encoded
 
 if TYPE_CHECKING:
     from cluster.search.loading import Loader
-    from cluster.search.walk import Walk
+    from cluster.search.walk import HitIterator
     from cluster.sessions.session import Session
 
 
@@ -29,20 +32,20 @@ class TagValues(Request):
         self._name = field.name
         super().__init__([*argv[:2], b"*"], definition)
 
-    def _parse_option(self, option: bytes, words: Words) -> bool:
+    def _parse_option(self, option: bytes, args: ArgumentReader) -> bool:
         return False
 
     def fields_read(self) -> set[bytes]:
         return {self._name}
 
-    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]:
-        place = loader.index.places[self._name]
+    def _partial_result(self, iterator: HitIterator, loader: Loader, is_only_shard: bool) -> Work[Part]:
+        field_id = loader.index.field_ids[self._name]
         tags: set[str] = set()
-        values = (document.value(place) for document in walk.hits.documents())
+        values = (document.value(field_id) for document in iterator.hits.documents())
         yield from in_batches(values, lambda batch: tags.update(*batch), loader.budget)
         return Part(len(tags), (yield from listed((Entry({}, encoded(tag)) for tag in tags), loader.budget)))
 
-    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_only_shard: bool = False) -> Work[bytes]:
         tags: set[bytes] = set()
         yield from in_batches((entry.key for part in parts for entry in part.entries), tags.update, budget)
         in_order = yield from ordered(list(tags), bytes, False, budget)

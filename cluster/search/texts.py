@@ -72,8 +72,8 @@ class _Posting(_Block):
         block: _Block = self
         if self.blocks and not (self and self[0] <= high):
             block = self.blocks[bisect_right(self.blocks, high, key=_FIRST) - 1]
-        place = bisect_left(block, low)
-        return (block, place) if place < len(block) and block[place] <= high else None
+        position = bisect_left(block, low)
+        return (block, position) if position < len(block) and block[position] <= high else None
 
 
 class _Owners:
@@ -164,8 +164,8 @@ class Texts(SortedTerms):
     def _postings_of(self, terms: Collection[str]) -> list[_Posting]:
         """Return the posting of each of these different terms. Some may be new."""
         postings: list[Any] = list(map(self._postings.get, terms))
-        for place, term in compress(enumerate(terms), map(is_, postings, repeat(None))):
-            postings[place] = self._new_posting(term)
+        for position, term in compress(enumerate(terms), map(is_, postings, repeat(None))):
+            postings[position] = self._new_posting(term)
         return postings
 
     def _new_posting(self, term: str) -> _Posting:
@@ -198,8 +198,8 @@ class Texts(SortedTerms):
         posting = self._postings[term]
         found = posting.find(row)
         assert found is not None
-        block, place = found
-        del block[place]
+        block, position = found
+        del block[position]
         if not len(block) % 16:  # An array frees memory only if it loses 16 entries at once.
             rest = block[:]
             del block[:]

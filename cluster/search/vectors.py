@@ -20,8 +20,8 @@ _ELEMENTS: Final = {
 }  # fmt: skip
 _CHUNK_BYTES: Final = 1 << 18
 """The vectors that are compared at once. Their differences fit into the processor's cache."""
-_PIECE_BYTES: Final = 1 << 22
-_PIECE_ROWS: Final = 4096
+_BATCH_BYTES: Final = 1 << 22
+_BATCH_ROWS: Final = 4096
 """The most work between two pauses."""
 _ROW_BYTES: Final = 112
 
@@ -118,9 +118,9 @@ class Vectors:
         distances[np.isnan(distances)] = np.inf
         return distances
 
-    def _pieces(self, place: int, among: Documents | None) -> Iterator[tuple[slice | list[int], list[Document]]]:
+    def _batches(self, field_id: int, among: Documents | None) -> Iterator[tuple[slice | list[int], list[Document]]]:
         """Yield batches of rows with their documents. The structure may change between two batches."""
-        step = max(1, min(_PIECE_ROWS, _PIECE_BYTES // self._size_bytes))
+        step = max(1, min(_BATCH_ROWS, _BATCH_BYTES // self._size_bytes))
         if among is None:
             start = len(self)
             while stop := min(start, len(self)):  # A removal moves a row only downwards, so this order misses none.
@@ -129,14 +129,14 @@ class Vectors:
             return
         documents = list(among)
         for start in range(0, len(documents), step):
-            rows = [row for each in documents[start : start + step] if each.is_current for row in each.value(place)]
+            rows = [row for each in documents[start : start + step] if each.is_current for row in each.value(field_id)]
             yield rows, [self._owners[row] for row in rows]
 
-    def nearest(self, query: Array, place: int, among: Documents | None) -> Work[Iterator[tuple[Document, float]]]:
-        """Return documents with their distances, nearest first. ``place`` is the field's position in the schema."""
+    def nearest(self, query: Array, field_id: int, among: Documents | None) -> Work[Iterator[tuple[Document, float]]]:
+        """Return documents with their distances, nearest first. ``field_id`` is the field's position in the schema."""
         owners: list[Document] = []
         distances = [np.empty(0, self._type)]
-        for rows, documents in self._pieces(place, among):
+        for rows, documents in self._batches(field_id, among):
             owners += documents
             distances.append(self._distances(query, rows))
             yield
@@ -156,4 +156,4 @@ def _by_distance(owners: list[Document], distances: Array) -> Iterator[tuple[Doc
             if document not in seen:
                 seen.add(document)
                 yield document, distance
-        distances, positions, count = distances[~is_taken], positions[~is_taken], min(8 * count, _PIECE_ROWS)
+        distances, positions, count = distances[~is_taken], positions[~is_taken], min(8 * count, _BATCH_ROWS)

@@ -1,4 +1,7 @@
-"""Decides which keys a query sees: those that have not expired, and lie in no hidden slot."""
+"""Decides which keys a query sees: those that have not expired, and lie in no hidden slot.
+
+A slot is hidden from clients while an atomic slot migration imports it, or while its keys await deletion.
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from cluster.search.hits import Hits
 
 
-class Walk:
+class HitIterator:
     """The iteration of one query over its hits."""
 
     def __init__(self, hits: Hits, budget: Budget) -> None:

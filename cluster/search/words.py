@@ -193,8 +193,8 @@ def fuzzy(text: str, distance: int) -> Pattern:
 def _is_near(one: str, other: str, distance: int) -> bool:
     if not distance or abs(len(one) - len(other)) > distance:
         return one == other
-    for place, (letter, other_letter) in enumerate(zip(one, other, strict=False)):
+    for position, (letter, other_letter) in enumerate(zip(one, other, strict=False)):
         if letter != other_letter:
-            edits = ((place + 1, place + 1), (place + 1, place), (place, place + 1))
+            edits = ((position + 1, position + 1), (position + 1, position), (position, position + 1))
             return any(_is_near(one[start:], other[other_start:], distance - 1) for start, other_start in edits)
     return True

@@ -8,6 +8,8 @@ The table holds exactly the clients blocked on keys. Clients are served in the o
 keys in the order in which they became ready. Without blocked clients none of this code is called.
 
 Source: blocked.c (handleClientsBlockedOnKeys, blockForKeys), timeout.c.
+
+A slot is closed while an atomic slot migration transfers its ownership.
 """
 
 from __future__ import annotations
@@ -119,10 +121,10 @@ class BlockingTable:
         if not self.waiters:
             self._keyspace.observe(self.key_changed)
         for key in waiter.keys:
-            place = (waiter.database.index, key)
-            self.waiters.setdefault(place, {})[waiter] = None
+            db_key = (waiter.database.index, key)
+            self.waiters.setdefault(db_key, {})[waiter] = None
             if waiter.if_gone is not None:
-                self._attached[place] = self._attached.get(place, 0) + 1
+                self._attached[db_key] = self._attached.get(db_key, 0) + 1
         client.asking = False  # ASKING applies to one command only.
         self._server.sessions.block(
             client,
@@ -162,15 +164,15 @@ class BlockingTable:
         if waiter.timer is not None:
             waiter.timer.cancel()
         for key in waiter.keys:
-            place = (waiter.database.index, key)
-            queue = self.waiters.get(place)
+            db_key = (waiter.database.index, key)
+            queue = self.waiters.get(db_key)
             if queue is None or waiter not in queue:
                 continue
             del queue[waiter]
-            if waiter.if_gone is not None and (others := self._attached.pop(place) - 1):
-                self._attached[place] = others
+            if waiter.if_gone is not None and (others := self._attached.pop(db_key) - 1):
+                self._attached[db_key] = others
             if not queue:
-                del self.waiters[place]
+                del self.waiters[db_key]
         if not self.waiters:
             self._keyspace.unobserve(self.key_changed)
 
@@ -196,9 +198,9 @@ class BlockingTable:
 
     def key_changed(self, database: Database, key: bytes) -> None:
         """Record that a key changed. This is the observer of the keyspace."""
-        place = (database.index, key)
-        if place in self.waiters and not database.keyspace.hidden.has_key(key):
-            self.ready[place] = None
+        db_key = (database.index, key)
+        if db_key in self.waiters and not database.keyspace.hidden.has_key(key):
+            self.ready[db_key] = None
 
     def contents_replaced(self, database: Database) -> None:
         """Check all awaited keys of a database again after SWAPDB or FLUSHALL, which change many keys at once."""
@@ -211,10 +213,10 @@ class BlockingTable:
         ready = self.ready
         self._keyspace.now_ms = clock.unix_ms()  # A key may have expired during the transaction that filled it.
         while ready:
-            place = next(iter(ready))
-            del ready[place]
-            if place in self.waiters:
-                self._serve_key(*place)
+            db_key = next(iter(ready))
+            del ready[db_key]
+            if db_key in self.waiters:
+                self._serve_key(*db_key)
 
     def _serve_key(self, index: int, key: bytes) -> None:
         database, queue = self._keyspace.databases[index], self.waiters[index, key]
@@ -263,8 +265,8 @@ class BlockingTable:
         server, argv = self._server, client.request
         if client.user.is_unrestricted or argv is None:
             return
-        row = server.commands.resolve(argv)
-        denial = None if row is None else server.acl.check(client.user, row, argv, client.db.index)
+        command = server.commands.resolve(argv)
+        denial = None if command is None else server.acl.check(client.user, command, argv, client.db.index)
         if denial is not None:
             server.access.note_denial(client, denial.reason, denial.subject(argv))
             if client.blocked is not None:
@@ -282,11 +284,11 @@ class BlockingTable:
     def _refuse(self, waiter: KeyWaiter, message: bytes) -> bytes:
         """Count the failure of a blocked client's command and return the encoded error."""
         self._server.statistics.count_error(message)
-        row = self._server.commands.find(waiter.client.last_command)
-        if row is not None and message.startswith(b"NOPERM"):
-            row.rejected_calls += 1
-        elif row is not None:
-            row.failed_calls += 1
+        command = self._server.commands.find(waiter.client.last_command)
+        if command is not None and message.startswith(b"NOPERM"):
+            command.rejected_calls += 1
+        elif command is not None:
+            command.failed_calls += 1
         return error(message)
 
     def _finish_unit(self) -> None:

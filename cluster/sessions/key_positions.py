@@ -17,81 +17,83 @@ class InvalidKeys(Exception):
     """The request's arguments do not fit the command's key specs."""
 
 
-def key_positions(row: Command, argv: list[bytes]) -> Positions:
+def key_positions(command: Command, argv: list[bytes]) -> Positions:
     """Return the positions and flags of the keys. Raises InvalidKeys if the arguments do not fit the specs."""
     try:
-        return _of_specs(row, argv)
+        return _of_specs(command, argv)
     except InvalidKeys:
         # The functions for routing are less strict and may still find keys.
-        routed = _for_routing(row, argv)
+        routed = _for_routing(command, argv)
         if routed is None:
             raise
         return [(index, []) for index in routed]
 
 
-def _of_specs(row: Command, argv: list[bytes]) -> Positions:
-    special = row.declaration.find_keys
+def _of_specs(command: Command, argv: list[bytes]) -> Positions:
+    special = command.declaration.find_keys
     if special is not None:
         return special(argv)
-    if row.single_key:
-        return [(1, row.record[8][0]["flags"])]
-    routing = row.declaration.find_routing_keys
-    if routing is not None and "variable_flags" in row.record[8][-1]["flags"]:  # GEORADIUS in Valkey.
+    if command.single_key:
+        return [(1, command.record[8][0]["flags"])]
+    routing = command.declaration.find_routing_keys
+    if routing is not None and "variable_flags" in command.record[8][-1]["flags"]:  # GEORADIUS in Valkey.
         return [(index, ["RO", "access"] if index == 1 else ["OW", "update"]) for index in routing(argv)]
     positions: Positions = []
-    for spec in row.record[8]:
+    for spec in command.record[8]:
         first = _begin(spec["begin_search"], argv)
         if first is not None:
             positions += [(index, spec["flags"]) for index in _find(spec["find_keys"], first, argv)]
     return positions
 
 
-def keys_of(row: Command, argv: list[bytes]) -> list[bytes]:
+def keys_of(command: Command, argv: list[bytes]) -> list[bytes]:
     """Return the keys of a request, in order.
 
     For invalid arguments the list is empty; the command's handler then reports the error.
     """
-    if row.single_key:
+    if command.single_key:
         return [argv[1]]
-    if row.has_key_range:
-        end = row.last_key + 1 if row.last_key >= 0 else len(argv) + row.last_key + 1
-        return argv[row.first_key : end] if row.key_step == 1 else argv[row.first_key : end : row.key_step]
-    routed = _for_routing(row, argv)
+    if command.has_key_range:
+        end = command.last_key + 1 if command.last_key >= 0 else len(argv) + command.last_key + 1
+        return (
+            argv[command.first_key : end] if command.key_step == 1 else argv[command.first_key : end : command.key_step]
+        )
+    routed = _for_routing(command, argv)
     if routed is not None:
         return [argv[index] for index in routed]
     try:
-        return [argv[index] for index, _flags in key_positions(row, argv)]
+        return [argv[index] for index, _flags in key_positions(command, argv)]
     except InvalidKeys:
         return []
 
 
-def _for_routing(row: Command, argv: list[bytes]) -> list[int] | None:
+def _for_routing(command: Command, argv: list[bytes]) -> list[int] | None:
     """Return the positions by which Redis routes the command; None if they follow from the specs."""
-    special = row.declaration.find_routing_keys
+    special = command.declaration.find_routing_keys
     if special is not None:
         return special(argv)
-    return _counted_keys(row, argv) if row.key_count_at else None
+    return _counted_keys(command, argv) if command.key_count_at else None
 
 
-def _counted_keys(row: Command, argv: list[bytes]) -> list[int]:
+def _counted_keys(command: Command, argv: list[bytes]) -> list[int]:
     """Find the keys of ``[destination] numkeys key [key …]``; none if there are fewer than ``numkeys``.
 
     ``numkeys`` is parsed as by C's atoi.
     """
-    first = row.key_count_at + 1
+    first = command.key_count_at + 1
     count = atoi(argv[first - 1]) if first <= len(argv) else 0
-    if count < 1 or first + (count - 1) * row.key_step >= len(argv):
+    if count < 1 or first + (count - 1) * command.key_step >= len(argv):
         return []
-    positions = [row.first_key] if row.first_key else []  # As in the specs, the destination comes first.
+    positions = [command.first_key] if command.first_key else []  # As in the specs, the destination comes first.
     for number in range(count):
-        positions.append(first + number * row.key_step)
+        positions.append(first + number * command.key_step)
     return positions
 
 
-def key_positions_or_none(row: Command, argv: list[bytes]) -> Positions:
+def key_positions_or_none(command: Command, argv: list[bytes]) -> Positions:
     """Return :func:`key_positions`, or an empty list for invalid arguments."""
     try:
-        return key_positions(row, argv)
+        return key_positions(command, argv)
     except InvalidKeys:
         return []
 
@@ -127,8 +129,8 @@ def _find(find: dict[str, Any], first: int, argv: list[bytes]) -> list[int]:
             raise InvalidKeys
         return list(range(first, end + 1, step))
     if kind == "keynum":
-        place = first + spec["keynumidx"]
-        count = parse_int64(argv[place]) if place < len(argv) else None
+        position = first + spec["keynumidx"]
+        count = parse_int64(argv[position]) if position < len(argv) else None
         begin = first + spec["firstkey"]
         if count is None or count < 1 or begin + (count - 1) * spec["keystep"] >= len(argv):
             raise InvalidKeys

@@ -71,7 +71,7 @@ def redirection_text(client: Session, outcome: Refusal | Moved[Node] | Ask[Node]
     """Return the error for a request that this node does not serve."""
     if not isinstance(outcome, Refusal) and not outcome.node.has_address:
         outcome = Refusal.SLOT_NOT_SERVED
-    if not isinstance(outcome, Refusal) and (told := as_told_to(client, outcome.node)) is not outcome.node:
-        outcome = type(outcome)(outcome.slot, told)
+    if not isinstance(outcome, Refusal) and (announced := as_told_to(client, outcome.node)) is not outcome.node:
+        outcome = type(outcome)(outcome.slot, announced)
     endpoint_type = EndpointType(client.server.settings.cluster_preferred_endpoint_type)
     return refusal_text(outcome, endpoint_type, uses_second_port=client.uses_second_port())

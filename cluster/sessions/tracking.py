@@ -197,21 +197,21 @@ class TrackingTable:
 
     # The default mode -----------------------------------------------------------------------------------------
 
-    def remember(self, client: Session, row: Command, argv: list[bytes]) -> None:
+    def remember(self, client: Session, command: Command, argv: list[bytes]) -> None:
         """Remember the keys of a command that a tracking client ran, if it is a read command."""
         record = client.tracking
-        if record is None or not row.flags & Flag.READONLY or row.runs_script:
+        if record is None or not command.flags & Flag.READONLY or command.runs_script:
             return
-        self.remember_keys(client, row, argv)
+        self.remember_keys(client, command, argv)
 
-    def remember_keys(self, client: Session, row: Command, argv: list[bytes]) -> None:
+    def remember_keys(self, client: Session, command: Command, argv: list[bytes]) -> None:
         """Remember the keys of any command; also used for scripts that read keys."""
         record = client.tracking
-        if record is None or not record.remembers() or row.flags & Flag.PUBSUB:
+        if record is None or not record.remembers() or command.flags & Flag.PUBSUB:
             return
         client_id = client.id
         table = self.keys
-        for key in keys_of(row, argv):
+        for key in keys_of(command, argv):
             holders = table.get(key)
             if holders is None:
                 table[key] = client_id

@@ -63,11 +63,11 @@ def request_target() -> Target:
         if any(word.upper() == b"WITHCURSOR" for word in argv):
             return b""  # A cursor needs a server.
         request = parse_request(argv, definition)
-        part = finished(request.run(index, database, None, Budget(), is_alone=not travels))
+        part = finished(request.run(index, database, None, Budget(), is_only_shard=not travels))
         if travels:
             part = msgspec.msgpack.decode(msgspec.msgpack.encode(part), type=Part)
         client: Any = SimpleNamespace(encoder=RESP2, server=SimpleNamespace(rng=Random(0)))
-        return finished(request.finish([part], client, Budget(), is_alone=not travels))
+        return finished(request.finish([part], client, Budget(), is_only_shard=not travels))
 
     def compare(data: bytes) -> None:
         with contextlib.suppress(CommandError):

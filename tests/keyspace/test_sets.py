@@ -57,9 +57,9 @@ def test_behaves_like_a_set_and_changes_its_encoding_once(steps: list[tuple[bool
         rng = random.Random(1)
         emptied = value.copy()
         assert {emptied.pop_random(rng) for _ in range(len(model))} == model and not emptied
-        assert set(value.draw(-10, rng)) <= model
-        drawn = value.draw(len(model) - 1, rng)
-        assert set(drawn) < model and len(set(drawn)) == len(drawn) == len(model) - 1
+        assert set(value.sample(-10, rng)) <= model
+        sampled = value.sample(len(model) - 1, rng)
+        assert set(sampled) < model and len(set(sampled)) == len(sampled) == len(model) - 1
         value.remove(next(iter(model)))
     assert members_of(copied) == model
 

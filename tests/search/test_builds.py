@@ -13,7 +13,7 @@ import pytest
 from cluster.node.metrics.readiness import obstacle, reason_to_wait
 from cluster.search import catalog, index, progress
 from cluster.search.cluster import collecting, shard
-from cluster.search.cluster.messages import Answer, Question
+from cluster.search.cluster.messages import ShardRequest, ShardResponse
 from cluster.search.commands import ft__dropindexifx
 from cluster.search.extraction import Extractor
 from cluster.search.follower import Follower
@@ -338,7 +338,7 @@ def test_queries_go_on_while_all_nodes_alter_an_index(held: set[Any]) -> None:
 
     replies: list[Any] = []
     for query in (b"*", b"@t:{x}"):  # These are questions of Hashslot 0.2, for queries that began before FT.ALTER.
-        question = msgspec.msgpack.encode(Question([b"FT.SEARCH", b"i", query], checksum, None, b"\xff" * 2048))
+        question = msgspec.msgpack.encode(ShardRequest([b"FT.SEARCH", b"i", query], checksum, None, b"\xff" * 2048))
         Connection(second, PORT).send([["FT._PART", question]], replies.extend)
     world.run(catalog.WAIT_MS + 100)
 
@@ -346,7 +346,7 @@ def test_queries_go_on_while_all_nodes_alter_an_index(held: set[Any]) -> None:
     assert len(replies) == 1
     held.clear()
     world.run(50)
-    assert [msgspec.msgpack.decode(reply, type=Answer).part is not None for reply in replies] == [True, True]
+    assert [msgspec.msgpack.decode(reply, type=ShardResponse).part is not None for reply in replies] == [True, True]
 
 
 def test_dd_waits_for_a_build_beyond_the_limit_of_a_query(held: set[Any], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ from cluster import clock
 from cluster.gossip.wire.messages import MessageType
 from cluster.search import pieces
 from cluster.search.cluster import collecting, messages, shard
-from cluster.search.cluster.messages import Question
+from cluster.search.cluster.messages import ShardRequest
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.story import perform
@@ -313,7 +313,7 @@ def test_each_node_checks_the_prefixes_of_a_shared_index_and_the_internal_comman
     for request in (SEARCH, SUM, ["FT.INFO", "i"], ["FT.DROPINDEX", "i"]):
         assert ask(second, login, request).startswith("NOPERM")
     for name, words in ((b"FT._PART", b"FT.SEARCH"), (b"FT._PURGE", b"FT._PURGE")):
-        question = msgspec.msgpack.encode(Question([words, b"i", b"*"], b"", None))
+        question = msgspec.msgpack.encode(ShardRequest([words, b"i", b"*"], b"", None))
         assert ask(first, login, [name, question]).startswith("NOPERM")
     assert ask(first, ["FT._PART", question]) == ask(first, ["FT._PART", "x"]) == "ERR syntax error"
     assert ask(first, login, ["FT.DROPINDEX", "i", "DD"]) == b"OK"
@@ -324,7 +324,7 @@ def test_a_master_obeys_the_key_patterns_that_a_node_of_0_2_sends() -> None:
     first = start(1).nodes[0]
     ask(first, CREATE)
     checksum = shard.checksum_of(first.server.search.followers[b"i"].definition)
-    question = Question([b"FT._PURGE", b"i", b"*"], checksum, [b"d1*"], b"\xff" * 2048)
+    question = ShardRequest([b"FT._PURGE", b"i", b"*"], checksum, [b"d1*"], b"\xff" * 2048)
 
     ask(first, ["FT._PURGE", msgspec.msgpack.encode(question)])
 
@@ -389,7 +389,7 @@ def test_the_internal_commands_give_no_user_a_further_command_or_database(rules:
     checksum = shard.checksum_of(first.server.search.followers[b"i"].definition)
 
     for name, carried in ((b"FT._PART", b"FT.SEARCH"), (b"FT._PURGE", b"FT._PURGE")):
-        question = msgspec.msgpack.encode(Question([carried, b"i", b"*"], checksum, None, b"\xff" * 2048))
+        question = msgspec.msgpack.encode(ShardRequest([carried, b"i", b"*"], checksum, None, b"\xff" * 2048))
         assert ask(first, *login, [name, question])[:6] == "NOPERM"
     assert ask(first, ["DBSIZE"]) == len(KEYS)
 

@@ -104,8 +104,8 @@ def random_leaf(rng: random.Random) -> tuple[str, Test]:
             for second, two in enumerate(text)
         )
 
-    def is_near(place: tuple[float, float]) -> bool:
-        return geohash.distance_m(longitude, 51, *geohash.place_of(geohash.score_of(*place))) <= radius_km * 1000
+    def is_near(point: tuple[float, float]) -> bool:
+        return geohash.distance_m(longitude, 51, *geohash.place_of(geohash.score_of(*point))) <= radius_km * 1000
 
     stemmed, exact = has(lambda each: STEMS[each] == STEMS[word], b"t"), has(word.__eq__, b"u")
     leaves: list[tuple[str, Test]] = [
@@ -167,8 +167,8 @@ def small_pieces() -> Iterator[None]:
     """Give an index of a few documents the blocks and the pauses of a large one."""
     with (
         patch.object(texts_module, "BLOCK_ENTRIES", 3),
-        patch.object(vectors, "_PIECE_ROWS", 4),
-        patch.multiple(runs, _PIECE_MIN=2, PIECE_MAX=4),
+        patch.object(vectors, "_BATCH_ROWS", 4),
+        patch.multiple(runs, _BATCH_MIN=2, BATCH_MAX=4),
     ):
         yield
 
@@ -298,7 +298,7 @@ def test_new_fields_are_empty_until_a_key_is_put_again() -> None:
     index.put(b"a", values)
     assert found(index, b"common", b"TFIDF").best(9) == [b"b", b"a"]
     assert found(index, b"common (@n:[1 1] | @p:[0 0 9 km] | @g:{al*} | @v:[VECTOR_RANGE 9 $q])").best(9) == [b"a"]
-    assert [index.sort_value(each, index.places[b"n"]) for each in index.documents.values()] == [None, 1.0]
+    assert [index.sort_value(each, index.field_ids[b"n"]) for each in index.documents.values()] == [None, 1.0]
     index.put(b"b", {b"t": values[b"t"]})
     assert found(index, b"ismissing(@g)").best(9) == [b"b"]
 
@@ -308,7 +308,7 @@ def test_a_sortable_field_keeps_its_first_value() -> None:
     values: Values = {name: ["Ä,B".encode(), b"x"] for name in (b"a", b"b", b"c", b"d")}
     for number in 1.0, 2.0:
         index.put(b"k", values | {b"n": [number]})
-        stored = [index.sort_value(index.documents[b"k"], place) for place in range(5)]
+        stored = [index.sort_value(index.documents[b"k"], field_id) for field_id in range(5)]
         assert stored == ["ä,b".encode(), "Ä,B".encode(), "ä,b".encode(), None, number]
 
 
@@ -398,7 +398,7 @@ def test_the_memory_of_texts_is_counted_and_returns() -> None:
 def test_a_long_query_pauses(text: bytes) -> None:
     index = filled(2000)
     hits = Hits(index, parse_query(text, index.definition, PARAMS, 2), None, lambda: None)
-    with patch.object(runs, "PIECE_STEPS", 500):
+    with patch.object(runs, "BATCH_STEPS", 500):
         steps = [0, *(hits._search._steps for _ in chain(hits.match(), hits.ranking(10))), hits._search._steps]
     assert max(after - before for before, after in pairwise(steps)) < len(index) + 100
 
@@ -407,7 +407,7 @@ def test_a_long_query_pauses(text: bytes) -> None:
 def test_a_query_pauses_within_the_documents_of_one_word() -> None:
     index = filled(2000)
     hits = Hits(index, parse_query(b"common", index.definition, PARAMS, 2), None, lambda: None)
-    with patch.object(runs, "PIECE_STEPS", 500):
+    with patch.object(runs, "BATCH_STEPS", 500):
         steps = [0, *(hits._search._steps for _ in hits.match())]
     assert len(hits) == 2000
     assert max(after - before for before, after in pairwise(steps)) <= 500

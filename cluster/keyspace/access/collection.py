@@ -18,7 +18,7 @@ from cluster.keyspace.packed import unpack
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
 
-_FEW_PLACES: Final = 8
+_FEW_POSITIONS: Final = 8
 """For more positions than this, decoding a whole packed collection once is faster than seeking to each."""
 
 
@@ -37,14 +37,14 @@ class Collection:
         self._is_packed = False
         return self.db.unpacked_value(self.key) if self._may_change else unpack(self.db.table.peek(self.key))
 
-    def _packed_at(self, kind: int, width: int, places: list[int]) -> list[Any]:
+    def _packed_at(self, kind: int, width: int, positions: list[int]) -> list[Any]:
         """Return the entries of the packed collection at some positions. Each position has ``width`` entries."""
         table = self.db.table
-        if len(places) <= _FEW_PLACES:
-            parts: list[list[Any]] = [table.entries(self.key, kind, place, place) for place in places]
+        if len(positions) <= _FEW_POSITIONS:
+            parts: list[list[Any]] = [table.entries(self.key, kind, position, position) for position in positions]
             return [entry for part in parts for entry in part]
         entries: list[Any] = table.entries(self.key, kind, 0, -1)
-        return [entries[place * width + index] for place in places for index in range(width)]
+        return [entries[position * width + index] for position in positions for index in range(width)]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[Any]]:
         """Return the next cursor and some members. Each is followed by its text or score, if it has one."""

@@ -1,4 +1,7 @@
-"""The hash at one key, for one command. The command sees no expired field."""
+"""The hash at one key, for one command. The command sees no expired field.
+
+A packed collection is a small one that the compiled build stores serialized, like a listpack.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.field_expiry import delete_expired, is_expired, live_fields, read_fields, without_expired
 from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.members import draw, draw_places
+from cluster.keyspace.members import sample, sample_positions
 from cluster.native.table import HASH
 
 if TYPE_CHECKING:
@@ -93,35 +96,35 @@ class Hash(Collection):
             self._value = without_expired(self.db, self.key, value)
         return self.size()
 
-    def draw(self, count: int, rng: random.Random, with_texts: bool) -> list[bytes]:
-        """Return random fields as ``draw_places`` chooses them. Call :meth:`live_size` first: it must not be 0."""
+    def sample(self, count: int, rng: random.Random, with_texts: bool) -> list[bytes]:
+        """Return random fields as ``sample_positions`` chooses them. Call :meth:`live_size` first: it must not be 0."""
         value = self._value
         if value is None:
-            texts: list[bytes] = self._packed_at(_KIND, 2, draw_places(self.size(), count, rng))
+            texts: list[bytes] = self._packed_at(_KIND, 2, sample_positions(self.size(), count, rng))
             return texts if with_texts else texts[::2]
-        fields = draw(value.fields, count, rng)
+        fields = sample(value.fields, count, rng)
         return [text for field in fields for text in (field, value.fields[field])] if with_texts else fields
 
     # Changing -----------------------------------------------------------------------------------------------
 
-    def put(self, words: list[bytes], keeps_times: bool = False) -> int:
+    def put(self, pairs: list[bytes], keeps_times: bool = False) -> int:
         """Set fields, each followed by its text; return how many are new. Call :meth:`changed` afterwards."""
         db, settings = self.db, self.db.keyspace.settings
         if self._value is None and (self._is_packed or not db.has_write_hooks):
-            created = db.table.set_fields(self.key, words, settings)
+            created = db.table.set_fields(self.key, pairs, settings)
             if created is not NotImplemented:
                 self._is_packed = True
                 return cast(int, created)
         if self.has_times():
-            self.drop_expired(words[::2])
+            self.drop_expired(pairs[::2])
         value = self.unpacked()
         target = HashValue() if value is None else value
         count = 0
-        for index in range(0, len(words), 2):
+        for index in range(0, len(pairs), 2):
             if keeps_times and isinstance(target, ExpiringHash):
-                count += target.put_keeping_time(words[index], words[index + 1], settings)
+                count += target.put_keeping_time(pairs[index], pairs[index + 1], settings)
             else:
-                count += target.put(words[index], words[index + 1], settings)
+                count += target.put(pairs[index], pairs[index + 1], settings)
         if value is None:
             self._value = target
             db.store(self.key, target)

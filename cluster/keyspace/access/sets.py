@@ -1,4 +1,7 @@
-"""The set at one key, for one command."""
+"""The set at one key, for one command.
+
+A packed collection is a small one that the compiled build stores serialized, like a listpack.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, cast, final
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.access.collection import Collection
-from cluster.keyspace.members import draw_places
+from cluster.keyspace.members import sample_positions
 from cluster.keyspace.sets import Distinct, SetValue
 from cluster.native.table import SET
 
@@ -78,11 +81,11 @@ class Set(Collection):
         cursor, found = self._value.scan(cursor, count)
         return cursor, [member for member, _nothing in found]
 
-    def draw(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return random members as ``draw_places`` chooses them, or none if there is no key."""
+    def sample(self, count: int, rng: random.Random) -> list[bytes]:
+        """Return random members as ``sample_positions`` chooses them, or none if there is no key."""
         if self._is_packed:
-            return self._packed_at(_KIND, 1, draw_places(self.size(), count, rng))
-        return [] if self._value is None else self._value.draw(count, rng)
+            return self._packed_at(_KIND, 1, sample_positions(self.size(), count, rng))
+        return [] if self._value is None else self._value.sample(count, rng)
 
     # Changing. Each method signals its change. --------------------------------------------------------------
 
@@ -142,14 +145,14 @@ class Set(Collection):
             popped = self._value.pop_random(rng)
             self._removed(b"spop", 1)
             return popped
-        drawn = self.draw(-1, rng)
-        return drawn[0] if self.remove(drawn, b"spop") else None
+        sampled = self.sample(-1, rng)
+        return sampled[0] if self.remove(sampled, b"spop") else None
 
     def pop_many(self, count: int, rng: random.Random) -> list[bytes]:
         """Remove and return ``count`` random members, or all if there are fewer. The set must exist."""
         remaining = self.size() - count
         if remaining * _REBUILD_FACTOR > count:
-            popped = self.draw(count, rng)
+            popped = self.sample(count, rng)
             self.remove(popped, b"spop")
             return popped
         value = self.unpacked()
@@ -157,7 +160,7 @@ class Set(Collection):
         if remaining <= 0:
             popped, self._value = list(value), SetValue()
         else:
-            kept = value.draw(remaining, rng)
+            kept = value.sample(remaining, rng)
             for member in kept:
                 value.remove(member)
             popped = list(value)

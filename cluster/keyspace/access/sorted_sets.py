@@ -1,4 +1,7 @@
-"""The sorted set at one key, for one command. Ranks begin with 0 for the lowest score, and spans exclude ``stop``."""
+"""The sorted set at one key, for one command. Ranks begin with 0 for the lowest score, and spans exclude ``stop``.
+
+A packed collection is a small one that the compiled build stores serialized, like a listpack.
+"""
 
 from __future__ import annotations
 
@@ -95,13 +98,13 @@ class SortedSet(Collection):
         cursor, found = self._value.scan(cursor, count)
         return cursor, [entry for item in found for entry in item]
 
-    def at_places(self, places: list[int]) -> Window:
+    def at_positions(self, positions: list[int]) -> Window:
         """Return the members at these positions, for random sampling. Positions are below :meth:`size`."""
         if self._value is not None:
             table = self._value.scores
-            members = [table.member_at(place) for place in places]
+            members = [table.member_at(position) for position in positions]
             return members, [table[member] for member in members]
-        entries = self._packed_at(_KIND, 2, places)
+        entries = self._packed_at(_KIND, 2, positions)
         return entries[::2], entries[1::2]
 
     # Changing -----------------------------------------------------------------------------------------------

@@ -246,7 +246,7 @@ class SnapshotLoader:
             server.erase_guard.history_tracker.snapshot_loaded(parser.aux)
             # Replicas that continue from this offset still have these keys, and need the deletions.
             for database, key in expired:
-                server.replication.feed.feed([(database, Housekeeping((server.keyspace.deletion_word, key)))])
+                server.replication.feed.feed([(database, Housekeeping((server.keyspace.deletion_command, key)))])
         return True
 
     def _report_damage(self, text: str, offset: int) -> None:

@@ -23,7 +23,7 @@ from cluster import clock
 from cluster.errors import CommandError
 from cluster.resp.encode import error
 from cluster.search.catalog import WAIT_MS, catalog_of
-from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
+from cluster.search.cluster.messages import ShardRequest, ShardResponse, to_bitmap, to_bits
 from cluster.search.cluster.shard import ALL_SLOTS, PURGE, answer, command_for, is_about
 from cluster.search.long_queries import INTERNAL_ERROR, LongQuery
 from cluster.sessions.blocking import may_block
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
 
 COLLECT_MS: Final = 10_000
-"""The time for which a query waits for a master that answers no question of this node."""
+"""The time for which a query waits for a master that answers no request of this node."""
 COLLECT_MS_MAX: Final = 60_000
 """The time for which it waits behind other long queries."""
 RETRY_MS: Final = 20
@@ -48,7 +48,7 @@ _NO_LOGIN: Final = (
     b"refuses this node's login. Set masterauth and masteruser on all nodes, for a user with +@search ~*,"
     b" or set cluster-share-users yes"
 )
-_LASTING: Final = {
+_PERMANENT_ERRORS: Final = {
     "NOAUTH": _NO_LOGIN,
     "NOPERM": _NO_LOGIN,
     "ERR unknown command": b"cannot search with this node: it runs Redis, Valkey or an older Hashslot",
@@ -59,22 +59,22 @@ Finish = Callable[[list[bytes]], bytes | None]
 """Makes the reply from the parts, or blocks the client again. May raise CommandError."""
 
 
-def collect(client: Session, question: Question, finish: Finish) -> None:
+def collect(client: Session, request: ShardRequest, finish: Finish) -> None:
     """Block a client until the partial results cover all slots. Raises CommandError."""
     if not may_block(client):
         raise CommandError(_IN_TRANSACTION)
-    _Collection(client, question, finish).begin()
+    _Collection(client, request, finish).begin()
 
 
 class _Collection:
     """The partial results of one request."""
 
-    def __init__(self, client: Session, question: Question, finish: Finish) -> None:
+    def __init__(self, client: Session, request: ShardRequest, finish: Finish) -> None:
         assert client.server.cluster is not None
         self._client, self._server, self._state = client, client.server, client.server.cluster
         needs_commit = client.server.shard.has_promised(client)
-        self._question = msgspec.structs.replace(question, needs_commit=needs_commit, asks_again=True)
-        self._is_purge = question.argv[0] == PURGE
+        self._request = msgspec.structs.replace(request, needs_commit=needs_commit, asks_again=True)
+        self._is_purge = request.argv[0] == PURGE
         self._finish = finish
         self._missing = ALL_SLOTS
         self._targets: dict[int, str] = {}
@@ -82,8 +82,8 @@ class _Collection:
         self._skipped: set[bytes] = set()
         self._parts: list[tuple[int, bytes]] = []
         self._awaited: dict[Node, Callable[[], None]] = {}
-        """The masters of this round that have not answered. Each function cancels the question."""
-        self._obstacle = b""
+        """The masters of this round that have not answered. Each function cancels the request."""
+        self._retry_reason = b""
         """The first reason why this round has left out a slot."""
         self._meets_build = False
         """True if a master has reported a build in this round."""
@@ -107,37 +107,37 @@ class _Collection:
         for slot, node_id in self._targets.items():
             followed[node_id] = followed.get(node_id, 0) | 1 << slot
         owned = self._missing & ~sum(followed.values())
-        self._targets, self._obstacle, self._meets_build, self._refusal = {}, b"", False, b""
+        self._targets, self._retry_reason, self._meets_build, self._refusal = {}, b"", False, b""
         for node in self._state.nodes.values():
             extra = followed.get(node.node_id, 0)
             if slots := (owned & to_bits(node.slots) if node.slot_count else 0) | extra:
                 self._ask(node, slots, extra)
         if not self._awaited:
-            self._obstacle = self._obstacle or b"no master serves them"
+            self._retry_reason = self._retry_reason or b"no master serves them"
             self._end_round()
 
     def _ask(self, node: Node, slots: int, followed: int) -> None:
         server, take = self._server, partial(self._take, node, slots)
-        question = msgspec.structs.replace(
-            self._question, slots=to_bitmap(slots), followed=to_bitmap(followed), skipped=frozenset(self._skipped)
+        request = msgspec.structs.replace(
+            self._request, slots=to_bitmap(slots), followed=to_bitmap(followed), skipped=frozenset(self._skipped)
         )
         if node.is_myself:  # The requests to the other shards are sent first.
-            timer = server.timers.call_at(clock.monotonic_ms(), lambda: self._answer_here(node, question, take))
+            timer = server.timers.call_at(clock.monotonic_ms(), lambda: self._answer_here(node, request, take))
             self._awaited[node] = timer.cancel
             server.reactor.let_tasks_run()
         elif node.is_suspected or not node.has_address:
-            self._obstacle = self._obstacle or _name(node) + b" is not reachable"
+            self._retry_reason = self._retry_reason or _name(node) + b" is not reachable"
         else:
-            command = (command_for(question), msgspec.msgpack.encode(question))
+            command = (command_for(request), msgspec.msgpack.encode(request))
             self._awaited[node] = server.peer_requests.send(node, command, take)
 
-    def _answer_here(self, myself: Node, question: Question, take: Callable[[Answer], None]) -> None:
+    def _answer_here(self, myself: Node, request: ShardRequest, take: Callable[[ShardResponse], None]) -> None:
         server, catalog = self._server, self._catalog
 
-        def end(result: Answer | CommandError | None, _used_ms: int = 0) -> None:
+        def end(result: ShardResponse | CommandError | None, _used_ms: int = 0) -> None:
             if result is None:
-                result = Answer(obstacle=b"is busy, or serves no data")
-            take(Answer(error=result.message) if isinstance(result, CommandError) else result)
+                result = ShardResponse(obstacle=b"is busy, or serves no data")
+            take(ShardResponse(error=result.message) if isinstance(result, CommandError) else result)
 
         if server.scripting.is_busy or server.loader.is_loading or server.conditions.refuses_data:
             end(None)
@@ -145,7 +145,7 @@ class _Collection:
         server.keyspace.now_ms = clock.unix_ms()
         try:
             found = catalog.queries.start(
-                partial(answer, server, question), lambda: catalog.index_of(question.argv[1]), end
+                partial(answer, server, request), lambda: catalog.index_of(request.argv[1]), end
             )
         finally:
             if server.keyspace.effects:
@@ -177,7 +177,7 @@ class _Collection:
         if found.goes_on or found.building:
             self._renew_time()
         if (asked & ~complete).bit_count() > len(leaving) and not (found.goes_on or found.building):
-            self._obstacle = self._obstacle or b"%b %b" % (_name(node), found.obstacle)
+            self._retry_reason = self._retry_reason or b"%b %b" % (_name(node), found.obstacle)
         if not self._awaited:
             self._end_round()
 
@@ -191,21 +191,21 @@ class _Collection:
         waited_ms = clock.monotonic_ms() - self._began_ms
         if not self._missing:
             self._conclude()
-        elif self._obstacle and not self._is_purge and self._has_lost_index():
+        elif self._retry_reason and not self._is_purge and self._has_lost_index():
             self._begin_again()
-        elif self._obstacle and self._retries == RETRIES_MAX:
-            self._end(self._lack(self._obstacle))
+        elif self._retry_reason and self._retries == RETRIES_MAX:
+            self._end(self._coverage_error(self._retry_reason))
         elif self._refusal and waited_ms >= WAIT_MS:
             self._end(error(self._refusal))
         else:
-            self._retries += bool(self._obstacle)
+            self._retries += bool(self._retry_reason)
             build_ms = min(1 + waited_ms // 4, BUILD_RETRY_MS) if self._meets_build else 0
-            pause_ms = RETRY_MS if self._obstacle else build_ms
+            pause_ms = RETRY_MS if self._retry_reason else build_ms
             self._server.timers.call_at(clock.monotonic_ms() + pause_ms, self._ask_all)
 
     def _has_lost_index(self) -> bool:
-        follower = self._catalog.followers.get(self._question.argv[1])
-        return follower is None or not is_about(self._question, follower)
+        follower = self._catalog.followers.get(self._request.argv[1])
+        return follower is None or not is_about(self._request, follower)
 
     def _begin_again(self) -> None:
         assert self._client.request is not None
@@ -247,28 +247,30 @@ class _Collection:
         if now_ms < due_ms:
             self._timer = self._server.timers.call_at(due_ms, self._check_time)
         elif heard_ms:
-            self._end(self._lack(_name(min(heard_ms, key=heard_ms.__getitem__)) + b" has not answered in time"))
+            self._end(
+                self._coverage_error(_name(min(heard_ms, key=heard_ms.__getitem__)) + b" has not answered in time")
+            )
         else:
-            self._end(self._lack(self._obstacle or b"the time is over"))
+            self._end(self._coverage_error(self._retry_reason or b"the time is over"))
 
-    def _lack(self, reason: bytes) -> bytes:
+    def _coverage_error(self, reason: bytes) -> bytes:
         ranges = bits_to_ranges(self._missing)
         shown = ",".join(map(str, ranges[:_RANGES_SHOWN])) + ",..." * (len(ranges) > _RANGES_SHOWN)
         return error(b"CLUSTERDOWN The result would lack the slots %b: %b" % (shown.encode(), reason))
 
 
-def _decoded(node: Node, reply: object) -> Answer:
-    if isinstance(reply, Answer):
+def _decoded(node: Node, reply: object) -> ShardResponse:
+    if isinstance(reply, ShardResponse):
         return reply
     if isinstance(reply, bytes):
         try:
-            return msgspec.msgpack.decode(reply, type=Answer)
+            return msgspec.msgpack.decode(reply, type=ShardResponse)
         except msgspec.DecodeError as damage:
             reply = damage
-    for beginning, explanation in _LASTING.items():
+    for beginning, explanation in _PERMANENT_ERRORS.items():
         if str(reply).startswith(beginning):
-            return Answer(error=b"ERR The result would be partial: %b %b" % (_name(node), explanation))
-    return Answer(obstacle=b"fails: " + str(reply)[:200].encode(errors="replace"))
+            return ShardResponse(error=b"ERR The result would be partial: %b %b" % (_name(node), explanation))
+    return ShardResponse(obstacle=b"fails: " + str(reply)[:200].encode(errors="replace"))
 
 
 def _name(node: Node) -> bytes:

@@ -17,7 +17,7 @@ from cluster.slots.ranges import BITMAP_BYTES
 _DECODED_AT_ONCE_BYTES: Final = 64 * 1024
 
 
-class Question(msgspec.Struct, frozen=True):
+class ShardRequest(msgspec.Struct, frozen=True):
     """The request for a master's partial result."""
 
     argv: list[bytes]
@@ -34,10 +34,10 @@ class Question(msgspec.Struct, frozen=True):
     needs_commit: bool = False
     """True if the client has sent CLIENT DURABLE ON. A durable shard then answers once its part is committed."""
     asks_again: bool = False
-    """True if the asking node understands ``Answer.building``. The question of Hashslot 0.2 waits at the master."""
+    """True if the asking node understands ``ShardResponse.building``. Requests of 0.2 wait at the master."""
 
 
-class Answer(msgspec.Struct, frozen=True):
+class ShardResponse(msgspec.Struct, frozen=True):
     """A master's partial result, and the keys that it covers."""
 
     part: bytes | None = None
@@ -48,13 +48,13 @@ class Answer(msgspec.Struct, frozen=True):
     kept: list[bytes] = []
     """The keys that the part covers in slots that are not complete."""
     goes_on: bool = False
-    """True if the master has deleted some documents, and wants the same question again."""
+    """True if the master has deleted some documents, and wants the same request again."""
     obstacle: bytes = b""
     """The reason why the master does not answer for the other slots."""
     error: bytes = b""
     """An error of the query itself, which the client gets."""
     building: bytes = b""
-    """Set if the question needs a build: the error that the client gets if its wait ends first."""
+    """Set if the request needs a build: the error that the client gets if its wait ends first."""
     follows_load: bool = False
     """True if that build follows a load. Only then does the client's wait end before the build."""
 

@@ -1,4 +1,7 @@
-"""Decides for the search command handlers whether a request involves other nodes, and routes it if so."""
+"""Decides for the search command handlers whether a request involves other nodes, and routes it if so.
+
+A ``Part`` is one shard's partial result. ``Work`` is a generator that yields where the query may pause.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ import msgspec
 from cluster.errors import CommandError
 from cluster.search.catalog import catalog_of
 from cluster.search.cluster.collecting import collect
-from cluster.search.cluster.messages import Question, decode_part, to_bits
+from cluster.search.cluster.messages import ShardRequest, decode_part, to_bits
 from cluster.search.cluster.shard import ALL_SLOTS, INFO, PURGE, checksum_of, usable_slots
 from cluster.search.pacing import Work
 from cluster.search.parts import Budget, Part
@@ -57,7 +60,7 @@ def on_all_nodes(handler: Handler) -> Handler:
     return run
 
 
-def ground_of(client: Session, argv: list[bytes], definition: Definition) -> object:
+def dependencies_of(client: Session, argv: list[bytes], definition: Definition) -> object:
     """Return the preconditions of a client's long query: its index, and the permission to read it."""
     return catalog_of(client.server).index_of(definition.name), may_use(client, argv, definition.prefixes)
 
@@ -77,11 +80,11 @@ def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
         return (yield from request.finish(parts, client, budget))
 
     def finish(encoded: list[bytes]) -> bytes | None:
-        ground = partial(ground_of, client, argv, definition)
+        dependencies = partial(dependencies_of, client, argv, definition)
         # It goes first, because the parts take memory while it waits.
-        return catalog_of(client.server).queries.reply(client, partial(reply, encoded), ground, goes_first=True)
+        return catalog_of(client.server).queries.reply(client, partial(reply, encoded), dependencies, goes_first=True)
 
-    collect(client, Question(words, checksum_of(definition), None), finish)
+    collect(client, ShardRequest(words, checksum_of(definition), None), finish)
 
 
 def count_shards(client: Session, definition: Definition, describe: Callable[[Counters], bytes]) -> None:
@@ -92,7 +95,7 @@ def count_shards(client: Session, definition: Definition, describe: Callable[[Co
         shards = list(by_node.values())
         return describe({name: _MERGES.get(name, sum)([one.get(name, 0) for one in shards]) for name in shards[0]})
 
-    collect(client, Question([INFO, definition.name, b"*"], checksum_of(definition), None), finish)
+    collect(client, ShardRequest([INFO, definition.name, b"*"], checksum_of(definition), None), finish)
 
 
 def purge_shards(client: Session, definition: Definition, drop: Handler) -> None:
@@ -105,6 +108,6 @@ def purge_shards(client: Session, definition: Definition, drop: Handler) -> None
 
     collect(
         client,
-        Question([PURGE, definition.name, b"*"], checksum_of(definition), None),
+        ShardRequest([PURGE, definition.name, b"*"], checksum_of(definition), None),
         finish,
     )

@@ -5,6 +5,8 @@ that no client gains access, and a restricted user cannot cause an incomplete re
 
 If a slot migrates away while the query is paused, the response marks it as incomplete and lists the keys already
 covered. The next round then gets exactly the remaining keys from the new owner.
+
+A ``Follower`` holds one index and keeps it up to date with the keyspace.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from cluster.errors import CommandError
 from cluster.resp.encode import bulk
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
-from cluster.search.cluster.messages import Answer, Question, encode_part, to_bitmap, to_bits
+from cluster.search.cluster.messages import ShardRequest, ShardResponse, encode_part, to_bitmap, to_bits
 from cluster.search.description import counters_of
 from cluster.search.follower import Follower
 from cluster.search.needs import needs_build
@@ -47,14 +49,14 @@ if TYPE_CHECKING:
 
 ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 PURGE: Final = b"FT._PURGE"
-"""The command in a question that deletes documents."""
+"""The command in a shard request that deletes documents."""
 INFO: Final = b"FT.INFO"
 PURGED_AT_ONCE: Final = 1000
 
 
-def command_for(question: Question) -> bytes:
+def command_for(request: ShardRequest) -> bytes:
     """Return the command that carries a shard request."""
-    return PURGE if question.argv[0] == PURGE else b"FT._PART"
+    return PURGE if request.argv[0] == PURGE else b"FT._PART"
 
 
 def checksum_of(definition: Definition) -> bytes:
@@ -62,9 +64,9 @@ def checksum_of(definition: Definition) -> bytes:
     return sha256(msgspec.msgpack.encode(definition.words)).digest()
 
 
-def is_about(question: Question, follower: Follower) -> bool:
+def is_about(request: ShardRequest, follower: Follower) -> bool:
     """Return whether a shard request refers to this index, as it is or as it was before an FT.ALTER."""
-    return question.checksum in map(checksum_of, (follower.definition, *follower.earlier))
+    return request.checksum in map(checksum_of, (follower.definition, *follower.earlier))
 
 
 def usable_slots(server: Server) -> int:
@@ -77,80 +79,80 @@ def usable_slots(server: Server) -> int:
     return ALL_SLOTS & ~server.keyspace.hidden.bits & ~server.pauses.closed_slots
 
 
-def _served(server: Server, question: Question) -> int:
+def _served(server: Server, request: ShardRequest) -> int:
     """Return the requested slots that this node can serve now."""
     state = server.cluster
     assert state is not None
-    importing = sum(1 << slot for slot in state.importing) & to_bits(question.followed)
-    return to_bits(question.slots) & (to_bits(state.myself.slots) | importing) & usable_slots(server)
+    importing = sum(1 << slot for slot in state.importing) & to_bits(request.followed)
+    return to_bits(request.slots) & (to_bits(state.myself.slots) | importing) & usable_slots(server)
 
 
-def answer(server: Server, question: Question, budget: Budget) -> Work[Answer]:
+def answer(server: Server, request: ShardRequest, budget: Budget) -> Work[ShardResponse]:
     """Return this node's answer."""
     state, database = server.cluster, server.keyspace.databases[0]
     assert state is not None
-    follower = catalog_of(server).followers.get(question.argv[1])
-    if follower is None or not is_about(question, follower):
-        return Answer(obstacle=b"lacks the index, or has another definition of it")
-    slots = _served(server, question)
-    if question.argv[0] == PURGE:
+    follower = catalog_of(server).followers.get(request.argv[1])
+    if follower is None or not is_about(request, follower):
+        return ShardResponse(obstacle=b"lacks the index, or has another definition of it")
+    slots = _served(server, request)
+    if request.argv[0] == PURGE:
         pauses = server.pauses
         slots &= 0 if pauses.holds_writes() else ~(pauses.paused_slots | pauses.slots_under_way())
     obstacle = b"does not serve them now"
     if not slots:
-        return Answer(obstacle=obstacle)
-    if _needs_build(question, follower):
-        place = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
-        return Answer(
-            building=refusal_for(follower, place), follows_load=catalog_of(server).progress.follows_load(follower)
+        return ShardResponse(obstacle=obstacle)
+    if _needs_build(request, follower):
+        location = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
+        return ShardResponse(
+            building=refusal_for(follower, location), follows_load=catalog_of(server).progress.follows_load(follower)
         )
-    admits, lost = _admits(server, question, slots), 0
+    admits, lost = _admits(server, request, slots), 0
     covered: dict[int, list[bytes]] = {}
 
     def note_lost_slots() -> None:
         nonlocal lost
-        lost |= slots & ~_served(server, question)
+        lost |= slots & ~_served(server, request)
 
     def leaving_now() -> dict[int, str]:
         return {slot: target.node_id for slot, target in state.migrating.items() if (slots & ~lost) >> slot & 1}
 
     try:
-        if (kind := _QUERIES.get(question.argv[0])) is None:
-            part = _PARTS[question.argv[0]](server, follower, question.argv, admits)
+        if (kind := _QUERIES.get(request.argv[0])) is None:
+            part = _PARTS[request.argv[0]](server, follower, request.argv, admits)
         else:
             definition, index = catalog_of(server).find(follower.definition.name, database)
             work = _query(
-                kind(question.argv, definition), index, database, admits, budget, lambda: lost or leaving_now()
+                kind(request.argv, definition), index, database, admits, budget, lambda: lost or leaving_now()
             )
             work = catalog_of(server).after_expiry(definition.name, work, budget)
             part, covered = yield from watched(work, note_lost_slots)
     except CommandError as failure:
-        return Answer(error=failure.message)
+        return ShardResponse(error=failure.message)
     if part is None:
-        return Answer(goes_on=True)
+        return ShardResponse(goes_on=True)
     leaving = leaving_now()
     unfinished = lost | sum(1 << slot for slot in leaving)
     kept = [key for slot in leaving for key in database.table.slot_keys(slot, -1) if key in follower.index]
     kept += [key for slot, keys in covered.items() if unfinished >> slot & 1 for key in keys]
-    return Answer(part, to_bitmap(slots & ~unfinished), leaving, kept, obstacle=obstacle)
+    return ShardResponse(part, to_bitmap(slots & ~unfinished), leaving, kept, obstacle=obstacle)
 
 
-def _needs_build(question: Question, follower: Follower) -> bool:
-    if question.argv[0] == PURGE:
+def _needs_build(request: ShardRequest, follower: Follower) -> bool:
+    if request.argv[0] == PURGE:
         return follower.lacks_keys
-    return question.argv[0] != INFO and needs_build(question.argv, follower)
+    return request.argv[0] != INFO and needs_build(request.argv, follower)
 
 
 def _failed(text: bytes) -> bytes:
-    return bulk(msgspec.msgpack.encode(Answer(error=text)))
+    return bulk(msgspec.msgpack.encode(ShardResponse(error=text)))
 
 
 Admits = Callable[[bytes], bool]
 
 
-def _admits(server: Server, question: Question, slots: int) -> Admits:
-    bitmap, skipped = to_bitmap(slots), question.skipped
-    is_visible = admits_of(server.keyspace.databases[0], question.patterns)
+def _admits(server: Server, request: ShardRequest, slots: int) -> Admits:
+    bitmap, skipped = to_bitmap(slots), request.skipped
+    is_visible = admits_of(server.keyspace.databases[0], request.patterns)
 
     def admits(key: bytes) -> bool:
         slot = key_slot(key)
@@ -173,7 +175,7 @@ def _query(
             covered[key_slot(key)].append(key)
 
     if budget.has_paused and slots_move():
-        yield from in_batches(request.walk.keys(), note, budget)
+        yield from in_batches(request.iterator.keys(), note, budget)
     return part, covered
 
 
@@ -199,33 +201,33 @@ _PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], byte
 
 
 def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
-    """Handle FT._PART and FT._PURGE, whose argument is an encoded ``Question``."""
+    """Handle FT._PART and FT._PURGE, whose argument is an encoded ``ShardRequest``."""
     server = client.server
     if server.cluster is None:
         raise CommandError(b"ERR This instance has cluster support disabled")
     try:
-        question = msgspec.msgpack.decode(argv[1], type=Question)
+        request = msgspec.msgpack.decode(argv[1], type=ShardRequest)
     except msgspec.DecodeError:
         raise CommandError(errors.SYNTAX) from None
-    is_known = len(question.argv) >= 3 and (question.argv[0] in _QUERIES or question.argv[0] in _PARTS)
-    if not is_known or command_for(question) != client.last_command.upper():
+    is_known = len(request.argv) >= 3 and (request.argv[0] in _QUERIES or request.argv[0] in _PARTS)
+    if not is_known or command_for(request) != client.last_command.upper():
         raise CommandError(errors.SYNTAX)
-    is_purge = question.argv[0] == PURGE
-    carried = [b"FT.DROPINDEX", *question.argv[1:]] if is_purge else question.argv
+    is_purge = request.argv[0] == PURGE
+    carried = [b"FT.DROPINDEX", *request.argv[1:]] if is_purge else request.argv
     if client.db.index or not may_use(client, carried, [b""], WRITE if is_purge else READ):
         raise CommandError(b"NOPERM this command needs the permission for %b on all keys of database 0" % carried[0])
-    catalog, needs = catalog_of(server), partial(_needs_build, question)
-    if not question.asks_again and catalog.wait_until_built(client, question.argv[1], needs, reply_for=_failed):
+    catalog, needs = catalog_of(server), partial(_needs_build, request)
+    if not request.asks_again and catalog.wait_until_built(client, request.argv[1], needs, reply_for=_failed):
         return None
     client.prevent_propagation = True
 
     def reply(budget: Budget) -> Work[bytes]:
-        found = yield from answer(server, question, budget)
-        if question.needs_commit:
+        found = yield from answer(server, request, budget)
+        if request.needs_commit:
             server.shard.holds_reply(client)
         return bulk(msgspec.msgpack.encode(found))
 
-    return catalog.queries.reply(client, reply, lambda: catalog.index_of(question.argv[1]))
+    return catalog.queries.reply(client, reply, lambda: catalog.index_of(request.argv[1]))
 
 
 ft__purge = ft__part

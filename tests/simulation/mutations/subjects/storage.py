@@ -351,7 +351,7 @@ MUTATIONS = [
     Mutation(
         "expiry-not-propagated",
         "cluster/keyspace/database.py",
-        "keyspace.propagate(self.index, Housekeeping((keyspace.deletion_word, key)))",
+        "keyspace.propagate(self.index, Housekeeping((keyspace.deletion_command, key)))",
         "pass",
         "replicas and the append-only file keep expired keys",
         "storage-streams",
