@@ -22,7 +22,7 @@ from cluster.gossip.transport.sockets import host_bytes
 from cluster.gossip.wire.messages import Message, MessageType, Module
 from cluster.machine import MACHINE
 from cluster.net.hosts import without_colons
-from cluster.node.metrics.readiness import obstacle
+from cluster.node.metrics.readiness import unmet_condition
 
 if TYPE_CHECKING:
     from cluster.durability.engine import Durability
@@ -54,34 +54,34 @@ class BootstrapAdapter:
         """Return why this node is no member, or None."""
         return None if self.engine.stage is Stage.MEMBER else self.engine.reason or "this node is in no cluster"
 
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """Return why this member is not ready or does not serve, or nothing."""
         engine = self.engine
         if engine.stage is not Stage.MEMBER or engine.is_spare:
             return ""
-        own = obstacle(self._server)
+        own = unmet_condition(self._server)
         if own is None and self._ctx.state.health is ClusterHealth.OK:
             return ""
         return "; ".join(filter(None, (own or "the cluster is down", engine.reason, engine.cause_of_outage())))
 
-    def _log_trouble(self) -> None:
+    def _log_problem(self) -> None:
         """Log a problem that has lasted for LOG_MS. The engine logs its own reasons, if it runs."""
-        ctx, trouble = self._ctx, self.engine.reason if self._bus.cannot_save else self.trouble()
-        if not trouble:
+        ctx, problem = self._ctx, self.engine.reason if self._bus.cannot_save else self.problem()
+        if not problem:
             self._logged, self._quiet_since_ms = "", ctx.now_ms
-        elif trouble != self._logged and ctx.age_ms(self._quiet_since_ms) >= LOG_MS:
-            self._logged, self._quiet_since_ms = trouble, ctx.now_ms
-            ctx.log(LogLevel.WARNING, f"Cluster members: {trouble}.")
+        elif problem != self._logged and ctx.age_ms(self._quiet_since_ms) >= LOG_MS:
+            self._logged, self._quiet_since_ms = problem, ctx.now_ms
+            ctx.log(LogLevel.WARNING, f"Cluster members: {problem}.")
 
     def info(self) -> str:
         """Return the lines for CLUSTER INFO."""
         engine = self.engine
-        fields = {"state": engine.stage.value, "entry": engine.entry, "waits": self.trouble() or engine.reason}
+        fields = {"state": engine.stage.value, "entry": engine.entry, "waits": self.problem() or engine.reason}
         return "".join(f"cluster_members_{name}:{without_colons(value)}\r\n" for name, value in fields.items())
 
     def tick(self) -> None:
         """Run the engine, and begin the lookups that it wants."""
-        self._log_trouble()
+        self._log_problem()
         if self._bus.cannot_save:
             self.engine.reason = "this node cannot save its nodes.conf"
             return

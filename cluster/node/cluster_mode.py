@@ -61,7 +61,7 @@ class ClusterAdapter(ReplicationStatus):
         self.durable: DurableMode | None = None
         """The adapter for durable writes, also while they are off."""
 
-    # Facts, in addition to those of replication -------------------------------------------------------------
+    # Queries, in addition to those of replication -----------------------------------------------------------
 
     def keys_in_slot(self, slot: int) -> int:
         return sum(database.table.slot_size(slot) for database in self._server.keyspace.databases)
@@ -115,7 +115,7 @@ class ClusterAdapter(ReplicationStatus):
                     self._between_requests(partial(self._delete_keys_in_slots, slots))
                 case local.DropShardChannels(slots):
                     server.channels.close_slots(
-                        server.migrations.spare_subscribers(slots) if server.migrations else slots
+                        server.migrations.slots_to_unsubscribe(slots) if server.migrations else slots
                     )
                     server.slot_usage.reset(slots)
                 case local.EmptyDatabase(has_living_master):

@@ -35,10 +35,10 @@ def is_automatic_request(argv: list[bytes]) -> bool:
     return argv[0].lower() in _HOUSEKEEPING
 
 
-def commands_of(client: Client, row: Command, argv: list[bytes]) -> list[tuple[Command, list[bytes]]]:
+def commands_of(client: Client, cmd: Command, argv: list[bytes]) -> list[tuple[Command, list[bytes]]]:
     """Return the command of a request, and for EXEC those of the transaction too."""
-    queue = client.transaction.queue if client.transaction is not None and row.name == b"exec" else []
-    return [(row, argv), *queue]
+    queue = client.transaction.queue if client.transaction is not None and cmd.name == b"exec" else []
+    return [(cmd, argv), *queue]
 
 
 class Effect(enum.Enum):
@@ -61,13 +61,13 @@ class CommandFault:
     delay_ms: int = 0
     has_hit: bool = False
 
-    def matches(self, row: Command, argv: list[bytes]) -> bool:
+    def matches(self, cmd: Command, argv: list[bytes]) -> bool:
         """Return whether the fault is meant for this command."""
-        if self.key is not None and self.key not in keys_of(row, argv):
+        if self.key is not None and self.key not in keys_of(cmd, argv):
             return False
         if self.name:
-            return self.name in (row.name, argv[0].lower())
-        return not is_automatic_request(argv) and row.name not in _AROUND_TRANSACTIONS
+            return self.name in (cmd.name, argv[0].lower())
+        return not is_automatic_request(argv) and cmd.name not in _AROUND_TRANSACTIONS
 
 
 class CommandFaults:
@@ -79,11 +79,11 @@ class CommandFaults:
         self._running: dict[int, tuple[list[CommandFault], int]] = {}
         """The faults that match a running request, and the count of changes before it, by client id."""
 
-    def before(self, client: Client, row: Command, argv: list[bytes]) -> None:
+    def before(self, client: Client, cmd: Command, argv: list[bytes]) -> None:
         """Find the faults for a request that has passed the checks. Raises CommandError if one refuses it."""
-        if client.transaction is not None and not row.is_never_queued:
+        if client.transaction is not None and not cmd.is_never_queued:
             return
-        commands = commands_of(client, row, argv)
+        commands = commands_of(client, cmd, argv)
         faults = [fault for fault in self.waiting if any(fault.matches(*command) for command in commands)]
         if faults and faults[0].effect is Effect.ERROR:
             self._count(faults[0])

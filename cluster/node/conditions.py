@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.node.execution.checks import disk_error
-from cluster.node.metrics.readiness import obstacle
+from cluster.node.metrics.readiness import unmet_condition
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -95,7 +95,7 @@ class Conditions:
 
     def is_ready(self) -> bool:
         """Return whether /ready would answer 200, apart from builds of search indexes."""
-        return obstacle(self._server) is None
+        return unmet_condition(self._server) is None
 
     def _expiry_policy(self) -> ExpiryPolicy:
         server = self._server

@@ -57,8 +57,10 @@ class EventLoop:
                 server.sharing.keep_alive(self.now_ms)
 
     def before_sleep(self) -> None:
-        """Finish an event-loop iteration before its replies are sent: save cluster state and AOF, then feed the
-        replicas.
+        """Finish an event-loop iteration before its replies are sent (Redis's beforeSleep).
+
+        Cluster state and the AOF are saved first, then the replicas are fed. ``migrations.flush`` follows, so that no
+        migration message leaves before its state is saved.
         """
         server = self._server
         if not server.scripting.is_busy:  # A busy script is in the middle of its unit: no other may begin.

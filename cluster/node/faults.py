@@ -170,12 +170,12 @@ class Faults:
             if client.replica is None and not client.is_master_link and not _is_local(client):
                 reactor.disconnect(client)
 
-    def must_wait(self, client: Client, row: Command, argv: list[bytes], *, is_write: bool) -> bool:
+    def must_wait(self, client: Client, cmd: Command, argv: list[bytes], *, is_write: bool) -> bool:
         """Return whether a request may not run now. Raises CommandError for a refused one.
 
         A delayed request goes through the checks again later.
         """
-        if _is_control(client) or (_is_local(client) and is_automatic_request(argv) and row.name != b"ping"):
+        if _is_control(client) or (_is_local(client) and is_automatic_request(argv) and cmd.name != b"ping"):
             return False  # The control connection must be able to log in and to give its name.
         if self._listeners:
             self._server.sessions.close(client, after_reply=True)  # The Unix socket still accepts clients.
@@ -185,7 +185,7 @@ class Faults:
         if self.delay_ms and self._delay(client, argv):
             return True
         if _is_application(client):
-            self.of_commands.before(client, row, argv)
+            self.of_commands.before(client, cmd, argv)
         return False
 
     def _delay(self, client: Client, argv: list[bytes]) -> bool:
@@ -225,8 +225,8 @@ class Faults:
         """Add a request of an application to the record, if there is one. The checks may still refuse the request."""
         if self._record is None or not _is_application(client):
             return
-        row = self._server.commands.resolve(argv)
-        commands = commands_of(client, row, argv) if row is not None and row.accepts(len(argv)) else []
+        cmd = self._server.commands.resolve(argv)
+        commands = commands_of(client, cmd, argv) if cmd is not None and cmd.accepts(len(argv)) else []
         has_token = argv[0].lower() == b"config" and any(word.lower().endswith(b"token") for word in argv[:-1])
         keys = (
             None

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from cluster.node.metrics.readiness import obstacle, reason_to_wait
+from cluster.node.metrics.readiness import reason_to_wait, unmet_condition
 from cluster.search import catalog, index, progress
 from cluster.search.cluster import collecting, shard
 from cluster.search.cluster.messages import ShardRequest, ShardResponse
@@ -384,7 +384,7 @@ def test_a_node_that_starts_is_ready_only_with_its_indexes(monkeypatch: pytest.M
     node.kill()
     node.start()
 
-    world.run_until(lambda: not node.is_starting and obstacle(node.server) is None, 9000)
+    world.run_until(lambda: not node.is_starting and unmet_condition(node.server) is None, 9000)
 
     assert reason_to_wait(node.server) == "the node builds its search indexes: 0% done"
     assert shards.ask(node, ["READONLY"], shards.SEARCH) == "LOADING The index i is being built: 0% done"

@@ -36,7 +36,7 @@ def cluster_events(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.CLUSTER_DISABLED)
     if len(argv) > 3:
         raise subcommand_syntax_error(argv)
-    server.events.look()
+    server.events.check()
     version = f"{server.run_id}-{server.events.journal.revision}".encode()
     lines = [] if argv[2:] == [version] else server.events.journal.lines()
     return array([integer(clock.system_unix_ms()), bulk(version), bulk_array(lines)])

@@ -31,7 +31,7 @@ def info(client: Session, argv: list[bytes]) -> bytes:
 def time(client: Session, argv: list[bytes]) -> bytes:
     now_us, run = clock.unix_us(), client.server.scripting.current
     if run is not None and client.is_script and client.server.settings.compat_mode.time_stands_still_in_scripts:
-        now_us = run.told_unix_us = run.told_unix_us or now_us
+        now_us = run.frozen_unix_us = run.frozen_unix_us or now_us
     return bulk_array([b"%d" % (now_us // 1_000_000), b"%d" % (now_us % 1_000_000)])
 
 

@@ -155,12 +155,12 @@ class ClientPauses:
         elif paused or closed:
             self._server.conditions.refresh()
 
-    def holds_keyless(self, row: Command) -> bool:
+    def holds_keyless(self, cmd: Command) -> bool:
         """Return whether a command is a write without keys that can change the paused slots or the functions.
 
         CLUSTER FLUSHSLOT refuses the slots of a migration by itself.
         """
-        return self.paused_slots != 0 and row.is_write and not row.has_keys and row.name != b"cluster|flushslot"
+        return self.paused_slots != 0 and cmd.is_write and not cmd.has_keys and cmd.name != b"cluster|flushslot"
 
     def retry_postponed(self) -> None:
         """Let the postponed requests pass the checks again, because the reason for their wait may have ended."""

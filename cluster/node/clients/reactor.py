@@ -502,7 +502,7 @@ class Reactor:
             self.output.scheduled.append(client)
         return received
 
-    # Between passes -----------------------------------------------------------------------------------------
+    # Between iterations -------------------------------------------------------------------------------------
 
     def let_tasks_run(self) -> None:
         """Let the other trio tasks run soon, because one of them has something to do: at once if no client waits."""
@@ -558,8 +558,8 @@ class Reactor:
         del (self._tls_clients if client.uses_tls else self._clients)[client.fd]
         self._diverted[client.fd] = client, take
 
-    def set_aside(self, client: Client) -> None:
-        """Stop polling a client's socket until :meth:`watch_again`."""
+    def pause_polling(self, client: Client) -> None:
+        """Stop polling a client's socket until :meth:`resume_polling`."""
         if not client.is_polling_paused and not client.closed:
             self.poller.unregister(client.fd)
             client.is_polling_paused = True
@@ -581,8 +581,8 @@ class Reactor:
             client.is_polling_paused = client.close_after_reply = True
             self._server.sessions.cancel_wait(client)
 
-    def watch_again(self, client: Client) -> None:
-        """Poll the socket of a client that was set aside."""
+    def resume_polling(self, client: Client) -> None:
+        """Undo :meth:`pause_polling`."""
         client.is_polling_paused = False
         self.poller.register(client.fd, READ | WRITE if client.wants_write else READ)
 

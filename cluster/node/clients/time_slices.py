@@ -68,12 +68,12 @@ class TimeSlices:
     async def _take_break(self) -> bool:
         """Wait for the tasks that are ahead, then take a break if one is still due. Return whether it was."""
         async with self._order:
-            was_owed = self.must_yield
-            if was_owed:
+            was_due = self.must_yield
+            if was_due:
                 for _ in range(BREAK_ROUNDS):
                     await trio.lowlevel.checkpoint()
                 self.must_yield = False
-        return was_owed
+        return was_due
 
     def run_at_once(self, work: Callable[[], None]) -> None:
         """Give a time slice to work that cannot wait. During a break, the slice starts out expired."""

@@ -195,15 +195,15 @@ class Config:
 
     def _apply(self, line: ConfigLine) -> None:
         name, *arguments = line.arguments
-        row = BY_NAME.get(name)
-        if row is not None:
-            if not row.kind.takes_many and len(arguments) != 1:
+        directive = BY_NAME.get(name)
+        if directive is not None:
+            if not directive.kind.takes_many and len(arguments) != 1:
                 raise ConfigError(WRONG_NUMBER)
-            if row.kind.takes_many and len(arguments) == 1 and arguments[0]:
+            if directive.kind.takes_many and len(arguments) == 1 and arguments[0]:
                 arguments = split_inline(c_text(arguments[0])) or []
-            self._assign(row, arguments)
-            self._configured.add(row.attribute)
-            if row.name == "cluster-members":
+            self._assign(directive, arguments)
+            self._configured.add(directive.attribute)
+            if directive.name == "cluster-members":
                 self._listed_members |= dict.fromkeys(self.settings.cluster_members)
         elif (name in RETIRED or name in OF_REDIS_8_8) and len(arguments) == 1:
             pass
@@ -241,10 +241,12 @@ class Config:
     def _queue_module(self, arguments: list[bytes]) -> None:
         self.settings.loadmodule.append(arguments)
         for name, value in module_directives.search_arguments(arguments[0], arguments[1:]):
-            row = BY_NAME[name]
-            self._set_by_modules.add(row.attribute)
-            if row.attribute not in self._configured:  # The directive wins, because CONFIG REWRITE changes only that.
-                self._assign(row, [value])
+            directive = BY_NAME[name]
+            self._set_by_modules.add(directive.attribute)
+            if (
+                directive.attribute not in self._configured
+            ):  # The directive wins, because CONFIG REWRITE changes only that.
+                self._assign(directive, [value])
 
     def _queue_sentinel_line(self, line: ConfigLine) -> None:
         if len(line.arguments) == 1:
@@ -270,19 +272,21 @@ class Config:
     # --- One value ----------------------------------------------------------------------------------------------------
 
     def _offered(self, name: bytes) -> Directive | None:
-        """Return the row of a name in lower case that CONFIG SET takes although the compatibility mode lacks it."""
-        row = BY_NAME.get(name)
-        is_offered = row is not None and row.flags & Flag.SET_FOR_TOOLS and not self.settings.strict_compatibility
-        return row if is_offered else None
+        """Return a directive, by lowercase name, that CONFIG SET takes although the compatibility mode lacks it."""
+        directive = BY_NAME.get(name)
+        is_offered = (
+            directive is not None and directive.flags & Flag.SET_FOR_TOOLS and not self.settings.strict_compatibility
+        )
+        return directive if is_offered else None
 
-    def _assign(self, row: Directive, arguments: Sequence[bytes]) -> None:
+    def _assign(self, directive: Directive, arguments: Sequence[bytes]) -> None:
         """Parse and set a value. Raises ConfigError with the reason, and has then changed nothing."""
-        value = row.kind.parse(arguments, self.settings, getattr(self.settings, row.attribute))
-        if row.name == "save":
+        value = directive.kind.parse(arguments, self.settings, getattr(self.settings, directive.attribute))
+        if directive.name == "save":
             value = self._save_points(arguments, value)
-        elif row.name == "dir":
+        elif directive.name == "dir":
             value = _enter_directory(value)
-        setattr(self.settings, row.attribute, value)
+        setattr(self.settings, directive.attribute, value)
 
     def _save_points(self, arguments: Sequence[bytes], points: list[SavePoint]) -> list[SavePoint]:
         """Return the save points that hold after a ``save`` line.
@@ -296,9 +300,9 @@ class Config:
         self.settings.save.extend(points)
         return self.settings.save
 
-    def _put_back(self, values: dict[Directive, Any]) -> None:
-        for row, value in values.items():
-            if row.name == "dir":
+    def _roll_back(self, values: dict[Directive, Any]) -> None:
+        for directive, value in values.items():
+            if directive.name == "dir":
                 try:
                     _enter_directory(value)
                 except ConfigError as refusal:
@@ -306,7 +310,7 @@ class Config:
                         f"Failed restoring failed CONFIG SET command. Error setting dir to '{value}': {refusal}"
                     )
                     continue
-            setattr(self.settings, row.attribute, value)
+            setattr(self.settings, directive.attribute, value)
 
     # --- CONFIG GET ---------------------------------------------------------------------------------------------------
 
@@ -317,9 +321,11 @@ class Config:
         for pattern in patterns:
             lower = pattern.lower()
             if not is_pattern(pattern):
-                row = BY_NAME.get(lower)
-                if row is not None and (row.flags & Flag.ASKED_BY_TOOLS or lower in _known(compat_mode)):
-                    found.setdefault(lower, (pattern, self._shown(row)))  # The reply repeats the client's spelling.
+                directive = BY_NAME.get(lower)
+                if directive is not None and (directive.flags & Flag.ASKED_BY_TOOLS or lower in _known(compat_mode)):
+                    found.setdefault(
+                        lower, (pattern, self._shown(directive))
+                    )  # The reply repeats the client's spelling.
                 continue
             # The names are in lower case. Only a class needs the slower match that ignores case.
             matches = compile_glob(pattern, ignore_case=True) if b"[" in pattern else compile_glob(lower)
@@ -328,11 +334,11 @@ class Config:
                     found[name] = name, self._shown(BY_NAME[name])
         return sorted(found.values()) if self.settings.compat_mode.config_get_sorts else list(found.values())
 
-    def _shown(self, row: Directive) -> bytes:
+    def _shown(self, directive: Directive) -> bytes:
         """Return a value for CONFIG GET. Tools ask cluster-databases for the databases in which to look for keys."""
-        if row.name == "cluster-databases" and self.settings.cluster_plain_port:
-            return row.kind.show(self.settings.database_count())
-        return row.kind.show(getattr(self.settings, row.attribute))
+        if directive.name == "cluster-databases" and self.settings.cluster_plain_port:
+            return directive.kind.show(self.settings.database_count())
+        return directive.kind.show(getattr(self.settings, directive.attribute))
 
     # --- CONFIG SET ---------------------------------------------------------------------------------------------------
 
@@ -341,31 +347,31 @@ class Config:
 
         CONFIG SET calls a listener once, even if several of its directives have changed.
         """
-        row = BY_NAME[name.encode()]
-        assert row.name == name, f"{name} is the old name of {row.name}"
+        directive = BY_NAME[name.encode()]
+        assert directive.name == name, f"{name} is the old name of {directive.name}"
         self._listeners.setdefault(name, []).append(listener)
 
     def is_sensitive(self, name: bytes) -> bool:
         """Return whether the directive's value must not appear in MONITOR, SLOWLOG and the log."""
-        row = BY_NAME.get(name.lower())
-        return is_secret(name) if row is None else bool(row.flags & Flag.SENSITIVE)
+        directive = BY_NAME.get(name.lower())
+        return is_secret(name) if directive is None else bool(directive.flags & Flag.SENSITIVE)
 
     def set(self, pairs: Sequence[tuple[bytes, bytes]], *, is_local_client: bool = True, loading: bool = False) -> bool:
         """Change directives, all or none; return False if all had these values. Raises CommandError with the reply."""
         before: dict[Directive, Any] = {}
         changed: list[tuple[bytes, Directive]] = []
-        for name, (row, value) in self._settable(pairs, is_local_client, loading).items():
-            old = getattr(self.settings, row.attribute)
-            before.setdefault(row, old)
+        for name, (directive, value) in self._settable(pairs, is_local_client, loading).items():
+            old = getattr(self.settings, directive.attribute)
+            before.setdefault(directive, old)
             try:
-                self._assign(row, _split_value(value) if row.kind.takes_many else [value])
+                self._assign(directive, _split_value(value) if directive.kind.takes_many else [value])
             except ConfigError as refusal:
-                self._put_back(before)
+                self._roll_back(before)
                 raise _refused(name, str(refusal)) from None
-            if row.flags & Flag.VOLATILE or getattr(self.settings, row.attribute) != old:
-                changed.append((name, row))
+            if directive.flags & Flag.VOLATILE or getattr(self.settings, directive.attribute) != old:
+                changed.append((name, directive))
         if changed:
-            self._tell(changed, before)
+            self._notify_listeners(changed, before)
         self._at_next_start = before | self._at_next_start
         return bool(changed)
 
@@ -378,7 +384,11 @@ class Config:
         upcoming = dict(self._at_next_start)
         if (appendonly := self._appendonly_in_file()) is not None:
             upcoming[BY_NAME[b"appendonly"]] = appendonly
-        return sorted(row.name for row, value in upcoming.items() if getattr(self.settings, row.attribute) != value)
+        return sorted(
+            directive.name
+            for directive, value in upcoming.items()
+            if getattr(self.settings, directive.attribute) != value
+        )
 
     def _appendonly_in_file(self) -> bool | None:
         """Return the value in the file as it is now. None: it has none, or another place may override that value."""
@@ -394,35 +404,35 @@ class Config:
     def _settable(
         self, pairs: Sequence[tuple[bytes, bytes]], is_local_client: bool, loading: bool
     ) -> dict[bytes, tuple[Directive, bytes]]:
-        """Return row and value by the name in lower case. Raises CommandError for the first that may not be set."""
+        """Return directive and value by lowercase name. Raises CommandError for the first that may not be set."""
         permission = self.settings.enable_protected_configs
         may_set_protected = permission == "yes" or (permission == "local" and is_local_client)
         seen: dict[bytes, tuple[Directive, bytes]] = {}
         for name, value in pairs:
             lower = name.lower()
-            row = _known(self.settings.compatible_with).get(lower) or self._offered(lower)
-            if row is None:
+            directive = _known(self.settings.compatible_with).get(lower) or self._offered(lower)
+            if directive is None:
                 if b"cluster-token" in seen:  # The name may be a token, which no reply shows.
                     raise _refused(b"cluster-token", 'an unknown option follows. Two tokens need quotes: "NEW OLD"')
                 text = b"ERR Unknown option or number of arguments for CONFIG SET - '%b'" % name.partition(b"\0")[0]
                 raise CommandError(_one_line(text))
-            if row.flags & Flag.IMMUTABLE:
+            if directive.flags & Flag.IMMUTABLE:
                 raise _refused(name, "can't set immutable config")
-            if row.flags & Flag.PROTECTED and not may_set_protected:
+            if directive.flags & Flag.PROTECTED and not may_set_protected:
                 raise _refused(name, "can't set protected config")
-            if loading and row.flags & Flag.DENY_LOADING:
+            if loading and directive.flags & Flag.DENY_LOADING:
                 raise CommandError(LOADING)
             if lower in seen:
                 raise _refused(name, "duplicate parameter")
-            seen[lower] = row, value
+            seen[lower] = directive, value
         return seen
 
-    def _tell(self, changed: Sequence[tuple[bytes, Directive]], before: dict[Directive, Any]) -> None:
+    def _notify_listeners(self, changed: Sequence[tuple[bytes, Directive]], before: dict[Directive, Any]) -> None:
         """Call the listeners of the changed directives; undo all changes if one refuses."""
-        told: list[Listener] = []
-        for name, row in changed:
-            for listener in self._listeners.get(row.name, ()):
-                if listener in told:
+        notified: list[Listener] = []
+        for name, directive in changed:
+            for listener in self._listeners.get(directive.name, ()):
+                if listener in notified:
                     continue
                 try:
                     listener()
@@ -431,12 +441,12 @@ class Config:
                         "Failed applying new configuration. Possibly related to new "
                         f"{decode_text(name)} setting. Restoring previous settings."
                     )
-                    self._put_back(before)
-                    self._tell_again(told)
+                    self._roll_back(before)
+                    self._notify_after_rollback(notified)
                     raise _refused(name, str(refusal)) from None
-                told.append(listener)
+                notified.append(listener)
 
-    def _tell_again(self, listeners: Sequence[Listener]) -> None:
+    def _notify_after_rollback(self, listeners: Sequence[Listener]) -> None:
         for listener in listeners:
             try:
                 listener()
@@ -467,7 +477,9 @@ class Config:
         assert self.path is not None
         replace_file(self.path, self._rewritten(force_all))
         overridden = self._on_command_line
-        self._at_next_start = {row: old for row, old in self._at_next_start.items() if row.name.encode() in overridden}
+        self._at_next_start = {
+            directive: old for directive, old in self._at_next_start.items() if directive.name.encode() in overridden
+        }
         for note in self.after_rewrite:
             note()
 
@@ -477,10 +489,10 @@ class Config:
         except FileNotFoundError:
             text = b""
         conf = ConfText.parse(text, sentinel_mode=self.sentinel_mode, force_all=force_all)
-        for row in TABLE:
-            option = row.name.encode()
+        for directive in TABLE:
+            option = directive.name.encode()
             conf.mark(option)
-            for line, force in self._lines(row):
+            for line, force in self._lines(directive):
                 conf.put(option, line, force=force)
         if self.settings.aclfile:
             conf.mark(b"user")  # The ACL file has the users.
@@ -488,17 +500,17 @@ class Config:
             rewriter(conf)
         return conf.render()
 
-    def _lines(self, row: Directive) -> list[RewriteLine]:
-        if row.name == "save" and self.sentinel_mode:
+    def _lines(self, directive: Directive) -> list[RewriteLine]:
+        if directive.name == "save" and self.sentinel_mode:
             return []
-        if row.name == "replicaof" and self.settings.cluster_enabled:
+        if directive.name == "replicaof" and self.settings.cluster_enabled:
             return []  # In a cluster, nodes.conf names each replica's master.
-        value, default = getattr(self.settings, row.attribute), getattr(self._defaults, row.attribute)
-        if row.attribute in self._set_by_modules:  # Without a line, the argument would win at the next start.
-            return [(line, True) for line, _force in row.kind.rewrite(row.name.encode(), value, default)]
-        if (row.flags & Flag.OWN or self.settings.compatible_with not in row.known) and value == default:
+        value, default = getattr(self.settings, directive.attribute), getattr(self._defaults, directive.attribute)
+        if directive.attribute in self._set_by_modules:  # Without a line, the argument would win at the next start.
+            return [(line, True) for line, _force in directive.kind.rewrite(directive.name.encode(), value, default)]
+        if (directive.flags & Flag.OWN or self.settings.compatible_with not in directive.known) and value == default:
             return []
-        return row.kind.rewrite(row.name.encode(), value, default)
+        return directive.kind.rewrite(directive.name.encode(), value, default)
 
 
 _FILE_DIRECTIVES: Final[dict[bytes, tuple[range, Callable[[Config, list[bytes]], None]]]] = {
@@ -511,16 +523,20 @@ _FILE_DIRECTIVES: Final[dict[bytes, tuple[range, Callable[[Config, list[bytes]],
 
 @cache
 def _known(compat_mode: str) -> dict[bytes, Directive]:
-    """Return the rows by the names that a compatibility mode has."""
+    """Return the directives by the names that a compatibility mode has."""
     later = {name: known for name, (_former, known) in LATER_NAMES.items()}
-    return {name: row for name, row in BY_NAME.items() if compat_mode in later.get(name, row.known)}
+    return {name: directive for name, directive in BY_NAME.items() if compat_mode in later.get(name, directive.known)}
 
 
 @cache
 def _listed(compat_mode: str) -> list[bytes]:
     """Return the names that a pattern of CONFIG GET can find in a compatibility mode."""
     hidden = COMPAT_MODES[compat_mode].hidden_directive
-    return [name for name, row in _known(compat_mode).items() if not row.flags & Flag.HIDDEN and row.name != hidden]
+    return [
+        name
+        for name, directive in _known(compat_mode).items()
+        if not directive.flags & Flag.HIDDEN and directive.name != hidden
+    ]
 
 
 def _working_directory() -> str:

@@ -56,13 +56,13 @@ class ConfText:
             return
         arguments = split_inline(line)
         name = arguments[0].lower() if arguments else b""
-        row = BY_NAME.get(name)
+        directive = BY_NAME.get(name)
         if not arguments or (
-            row is None and name not in _FILE_ONLY and not name.startswith(module_directives.PREFIXES)
+            directive is None and name not in _FILE_ONLY and not name.startswith(module_directives.PREFIXES)
         ):
             self.lines.append(b"# ??? " + line)
             return
-        option = row.name.encode() if row else name
+        option = directive.name.encode() if directive else name
         if sentinel_mode and option == b"sentinel" and len(arguments) > 1:
             # Each sentinel directive counts as an option of its own, so that their sequence is kept.
             option = b"sentinel " + arguments[1].lower()

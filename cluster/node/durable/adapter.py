@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 GRACE_MS: Final = 1000
 """At the start of a term, requests wait this long instead of failing, which hides a manual failover from clients."""
 _REFUSED: Final = b"ERR CONFIG SET failed (possibly related to argument 'durable-writes') - "
-_SLOT_ORDERS: Final = frozenset(
+_SLOT_COMMANDS: Final = frozenset(
     b"cluster|" + name for name in (b"addslots", b"addslotsrange", b"delslots", b"delslotsrange", b"flushslots")
 )
 
 
-def _ordered_modes(argv: list[bytes]) -> list[str]:
+def _requested_modes(argv: list[bytes]) -> list[str]:
     """Return the values that a CONFIG SET gives to ``durable-writes``."""
     pairs = zip(argv[2::2], argv[3::2], strict=False)
     values = [value.lower().decode("latin-1") for name, value in pairs if name.lower() == b"durable-writes"]
@@ -49,13 +49,13 @@ class DurableMode(ShardHooks):
         self.output = HeldOutput(server, engine.commits)
         self._messages = HeldMessages(engine.commits)
         self._disk = DiskMonitor(server, engine)
-        self._is_look_due = False
+        self._is_disk_check_due = False
         self._refusal = b""
         self._has_postponed = False
-        self._has_unconfirmed_order = False
+        self._has_pending_mode_change = False
         self._saved_position = ""
         """The last saved position in the append-only file."""
-        self._bookmarked_file = -1
+        self._saved_position_file = -1
         self._unchanged_file = (-1, -1)
         """The number and the position of the append-only file, while it has only the commands of the start."""
         self._snapshot_name = ""
@@ -79,12 +79,12 @@ class DurableMode(ShardHooks):
     def wake(self) -> None:
         """Turn durable mode on if the engine wants it, and let an event-loop iteration end soon."""
         self._set_mode()
-        self._is_look_due = True
+        self._is_disk_check_due = True
         if self.engine.is_wanted:
             if self._server.durable is None:
                 self._server.commands.offer_atomic_migrations()  # A durable shard has no other way to move slots.
             self._server.durable = self._server.shard = self
-        if self._is_loaded and (self.engine.is_wanted or self._has_unconfirmed_order):
+        if self._is_loaded and (self.engine.is_wanted or self._has_pending_mode_change):
             self._refresh(clock.monotonic_ms())
         self._server.reactor.request_flush()
 
@@ -136,15 +136,15 @@ class DurableMode(ShardHooks):
         self._has_postponed = True
         return False
 
-    def admit_mode_change(self, client: Session, row: Command, argv: list[bytes]) -> bool:
+    def admit_mode_change(self, client: Session, cmd: Command, argv: list[bytes]) -> bool:
         """Return whether a request may run now, as far as it changes mode or slots (durability/mode_changes.py).
 
         Raises CommandError.
         """
         mode_changes, transaction = self.engine.mode_changes, client.transaction
-        requests = [(row, argv)] if transaction is None else transaction.queue
-        modes = [mode for one, words in requests if one.name == b"config|set" for mode in _ordered_modes(words)]
-        if not (modes or any(one.name in _SLOT_ORDERS for one, _ in requests)):
+        requests = [(cmd, argv)] if transaction is None else transaction.queue
+        modes = [mode for one, args in requests if one.name == b"config|set" for mode in _requested_modes(args)]
+        if not (modes or any(one.name in _SLOT_COMMANDS for one, _ in requests)):
             return True
         # Also a value that the replica has already.
         for reason in filter(None, map(mode_changes.refusal_of_replica, modes)):
@@ -153,11 +153,11 @@ class DurableMode(ShardHooks):
             self.engine.dropped_mode = ""
         now_ms = clock.monotonic_ms()
         if any(map(mode_changes.needs_all, modes)) and not self.engine.foreign_node_id():
-            obstacle = mode_changes.ask(client.id, now_ms)
-            if obstacle:
-                raise CommandError(_REFUSED + obstacle.encode())
-            self._has_unconfirmed_order |= obstacle is None
-            return obstacle is not None
+            denial = mode_changes.ask(client.id, now_ms)
+            if denial:
+                raise CommandError(_REFUSED + denial.encode())
+            self._has_pending_mode_change |= denial is None
+            return denial is not None
         if not mode_changes.need_majority():
             return True
         if refusal := self.engine.refusal_of_master(now_ms):
@@ -190,7 +190,7 @@ class DurableMode(ShardHooks):
 
     def config_was_set(self, client: Session, argv: list[bytes]) -> None:
         """Hold the reply to a CONFIG SET that changes the mode, until all members have stored that."""
-        for mode in _ordered_modes(argv):
+        for mode in _requested_modes(argv):
             if self.engine.mode_changes.needs_all(mode) or client in self.output.switching:
                 self.output.switching[cast("Client", client)] = mode, clock.monotonic_ms()
 
@@ -245,8 +245,8 @@ class DurableMode(ShardHooks):
         if replica is None or len(argv) != 5 or argv[3] != b"DURABLE" or argv[:2] != [b"REPLCONF", b"ACK"]:
             return False
         if not client.user.is_unrestricted:
-            row = server.commands.find(b"replconf")
-            if row is None or server.acl.check(client.user, row, argv) is not None:
+            cmd = server.commands.find(b"replconf")
+            if cmd is None or server.acl.check(client.user, cmd, argv) is not None:
                 return False  # The checks refuse the request, and log that.
         now_ms = clock.monotonic_ms()
         try:
@@ -315,9 +315,9 @@ class DurableMode(ShardHooks):
         if not engine.is_batching:
             self._store(now_ms)
         aof, has_ended = self._server.aof, not engine.is_wanted
-        if self._is_look_due or (aof.wants_effects and aof.write_error) or has_ended:
-            self._is_look_due = False
-            self._disk.look()
+        if self._is_disk_check_due or (aof.wants_effects and aof.write_error) or has_ended:
+            self._is_disk_check_due = False
+            self._disk.check()
         if has_ended:
             self._end(now_ms)
         if self.output.switching:
@@ -347,8 +347,8 @@ class DurableMode(ShardHooks):
         if files.spare_saved_position and self._unchanged_file != (aof.file_number, aof.position):
             files.spare_saved_position = ""
         saved_position = files.saved_position() or files.spare_saved_position or "none"
-        if saved_position != self._saved_position or aof.file_number != self._bookmarked_file:
-            self._saved_position, self._bookmarked_file = saved_position, aof.file_number
+        if saved_position != self._saved_position or aof.file_number != self._saved_position_file:
+            self._saved_position, self._saved_position_file = saved_position, aof.file_number
             aof.feed([(0, [b"REPLCONF", b"GETACK", saved_position.encode()])])
             if saved_position == files.spare_saved_position:
                 self._unchanged_file = aof.file_number, aof.position
@@ -364,8 +364,8 @@ class DurableMode(ShardHooks):
         if self._has_postponed and not (self._refusal and self._is_in_grace(now_ms)):
             self._has_postponed = False
             server.pauses.retry_postponed()
-        if self._has_unconfirmed_order and engine.mode_changes.is_one_decided(now_ms):
-            self._has_unconfirmed_order = False
+        if self._has_pending_mode_change and engine.mode_changes.is_one_decided(now_ms):
+            self._has_pending_mode_change = False
             server.pauses.retry_postponed()
 
     def _end(self, now_ms: int) -> None:

@@ -31,7 +31,7 @@ class DiskMonitor:
         self._old_failures = 0
         """The failed rewrites from the time when the node needed no new file. They say nothing about the next one."""
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Examine the files. Call this with each tick, and after a failed write before any reply leaves."""
         server, saver, is_active = self._server, self._server.saving.saver, self._engine.shard.is_active
         assert server.bus is not None

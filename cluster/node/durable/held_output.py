@@ -3,6 +3,8 @@
 The reactor passes all output through :meth:`HeldOutput.exchange`, which preserves the order of each client's replies.
 Replies that show no data are not held, so INFO, CLUSTER and the replication handshake work without a majority. Replies
 that CLIENT REPLY suppresses are queued as an empty reply that counts as one byte, so that later replies wait behind it.
+
+A ticket (cluster/durability/commits.py) identifies the commit for which held output waits.
 """
 
 from __future__ import annotations
@@ -94,7 +96,7 @@ class HeldOutput:
                 continue
             client.out.append(data)
             if client.is_polling_paused:
-                reactor.watch_again(client)
+                reactor.resume_polling(client)
         return ready
 
     def _take_output(self, client: Client) -> tuple[Client, bytes]:

@@ -112,11 +112,11 @@ class Comparison:
         commands: list[Sequence[bytes]] = []
         for key in keys:
             commands += [(b"SELECT", b"%d" % key.database), (b"EXISTS", key.name)]
-        with trio.move_on_after(ANSWER_S) as patience:
+        with trio.move_on_after(ANSWER_S) as timeout:
             if master.node_id not in self._links:
                 await self._connect(master)
             replies = await self._links[master.node_id].ask(*commands)
-        if patience.cancelled_caught:
+        if timeout.cancelled_caught:
             raise ConnectionError(f"{master.ip}:{master.port} does not answer")
         missing = []
         for key, selected, count in zip(keys, replies[::2], replies[1::2], strict=True):

@@ -31,7 +31,7 @@ class DiskReserve:
         """Note the size of a file that has the present data set."""
         self._last = size_bytes, self._server.keyspace.table_bytes()
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Note a snapshot or a rewrite that has ended since the last call."""
         saving, aof = self._server.saving, self._server.aof
         if saving.saver.file_on_disk != self._snapshot:

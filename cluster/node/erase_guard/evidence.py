@@ -21,7 +21,7 @@ class Evidence(enum.Enum):
 
     NONE = Weight.NONE, "no other node is known to have them"
 
-    FINISHED_MOVE = Weight.PROOF, "a move has ended, and the other shard has them"
+    FINISHED_MIGRATION = Weight.PROOF, "a move has ended, and the other shard has them"
     PREFIX = Weight.PROOF, "the master has their whole history"
     LOST_WRITES_FILE = Weight.PROOF, "the master has their history, and the file of lost writes has the rest"
     LIVING_MASTER = Weight.PROOF, "the former master works, and has them"

@@ -38,11 +38,13 @@ IDLE_BYTES_MAX: Final = 1 << 20
 class OldData:
     """The data set that one snapshot of the master is about to replace."""
 
-    def __init__(self, server: Server, address: tuple[str, int], place: Span, lost_writes: LostWrites | None) -> None:
-        """``place`` is the snapshot's replication ID and offset; ``lost_writes`` is a demoted master's report."""
+    def __init__(
+        self, server: Server, address: tuple[str, int], sync_point: Span, lost_writes: LostWrites | None
+    ) -> None:
+        """``sync_point`` is the snapshot's replication ID and offset; ``lost_writes`` is a demoted master's report."""
         self._server = server
         self._address = address
-        self._place = place
+        self._sync_point = sync_point
         self._lost_writes = lost_writes
         self._head: bytes | None = b""
         """The first bytes of the snapshot; None after the decision."""
@@ -72,16 +74,16 @@ class OldData:
         ancestors = history_of_snapshot(aux).ancestors
         # A master that knows only SYNC names no history.
         self.master_history = ReplicationHistory(
-            None, with_ancestor(self._place, ancestors) if self._place.offset >= 0 else ()
+            None, with_ancestor(self._sync_point, ancestors) if self._sync_point.offset >= 0 else ()
         )
         if not guard.is_on or not self._server.replication.has_keys():
             return
         if HISTORY_FIELD not in aux and self._relation() is Relation.UNRELATED:
             await self._ask_for_former_history()
-        self._writing = guard.begin_keeping(Reason.FULL_SYNC, self._evidence(aux))
+        self._writing = guard.begin_safety_snapshot(Reason.FULL_SYNC, self._evidence(aux))
 
     def _relation(self) -> Relation:
-        return relate(self._server.erase_guard.history_tracker.present(), self.master_history, self._place.replid)
+        return relate(self._server.erase_guard.history_tracker.present(), self.master_history, self._sync_point.replid)
 
     async def _ask_for_former_history(self) -> None:
         """Add the one former history that a master of Redis, Valkey or an earlier release names in INFO."""
@@ -92,9 +94,13 @@ class OldData:
                 info = await link.fields_of(b"INFO", b"replication")
         await trio.lowlevel.checkpoint_if_cancelled()
         first_foreign = info.get("second_repl_offset", "")
-        if info.get("master_replid") == self._place.replid and first_foreign.isdecimal() and len(first_foreign) < 20:
+        if (
+            info.get("master_replid") == self._sync_point.replid
+            and first_foreign.isdecimal()
+            and len(first_foreign) < 20
+        ):
             former = parse_history(f"- {Span.exactly(info.get('master_replid2', ''), int(first_foreign) - 1)}")
-            self.master_history = ReplicationHistory(None, with_ancestor(self._place, former.ancestors))
+            self.master_history = ReplicationHistory(None, with_ancestor(self._sync_point, former.ancestors))
 
     # The evidence, the strongest first ----------------------------------------------------------------------
 

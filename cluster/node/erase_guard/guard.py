@@ -85,10 +85,10 @@ class EraseGuard:
 
     def before_erasing(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> None:
         """Save the keys of these slots, or all keys, unless the evidence suffices. The caller erases them at once."""
-        if (writing := self.begin_keeping(reason, evidence, slots)) is not None:
+        if (writing := self.begin_safety_snapshot(reason, evidence, slots)) is not None:
             writing.block(HEAD_START_MS)
 
-    def begin_keeping(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> Writing | None:
+    def begin_safety_snapshot(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> Writing | None:
         """Do as :meth:`before_erasing`, but return the child, if any, for a caller that can wait for its end."""
         if evidence.weight is Weight.PROOF or not self.is_on or not (keys := self._count(slots)):
             return None
@@ -203,7 +203,7 @@ class EraseGuard:
             self.history_tracker.record()
         for writing in [writing for writing in self._writings if writing.has_ended()]:
             self._finish(writing)
-        self.disk_reserve.look()
+        self.disk_reserve.refresh()
         if self.files:
             self.files.prune(self.disk_reserve.needed_bytes())
         if self._writings and not self._has_margin():

@@ -1,7 +1,9 @@
 """Tracks the replication history of this node's data set (replication/history.py), and persists it.
 
 A snapshot has its replication history in an auxiliary field. Those of other servers have only a replication ID and
-offset. AOF         The append-only file stays as Redis writes it. The sidecar record ``<appendfilename>.origin`` beside
+offset.
+
+The append-only file stays as Redis writes it. The sidecar record ``<appendfilename>.origin`` beside
 it names the replication history of the file at some size. The cron renews the record, and a shutdown leaves an exact
 one. After a crash, the file's further bytes tell about how much further the stream has gone.
 
@@ -50,7 +52,7 @@ class HistoryTracker:
         self._lacks_record = False
         self._recorded: tuple[object, ...] = ()
         self._base: tuple[str, str] = ("", "")
-        """The name of the base of the append-only file, and its marker."""
+        """The name of the base of the append-only file, and its fingerprint."""
 
     @property
     def version(self) -> tuple[int, int]:
@@ -113,7 +115,7 @@ class HistoryTracker:
         if fingerprint == self._recorded or not (repl_history := str(self.present())):
             return
         with contextlib.suppress(OSError):
-            text = f"{self._base_mark()} {self._aof_bytes()} {repl_history}".encode()
+            text = f"{self._base_fingerprint()} {self._aof_bytes()} {repl_history}".encode()
             descriptor = MACHINE.files.open(self._record_path(), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
             try:
                 MACHINE.files.pwrite(descriptor, b"%08x %b\n" % (zlib.crc32(text), text), 0)
@@ -129,7 +131,7 @@ class HistoryTracker:
             with MACHINE.files.open_file(self._record_path(), "rb") as file:
                 checksum, _, text = file.read(_RECORD_BYTES_MAX).partition(b"\n")[0].partition(b" ")
             mark, size, words = text.decode("latin-1").split(" ", 2)
-            if checksum != b"%08x" % zlib.crc32(text) or mark != self._base_mark():
+            if checksum != b"%08x" % zlib.crc32(text) or mark != self._base_fingerprint():
                 return ReplicationHistory()
             return after_growth(parse_history(words), self._aof_bytes() - int(size))
         except (OSError, ValueError):
@@ -142,7 +144,7 @@ class HistoryTracker:
     def _record_path(self) -> str:
         return self._server.aof.directory.path(self._server.settings.appendfilename + RECORD_SUFFIX)
 
-    def _base_mark(self) -> str:
+    def _base_fingerprint(self) -> str:
         """Return a fingerprint that changes with the base file, also if an operator replaces it. Raises OSError."""
         directory = self._server.aof.directory
         base = directory.manifest.base

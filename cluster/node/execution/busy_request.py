@@ -35,7 +35,7 @@ class BusyRequest:
             transaction is not None
             and (
                 bool(server.keyspace.effects)
-                or any(row.is_may_replicate and not row.runs_script for row, _argv in transaction.queue)
+                or any(cmd.is_may_replicate and not cmd.runs_script for cmd, _argv in transaction.queue)
             )
         )
         self._deferred: list[Callable[[], None]] = []

@@ -62,15 +62,15 @@ def _is_assumed_here(key: bytes) -> bool:
     return True
 
 
-def _allows_protected(settings: Settings, client: Client, row: Command) -> bool:
+def _allows_protected(settings: Settings, client: Client, cmd: Command) -> bool:
     """Return whether enable-debug-command or enable-module-command allows a command to this client."""
-    allowed = settings.enable_debug_command if row.name == b"debug" else settings.enable_module_command
+    allowed = settings.enable_debug_command if cmd.name == b"debug" else settings.enable_module_command
     return allowed == "yes" or (allowed == "local" and client.is_local())
 
 
-def _protected_text(row: Command) -> bytes:
+def _protected_text(cmd: Command) -> bytes:
     """Return the error that refuses a protected command."""
-    name = row.name.partition(b"|")[0]
+    name = cmd.name.partition(b"|")[0]
     return (
         b'ERR %b command not allowed. If the enable-%b-command option is set to "local", you can run it from a '
         b"local connection, otherwise you need to set this option in the configuration file, and then restart the "
@@ -85,33 +85,33 @@ class CommandChecks:
         self._server: Final = server
         self._conditions: Final = server.conditions
         self._slots: Final = slots
-        self._rows: Final = server.commands.by_spelling
-        self._subrows: Final = {
-            row: {word: each for name, each in row.subcommands.items() for word in (name, name.upper())}
-            for row in server.commands.by_name.values()
-            if row.subcommands is not None
+        self._commands: Final = server.commands.by_spelling
+        self._subcommands: Final = {
+            cmd: {word: each for name, each in cmd.subcommands.items() for word in (name, name.upper())}
+            for cmd in server.commands.by_name.values()
+            if cmd.subcommands is not None
         }
         self._feed = server.replication.feed
         self._disk_error_logged_ms = -DISK_ERROR_LOG_INTERVAL_MS
 
     def look_up(self, client: Client, argv: list[bytes]) -> Command | None:
         """Return the command table entry for a request, or None if the client was disconnected. Raises CommandError."""
-        row = self._rows.get(argv[0])
-        if row is not None and row.subcommands is not None and len(argv) > 1:
-            row = self._subrows[row].get(argv[1])
-        if row is None:
-            row = self._find(client, argv)
-            if row is None:
+        cmd = self._commands.get(argv[0])
+        if cmd is not None and cmd.subcommands is not None and len(argv) > 1:
+            cmd = self._subcommands[cmd].get(argv[1])
+        if cmd is None:
+            cmd = self._find(client, argv)
+            if cmd is None:
                 return None
-        client.last_command = row.name
-        if not row.accepts(len(argv)) or row.handler is None:
-            row.rejected_calls += 1
-            raise errors.wrong_arity(row.record[0].encode())
-        if row.flags & Flag.PROTECTED and not _allows_protected(self._server.settings, client, row):
-            raise self._rejected(row, _protected_text(row))
-        return row
+        client.last_command = cmd.name
+        if not cmd.accepts(len(argv)) or cmd.handler is None:
+            cmd.rejected_calls += 1
+            raise errors.wrong_arity(cmd.record[0].encode())
+        if cmd.flags & Flag.PROTECTED and not _allows_protected(self._server.settings, client, cmd):
+            raise self._rejected(cmd, _protected_text(cmd))
+        return cmd
 
-    def admit(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+    def admit(self, client: Client, cmd: Command, argv: list[bytes]) -> bool:
         """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request.
 
         The result is False too if a check has disconnected the client. This is the hot path, so all phases are inlined
@@ -122,39 +122,39 @@ class CommandChecks:
         transaction = client.transaction
 
         # 1. Flags. A script counts with its declared flags and EXEC with its queue, so that each is checked as a whole.
-        flags = self._flags_of(row, argv) if row.runs_script else row.flags
-        if row.is_exec and transaction is not None:
-            for queued_row, queued_argv in transaction.queue:
-                flags |= self._flags_of(queued_row, queued_argv) & _OF_ANY_QUEUED
+        flags = self._flags_of(cmd, argv) if cmd.runs_script else cmd.flags
+        if cmd.is_exec and transaction is not None:
+            for queued_cmd, queued_argv in transaction.queue:
+                flags |= self._flags_of(queued_cmd, queued_argv) & _OF_ANY_QUEUED
         is_write = flags & Flag.WRITE != 0
 
         # 2. Permissions. They come first, so that a client without them is told nothing about the node, and evicts no
         # key. A node that lags behind the shared records would check against outdated users, so the request waits
         # before that.
-        if not conditions.is_ordinary and server.sharing is not None and server.sharing.holds(client, row, argv):
+        if not conditions.is_ordinary and server.sharing is not None and server.sharing.holds(client, cmd, argv):
             return self._postpone(client, argv)
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
-            return self._admit_anonymous(client, row, argv)
+            return self._admit_anonymous(client, cmd, argv)
         if transaction is not None and flags & Flag.NO_MULTI:
-            raise self._rejected(row, server.settings.compat_mode.not_in_transaction.replace(b"{name}", row.name))
+            raise self._rejected(cmd, server.settings.compat_mode.not_in_transaction.replace(b"{name}", cmd.name))
         if not client.user.is_unrestricted:
-            self._check_permission(client, row, argv)
+            self._check_permission(client, cmd, argv)
 
         # 3. Routing. A request for another node is redirected whatever the state of this one: a replica answers MOVED,
         # not READONLY. The wait for an atomic slot migration comes first, because its ownership transfer decides which
         # node serves the slot.
-        if not conditions.is_ordinary and self._waits_for_atomic_migration(client, row, argv):
+        if not conditions.is_ordinary and self._waits_for_atomic_migration(client, cmd, argv):
             return self._postpone(client, argv)
         # A replica runs all that its master sends, for any slot.
-        if (row.has_keys or row.is_exec) and server.cluster is not None and not client.is_master_link:
-            if not self._slots.serves(client, row, argv, is_write):
+        if (cmd.has_keys or cmd.is_exec) and server.cluster is not None and not client.is_master_link:
+            if not self._slots.serves(client, cmd, argv, is_write):
                 if not client.is_plain:
-                    self._redirect(client, row, argv, is_write=is_write)
+                    self._redirect(client, cmd, argv, is_write=is_write)
                 elif not self._serves_plain(client):
                     return False
         # Without cluster mode, CLIENT CAPA redirect takes the place of routing.
         if client.follows_redirects and (is_write or (flags & Flag.READONLY and not client.readonly)):
-            if not self._check_role(client, row):
+            if not self._check_role(client, cmd):
                 return self._postpone(client, argv)
 
         # 4. Memory. Clients are evicted before keys, because their buffers may be all that exceeds the limit.
@@ -162,7 +162,7 @@ class CommandChecks:
         if server.client_limit.limit_bytes:
             server.client_limit.check(client)
         if conditions.limits_memory:
-            server.memory_limit.check(client, row, flags)
+            server.memory_limit.check(client, cmd, flags)
         if server.keyspace.observed and server.tracking.clients:
             server.tracking.send_pending()  # For evicted keys: before a reply with their new values.
             server.tracking.limit()
@@ -171,84 +171,84 @@ class CommandChecks:
         # A fault of DEBUG FAULT comes last: it hits only a request that would have run.
         is_subscriber = client.subscriptions is not None and client.is_subscriber()
         if not conditions.is_ordinary or is_subscriber or client.replica is not None:
-            self._check_state(client, row, flags)
-            if self._is_paused(client, row, argv, flags):
+            self._check_state(client, cmd, flags)
+            if self._is_paused(client, cmd, argv, flags):
                 return self._postpone(client, argv)
             if conditions.has_faults and client.replica is None and not client.is_master_link:
-                if server.faults.must_wait(client, row, argv, is_write=is_write):
+                if server.faults.must_wait(client, cmd, argv, is_write=is_write):
                     return False
         elif is_write and (conditions.is_read_only or conditions.min_replicas > self._feed.good_replicas):
-            self._check_replication(client, row)  # The only part of _check_state that is_ordinary does not rule out.
+            self._check_replication(client, cmd)  # The only part of _check_state that is_ordinary does not rule out.
 
         # 6. Durable shards. Redis has no such checks, so they come after all of its own, whose errors stay the same.
         # With shows_data, the end of the event-loop iteration holds the reply back until a majority has confirmed the
         # data.
-        if row.uses_data and not conditions.refuses_data:
+        if cmd.uses_data and not conditions.refuses_data:
             client.shows_data = True
-        elif row.uses_data and not self._may_use_data(client, row):
+        elif cmd.uses_data and not self._may_use_data(client, cmd):
             return not client.close_after_reply and self._postpone(client, argv)
         # A change of mode or slots is last, because it may ask the other members. In a transaction, EXEC does that.
-        if server.mode_changes is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
+        if server.mode_changes is not None and (cmd.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
-                return server.mode_changes.admit_mode_change(client, row, argv) or self._postpone(client, argv)
+                return server.mode_changes.admit_mode_change(client, cmd, argv) or self._postpone(client, argv)
             except CommandError as refusal:
-                raise self._rejected(row, refusal.message) from None
+                raise self._rejected(cmd, refusal.message) from None
         return True
 
-    def _admit_anonymous(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+    def _admit_anonymous(self, client: Client, cmd: Command, argv: list[bytes]) -> bool:
         """Refuse an unauthenticated client, unless it may use the plain port as a Sentinel."""
         plain = self._server.plain if client.is_plain else None
-        refusal = errors.NOAUTH if plain is None else plain.sentinel.refusal_for_anonymous(client, row, argv)
+        refusal = errors.NOAUTH if plain is None else plain.sentinel.refusal_for_anonymous(client, cmd, argv)
         if refusal is not None:
-            raise self._rejected(row, refusal)
-        self._check_state(client, row, row.flags)
+            raise self._rejected(cmd, refusal)
+        self._check_state(client, cmd, cmd.flags)
         return True
 
-    def _check_state(self, client: Client, row: Command, flags: int) -> None:
+    def _check_state(self, client: Client, cmd: Command, flags: int) -> None:
         """Refuse a request that the state of the server or the kind of the client does not allow."""
         server = self._server
         is_write = bool(flags & Flag.WRITE)
-        if is_write or row.name == b"ping":
-            self._check_disk(client, row)
+        if is_write or cmd.name == b"ping":
+            self._check_disk(client, cmd)
         if is_write:
-            self._check_replication(client, row)
-        if client.is_subscriber() and not row.is_allowed_when_subscribed:
+            self._check_replication(client, cmd)
+        if client.is_subscriber() and not cmd.is_allowed_when_subscribed:
             raise self._rejected(
-                row,
+                cmd,
                 b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in "
-                b"this context" % row.name,
+                b"this context" % cmd.name,
             )
         if not server.replication.state.serves_fresh_data and not server.settings.replica_serve_stale_data:
-            if not self._all_have(client, row, flags, Flag.STALE):
-                raise self._rejected(row, errors.MASTERDOWN)
+            if not self._all_have(client, cmd, flags, Flag.STALE):
+                raise self._rejected(cmd, errors.MASTERDOWN)
         if server.loader.is_loading:
-            if not self._all_have(client, row, flags, Flag.LOADING):
-                raise self._rejected(row, errors.LOADING)
+            if not self._all_have(client, cmd, flags, Flag.LOADING):
+                raise self._rejected(cmd, errors.LOADING)
         elif server.loader.progress is not None:  # A full sync loads a second data set while the first is served.
             if flags & Flag.NO_ASYNC_LOADING:
-                raise self._rejected(row, errors.LOADING)
+                raise self._rejected(cmd, errors.LOADING)
         if server.scripting.is_busy and not flags & Flag.ALLOW_BUSY:
-            raise self._rejected(row, server.scripting.busy_text())
-        if client.replica is not None and not row.is_exec and flags & (_MAY_REPLICATE | Flag.READONLY):
-            raise self._rejected(row, b"ERR Replica can't interact with the keyspace")
+            raise self._rejected(cmd, server.scripting.busy_text())
+        if client.replica is not None and not cmd.is_exec and flags & (_MAY_REPLICATE | Flag.READONLY):
+            raise self._rejected(cmd, b"ERR Replica can't interact with the keyspace")
 
-    def _check_replication(self, client: Client, row: Command) -> None:
+    def _check_replication(self, client: Client, cmd: Command) -> None:
         """Refuse a client's write if this master has too few replicas, or if this replica is read-only."""
         if client.is_master_link:
             return
         if not self._feed.enough_good_replicas():
-            raise self._rejected(row, errors.NOREPLICAS)
+            raise self._rejected(cmd, errors.NOREPLICAS)
         if self._server.replication.state.is_replica and self._server.settings.replica_read_only:
-            raise self._rejected(row, errors.READONLY)
+            raise self._rejected(cmd, errors.READONLY)
 
-    def _all_have(self, client: Client, row: Command, flags: int, wanted: int) -> bool:
+    def _all_have(self, client: Client, cmd: Command, flags: int, wanted: int) -> bool:
         """Return whether a request has a flag. For EXEC, each queued command must have it too."""
-        if row.is_exec and client.transaction is not None:
-            for queued_row, queued_argv in client.transaction.queue:
-                flags &= self._flags_of(queued_row, queued_argv)
+        if cmd.is_exec and client.transaction is not None:
+            for queued_cmd, queued_argv in client.transaction.queue:
+                flags &= self._flags_of(queued_cmd, queued_argv)
         return bool(flags & wanted)
 
-    def _is_paused(self, client: Client, row: Command, argv: list[bytes], flags: int) -> bool:
+    def _is_paused(self, client: Client, cmd: Command, argv: list[bytes], flags: int) -> bool:
         """Return whether a request must wait for the end of a pause or of a MIGRATE."""
         pauses = self._server.pauses
         may_replicate = bool(flags & _MAY_REPLICATE)
@@ -256,11 +256,11 @@ class CommandChecks:
             return False
         return (
             pauses.holds(may_replicate=may_replicate)
-            or (may_replicate and pauses.holds_slots and self._waits_for_migrate(client, row, argv))
-            or (row.name == b"cluster|setslot" and pauses.holds_stream())  # It would lengthen the stream.
+            or (may_replicate and pauses.holds_slots and self._waits_for_migrate(client, cmd, argv))
+            or (cmd.name == b"cluster|setslot" and pauses.holds_stream())  # It would lengthen the stream.
         )
 
-    def _waits_for_atomic_migration(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+    def _waits_for_atomic_migration(self, client: Client, cmd: Command, argv: list[bytes]) -> bool:
         """Return whether a request must wait for a slot migration's ownership transfer.
 
         Raises CommandError after too long a wait.
@@ -270,27 +270,27 @@ class CommandChecks:
         pauses = self._server.pauses
         if not (pauses.paused_slots or pauses.closed_slots) or client.replica is not None or client.is_master_link:
             return False
-        transaction = client.transaction if row.is_exec else None
+        transaction = client.transaction if cmd.is_exec else None
         held = pauses.closed_slots
-        for one, words in transaction.queue if transaction is not None else [(row, argv)]:
+        for one, words in transaction.queue if transaction is not None else [(cmd, argv)]:
             if pauses.holds_keyless(one):
                 return True
             if one.is_write or (one.runs_script and self._flags_of(one, words) & _MAY_REPLICATE):
                 held |= pauses.paused_slots
-        slots = {key_slot(key) for key in self._keys_of(client, row, argv)}
+        slots = {key_slot(key) for key in self._keys_of(client, cmd, argv)}
         migrations = self._server.migrations
         if migrations is not None and any(migrations.refused_slots >> slot & 1 for slot in slots):
-            raise self._rejected(row, Refusal.SLOT_NOT_SERVED.value)
+            raise self._rejected(cmd, Refusal.SLOT_NOT_SERVED.value)
         return any(held >> slot & 1 for slot in slots)
 
-    def _waits_for_migrate(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+    def _waits_for_migrate(self, client: Client, cmd: Command, argv: list[bytes]) -> bool:
         """Return whether a request could change a key that a MIGRATE has sent, and is about to delete.
 
         Without cluster mode, a script can use any key. With it, script_calls.py refuses the undeclared ones.
         """
         server = self._server
-        transaction = client.transaction if row.is_exec else None
-        for one, words in transaction.queue if transaction is not None else [(row, argv)]:
+        transaction = client.transaction if cmd.is_exec else None
+        for one, words in transaction.queue if transaction is not None else [(cmd, argv)]:
             is_script = one.runs_script and self._flags_of(one, words) & _MAY_REPLICATE
             if one.is_write or is_script:
                 keys = [] if is_script and not client.sees_cluster() else keys_of(one, words)
@@ -298,11 +298,11 @@ class CommandChecks:
                     return True
         return False
 
-    def _may_use_data(self, client: Client, row: Command) -> bool:
+    def _may_use_data(self, client: Client, cmd: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""
         mode = self._server.durable
         if mode is not None and not client.is_master_link:
-            if not row.has_keys and mode.is_outside_of_shards():
+            if not cmd.has_keys and mode.is_outside_of_shards():
                 return True  # The reply must not wait: there is no majority that could confirm it.
             try:
                 if not mode.admit(client):
@@ -311,13 +311,13 @@ class CommandChecks:
                 if client.is_plain and self._server.plain is not None:
                     self._server.plain.disconnect(client)
                     return False
-                raise self._rejected(row, refusal.message) from None
+                raise self._rejected(cmd, refusal.message) from None
         client.shows_data = True
         return True
 
-    def _flags_of(self, row: Command, argv: list[bytes]) -> int:
+    def _flags_of(self, cmd: Command, argv: list[bytes]) -> int:
         """Return the flags of a command, or those of the script that it runs."""
-        return self._server.scripting.script_flags(row, argv) if row.runs_script else row.flags
+        return self._server.scripting.script_flags(cmd, argv) if cmd.runs_script else cmd.flags
 
     def _find(self, client: Client, argv: list[bytes]) -> Command | None:
         """Continue :meth:`look_up` for an unusual spelling, a subcommand added later, or an unknown command."""
@@ -334,10 +334,10 @@ class CommandChecks:
             raise self._unknown(argv)
         if container.subcommands is None or len(argv) == 1:
             return container
-        row = container.subcommands.get(argv[1].lower())
-        if row is None:
+        cmd = container.subcommands.get(argv[1].lower())
+        if cmd is None:
             raise errors.unknown_subcommand(container.name, argv[1])
-        return row
+        return cmd
 
     @staticmethod
     def _unknown(argv: list[bytes]) -> CommandError:
@@ -350,16 +350,16 @@ class CommandChecks:
         name = errors.quoted(argv[0][:_UNKNOWN_ARGUMENTS_BYTES])
         return CommandError(b"ERR unknown command '%b', with args beginning with: %b" % (name, arguments))
 
-    def _rejected(self, row: Command, message: bytes) -> CommandError:
-        row.rejected_calls += 1
+    def _rejected(self, cmd: Command, message: bytes) -> CommandError:
+        cmd.rejected_calls += 1
         return CommandError(reworded(message, self._server.settings))
 
-    def _check_permission(self, client: Client, row: Command, argv: list[bytes]) -> None:
+    def _check_permission(self, client: Client, cmd: Command, argv: list[bytes]) -> None:
         """Refuse and log a command that the ACL denies the client's user, with these keys and channels."""
-        denial = self._server.acl.check(client.user, row, argv, client.db.index)
+        denial = self._server.acl.check(client.user, cmd, argv, client.db.index)
         if denial is not None:
             self._server.access.note_denial(client, denial.reason, denial.subject(argv))
-            raise self._rejected(row, denial.reply_text())
+            raise self._rejected(cmd, denial.reply_text())
 
     def _serves_plain(self, client: Client) -> bool:
         """Return whether a client of the plain port may use keys of any slots. If not, its connection closes."""
@@ -370,7 +370,7 @@ class CommandChecks:
         plain.disconnect(client)
         return False
 
-    def _redirect(self, client: Client, row: Command, argv: list[bytes], *, is_write: bool) -> None:
+    def _redirect(self, client: Client, cmd: Command, argv: list[bytes], *, is_write: bool) -> None:
         """Refuse requests for keys that another node serves.
 
         ``is_write`` is True if anything that the request runs may write: the command, its script, or the transaction.
@@ -378,49 +378,49 @@ class CommandChecks:
         server = self._server
         cluster = server.cluster
         assert cluster is not None
-        is_exec = row.is_exec
-        keys = self._keys_of(client, row, argv)
+        is_exec = cmd.is_exec
+        keys = self._keys_of(client, cmd, argv)
         database = client.db
         request = Request(
             keys=keys,
             is_write=is_write and not is_exec,
             queues_write=is_write and is_exec,
-            is_asking=client.asking or bool(row.flags & Flag.ASKING),
+            is_asking=client.asking or bool(cmd.flags & Flag.ASKING),
             is_readonly_session=reads_from_replica(client, keys[0]),
-            is_migrate=row.name == b"migrate",
-            is_shard_pubsub=row.is_shard_pubsub or (is_exec and self._queues_shard_pubsub(client)),
+            is_migrate=cmd.name == b"migrate",
+            is_shard_pubsub=cmd.is_shard_pubsub or (is_exec and self._queues_shard_pubsub(client)),
         )
         policy = routing_policy(server.settings)
         if len(server.keyspace.databases) == 1:
             outcome = route(cluster, request, database.contains, policy)
         elif client.transaction is None:
-            outcome = route_in_databases(cluster, request, policy, database, [(row, argv)])
+            outcome = route_in_databases(cluster, request, policy, database, [(cmd, argv)])
         elif is_exec:
             outcome = route_in_databases(cluster, request, policy, database, client.transaction.queue)
         else:  # The queue may have a SELECT, so EXEC looks for the keys.
             outcome = route(cluster, request, _is_assumed_here, policy)
         if outcome is Serve.HERE:
             return
-        if isinstance(outcome, Ask) and not self._may_use_data(client, row):  # ASK shows that a key is missing here.
-            raise self._rejected(row, errors.TRYAGAIN)
+        if isinstance(outcome, Ask) and not self._may_use_data(client, cmd):  # ASK shows that a key is missing here.
+            raise self._rejected(cmd, errors.TRYAGAIN)
         if is_exec:
             discard_transaction(client)
-        row.rejected_calls += 1
+        cmd.rejected_calls += 1
         raise Redirected(redirection_text(client, outcome))
 
-    def _check_role(self, client: Client, row: Command) -> bool:
+    def _check_role(self, client: Client, cmd: Command) -> bool:
         """Redirect a client with CLIENT CAPA redirect to the master. Return False if the request must wait."""
         redirection = self._server.sessions.redirection(client)
         if redirection is None:
             return True
         if self._server.replication.state.failover is FailoverState.IN_PROGRESS:
             return False  # The successor is still a replica, and would send the client back.
-        if row.is_exec:
+        if cmd.is_exec:
             discard_transaction(client)
-        row.rejected_calls += 1
+        cmd.rejected_calls += 1
         raise Redirected(redirection)
 
-    def _check_disk(self, client: Client, row: Command) -> None:
+    def _check_disk(self, client: Client, cmd: Command) -> None:
         """Refuse writes and PING while the node cannot write to disk."""
         server = self._server
         error_text = disk_error(server)
@@ -429,7 +429,7 @@ class CommandChecks:
         if not client.is_master_link:
             raise CommandError(reworded(error_text, server.settings))
         goes_on = server.settings.replica_ignore_disk_write_errors or server.shard.outlives_disk_errors()
-        if not goes_on and row.name != b"ping":
+        if not goes_on and cmd.name != b"ping":
             panic(server.log, "Replica was unable to write command to disk.")
         now_ms = server.event_loop.now_ms
         if now_ms - self._disk_error_logged_ms > DISK_ERROR_LOG_INTERVAL_MS:
@@ -437,15 +437,15 @@ class CommandChecks:
             server.log.warning("Replica is applying a command even though it is unable to write to disk.")
 
     @staticmethod
-    def _keys_of(client: Client, row: Command, argv: list[bytes]) -> list[bytes]:
+    def _keys_of(client: Client, cmd: Command, argv: list[bytes]) -> list[bytes]:
         """Return the keys of a request. Those of EXEC are the keys of its queue."""
-        transaction = client.transaction if row.is_exec else None
-        queue = transaction.queue if transaction is not None else [(row, argv)]
-        return [key for queued_row, queued_argv in queue for key in keys_of(queued_row, queued_argv)]
+        transaction = client.transaction if cmd.is_exec else None
+        queue = transaction.queue if transaction is not None else [(cmd, argv)]
+        return [key for queued_cmd, queued_argv in queue for key in keys_of(queued_cmd, queued_argv)]
 
     def _queues_shard_pubsub(self, client: Client) -> bool:
         transaction = client.transaction
-        return transaction is not None and any(row.is_shard_pubsub for row, _argv in transaction.queue)
+        return transaction is not None and any(cmd.is_shard_pubsub for cmd, _argv in transaction.queue)
 
     def _postpone(self, client: Client, argv: list[bytes]) -> bool:
         """Block a client until the pause ends, with this request at the front of its queue. Return False."""

@@ -36,13 +36,13 @@ if TYPE_CHECKING:
 _BEHIND_LOGIN_BYTES_MAX: Final = 1 << 20
 """The input that an unauthenticated client may buffer while its AUTH is deferred."""
 _ALL: Final = 1 << 60
-TOGETHER_MAX: Final = 1024
+PIPELINE_MAX: Final = 1024
 """The maximum number of queued requests that run as one pipeline.
 
 A blocked client can pile up millions of requests. Copying them all would use up every time slice.
 """
-PIECE_BYTES: Final = 64 * 1024
-"""The input that a blocked client has piled up is parsed in pieces of this size. That input can reach a gigabyte."""
+CHUNK_BYTES: Final = 64 * 1024
+"""The input that a blocked client has piled up is parsed in chunks of this size. That input can reach a gigabyte."""
 
 
 def _next_unless_blocked(client: Client) -> list[bytes] | None:
@@ -177,7 +177,7 @@ class Dispatcher:
                 # handlers.py does not time refused requests, such as those with MOVED.
                 if self._time_slices.is_used_up():
                     self._time_slices.is_over = True
-                if not self._queue_piece(client):
+                if not self._queue_chunk(client):
                     break
             if self._time_slices.is_over:
                 self._server.run_queue.add(client)
@@ -190,14 +190,14 @@ class Dispatcher:
         if client.out:
             self._server.reactor.output.schedule_write(client)
 
-    def _queue_piece(self, client: Client) -> bool:
-        """Parse the next piece of a long input into the client's queue. Return whether that gave any request.
+    def _queue_chunk(self, client: Client) -> bool:
+        """Parse the next chunk of a long input into the client's queue. Return whether that gave any request.
 
-        ``receive`` parses the last piece, and all input before a login. It also parses all input during DEBUG FAULT
-        DELAY, which would otherwise delay each piece again.
+        ``receive`` parses the last chunk, and all input before a login. It also parses all input during DEBUG FAULT
+        DELAY, which would otherwise delay each chunk again.
         """
         parser = client.parser
-        rest_bytes = parser.buffered_bytes - PIECE_BYTES
+        rest_bytes = parser.buffered_bytes - CHUNK_BYTES
         if rest_bytes <= 0 or not client.authenticated or self._server.faults.delay_ms:
             return False
         whole_bytes = parser.buffered_bytes + parser.argument_bytes
@@ -210,7 +210,7 @@ class Dispatcher:
     def _run_together(self, client: Client) -> None:
         """Run the first queued requests as a pipeline. Those that do not run return to the front of the queue."""
         behind = client.queued
-        requests = [behind.popleft() for _ in range(min(len(behind), TOGETHER_MAX))]
+        requests = [behind.popleft() for _ in range(min(len(behind), PIPELINE_MAX))]
         client.queued = deque()  # A request that blocks the client queues the rest of ``requests``.
         try:
             taken = self.run_requests(client, requests, None, 1)
@@ -240,21 +240,21 @@ class Dispatcher:
             server.faults.record(client, argv)
         reply = None
         try:
-            row = self._checks.look_up(client, argv)
-            if self._batch_writer is not None and not (row is not None and row.uses_only_keys):
+            cmd = self._checks.look_up(client, argv)
+            if self._batch_writer is not None and not (cmd is not None and cmd.uses_only_keys):
                 self._end_batch()
-            if row is None or not self._checks.admit(client, row, argv):
+            if cmd is None or not self._checks.admit(client, cmd, argv):
                 pass  # The client was disconnected, or must wait.
-            elif client.transaction is not None and not row.is_never_queued:
+            elif client.transaction is not None and not cmd.is_never_queued:
                 if not (client.transaction.broken or client.watch_broken):  # A broken one never runs: save the memory.
-                    client.transaction.queue.append((row, argv))
+                    client.transaction.queue.append((cmd, argv))
                 reply = QUEUED
             else:
                 client.defers_messages = self.replies_first
                 if self._conditions.counts_slot_usage:
-                    reply = server.slot_usage.run(client, row, argv)
+                    reply = server.slot_usage.run(client, cmd, argv)
                 else:
-                    reply = self.run(client, row, argv, in_series=self._conditions.is_ordinary)
+                    reply = self.run(client, cmd, argv, in_series=self._conditions.is_ordinary)
         except CommandError as refusal:
             reply = self._encode_refusal(client, refusal)
         if client.asking or client.reply_mode != ReplyMode.ON or client.replica is not None or has_faults:
@@ -310,24 +310,24 @@ class Dispatcher:
 
     # Running ------------------------------------------------------------------------------------------------
 
-    def run(self, client: Session, row: Command, argv: list[bytes], in_series: bool = False) -> bytes | None:
+    def run(self, client: Session, cmd: Command, argv: list[bytes], in_series: bool = False) -> bytes | None:
         """Run a command that passed the checks, and collect its effects. Return the encoded reply or error.
 
         ``in_series`` lets the command join a series (handlers.py) and a batch. Both end with the client's requests.
         """
         dirty_before = self._keyspace.dirty
-        if (row.uses_only_keys or row.is_quick) and not (client.no_touch or client.is_import_source):
-            reply = self._handlers.call(client, row, argv, in_series=in_series)
+        if (cmd.uses_only_keys or cmd.is_quick) and not (client.no_touch or client.is_import_source):
+            reply = self._handlers.call(client, cmd, argv, in_series=in_series)
         else:
-            reply = self._call_with_context(client, row, argv)
+            reply = self._call_with_context(client, cmd, argv)
         if client.tracking is not None:
-            self._server.tracking.remember(client, row, argv)
+            self._server.tracking.remember(client, cmd, argv)
         if self._keyspace.collects_effects and not client.has_failed and not client.prevent_propagation:
             if client.propagated_commands is not None:
                 for effect in client.propagated_commands:
                     self._keyspace.effects.append((client.db.index, effect))
-            elif row.is_write and self._keyspace.dirty != dirty_before:
-                if in_series and row.uses_only_keys and self._depth == 0 and not self._keyspace.effects:
+            elif cmd.is_write and self._keyspace.dirty != dirty_before:
+                if in_series and cmd.uses_only_keys and self._depth == 0 and not self._keyspace.effects:
                     self._batch.append((client.db.index, argv))
                     self._batch_writer = client
                 else:
@@ -335,7 +335,7 @@ class Dispatcher:
         if self.busy_request is not None and self._depth == 0:
             self._end_busy_request(client, self.busy_request)
         if self._keyspace.effects and self._depth == 0:
-            self.end_unit(is_atomic=not row.touches_arbitrary_keys)
+            self.end_unit(is_atomic=not cmd.touches_arbitrary_keys)
             self._note_written(client)
         return reply
 
@@ -352,27 +352,27 @@ class Dispatcher:
         request.end()
         self.slots.refresh()
 
-    def _call_with_context(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
+    def _call_with_context(self, client: Session, cmd: Command, argv: list[bytes]) -> bytes | None:
         """Call a command that may run others or change the node, or one of a client with NO-TOUCH or IMPORT-SOURCE."""
         server, keyspace = self._server, self._keyspace
-        hides_use = client.no_touch and row.has_keys and row.name != b"touch"
+        hides_use = client.no_touch and cmd.has_keys and cmd.name != b"touch"
         if hides_use:
             keyspace.clock.notes_uses = False
         imports = client.is_import_source and self._depth == 0 and server.settings.import_mode
         if imports:
             self._conditions.obey_master(True)
-        if row.concerns_node and client.out:
+        if cmd.concerns_node and client.out:
             server.reactor.output.schedule_write(client)  # type: ignore[arg-type]  # The command may send or drop all output.
         self._depth += 1
         try:
-            return self._handlers.call(client, row, argv)
+            return self._handlers.call(client, cmd, argv)
         finally:
             self._depth -= 1
             if imports:
                 self._conditions.obey_master(False)
             if hides_use:
                 keyspace.clock.notes_uses = keyspace.notes_uses
-            if row.concerns_node or row.runs_script:
+            if cmd.concerns_node or cmd.runs_script:
                 self.slots.refresh()
 
     def _note_written(self, client: Session) -> None:

@@ -36,8 +36,8 @@ INTERNAL_ERROR: Final = error(b"ERR internal error, see the server's log")
 _WAITING: Final = RECLAIMER.queue
 _ABANDONED: Final = ABANDONED
 """Each write looks at both, which is faster than asking RECLAIMER."""
-_SERIES_WORDS_MAX: Final = 16
-"""A request with more words is timed by itself, because it may be slow."""
+_SERIES_ARGS_MAX: Final = 16
+"""A request with more arguments is timed by itself, because it may be slow."""
 CLOCK_AGE_NS: Final = 1_000_000
 """How long commands may run before the cached time for expiry checks is refreshed."""
 
@@ -57,45 +57,45 @@ class Handlers:
         """True if the next call of a pipeline may begin at the last reading. Other work in between resets it."""
         self.spent_ns = 0
         """The duration of the commands that ran since the time of the keyspace was set."""
-        self._series_row: Command | None = None
+        self._series_cmd: Command | None = None
         self._series_session: Session | None = None
         self._series_request: list[bytes] | None = None
         self._series_calls = 0
 
     def call(
-        self, session: Session, row: Command, argv: list[bytes], *, is_counted: bool = True, in_series: bool = False
+        self, session: Session, cmd: Command, argv: list[bytes], *, is_counted: bool = True, in_series: bool = False
     ) -> bytes | None:
         """Run a command's handler and record the call: duration, failure, slow log, MONITOR.
 
         Errors are returned encoded, with ``session.has_failed`` set. ``is_counted`` is False for commands of the AOF,
         which the statistics leave out. A caller that passes ``in_series`` calls :meth:`end_series` before other work.
         """
-        shares_time = in_series and len(argv) <= _SERIES_WORDS_MAX and not self._conditions.times_each_call
-        in_series = shares_time and row.is_quick
-        if is_counted and not (in_series and row is self._series_row):
+        shares_time = in_series and len(argv) <= _SERIES_ARGS_MAX and not self._conditions.times_each_call
+        in_series = shares_time and cmd.is_quick
+        if is_counted and not (in_series and cmd is self._series_cmd):
             if not (shares_time and self.has_just_read):
                 self._read_clock()
             self.has_just_read = False
             if self.spent_ns > CLOCK_AGE_NS:  # The duration of a series is known only now.
                 self.renew_time(session)
             if in_series:
-                self._series_row, self._series_session = row, session
+                self._series_cmd, self._series_session = cmd, session
         began_ns = self._now_ns
-        earlier_pieces = len(session.out)
+        earlier_chunks = len(session.out)
         session.begin_command()
         has_failed = True
         try:
-            reply = row.handler(session, argv)  # type: ignore[misc]
+            reply = cmd.handler(session, argv)  # type: ignore[misc]
             has_failed = False
         except CommandError as refusal:
-            reply = self.refuse(row, refusal) if is_counted else error(refusal.message)
+            reply = self.refuse(cmd, refusal) if is_counted else error(refusal.message)
         except Exception:
             reply = self.report_bug(session, argv)
         if self._keyspace.unpacked:
             self._keyspace.pack()
         session.has_failed = has_failed  # Set after the handler: EXEC runs other commands, which set it too.
         if self._conditions.large_bytes >= 0 and is_counted:
-            self._note_sizes(session, row, argv, reply, earlier_pieces)
+            self._note_sizes(session, cmd, argv, reply, earlier_chunks)
         if in_series:
             self._series_request = argv
             self._series_calls += 1
@@ -103,13 +103,13 @@ class Handlers:
             if self._series_calls & 31 == 2 and self._clock_ns() > self._time_slices.ends_ns:
                 self._time_slices.is_over = True
             return reply
-        if row.is_write and (_WAITING or _ABANDONED):
+        if cmd.is_write and (_WAITING or _ABANDONED):
             RECLAIMER.keep_pace(self._keyspace.table_bytes())
-        if row.concerns_node:
+        if cmd.concerns_node:
             self._server.event_loop.has_changes = True
         if is_counted:
             self._read_clock()
-            self._record(session, row, argv, self._now_ns - began_ns)
+            self._record(session, cmd, argv, self._now_ns - began_ns)
         self.has_just_read = shares_time
         return reply
 
@@ -122,7 +122,7 @@ class Handlers:
     def end_series(self) -> None:
         """Record the calls that are timed together, if there are any. The next call reads the clock."""
         self.has_just_read = False
-        if self._series_row is not None:
+        if self._series_cmd is not None:
             self._read_clock()
 
     def _read_clock(self) -> None:
@@ -131,19 +131,19 @@ class Handlers:
         self._now_ns = self._clock_ns()
         if self._now_ns > self._time_slices.ends_ns:
             self._time_slices.is_over = True
-        row = self._series_row
-        if row is None and not self._series_calls:
+        cmd = self._series_cmd
+        if cmd is None and not self._series_calls:
             return
         session, argv, calls = self._series_session, self._series_request, self._series_calls
-        self._series_row = self._series_session = self._series_request = None
+        self._series_cmd = self._series_session = self._series_request = None
         self._series_calls = 0
-        if row is not None and session is not None and argv is not None:
+        if cmd is not None and session is not None and argv is not None:
             elapsed_ns = self._now_ns - began_ns
-            self.count(row, elapsed_ns, calls)
+            self.count(cmd, elapsed_ns, calls)
             if elapsed_ns // calls // 1000 >= self._conditions.slow_us:
-                self._note_slow(session, row, argv, elapsed_ns // calls // 1000)
+                self._note_slow(session, cmd, argv, elapsed_ns // calls // 1000)
 
-    def _record(self, session: Session, row: Command, argv: list[bytes], elapsed_ns: int) -> None:
+    def _record(self, session: Session, cmd: Command, argv: list[bytes], elapsed_ns: int) -> None:
         """Record a call that was timed by itself."""
         server = self._server
         blocked = session.blocked
@@ -154,26 +154,26 @@ class Handlers:
             and blocked.kind in CLIENT_UNBLOCK_KINDS
             and server.settings.compat_mode.counts_after_wait
         ):
-            blocked.uncounted = row, elapsed_ns
+            blocked.uncounted = cmd, elapsed_ns
         else:
-            self.count(row, elapsed_ns)
+            self.count(cmd, elapsed_ns)
         # The handler may have replaced secret arguments.
         shown, session.redacted = session.redacted or argv, None
         if elapsed_ns // 1000 >= self._conditions.slow_us:
-            self._note_slow(session, row, shown, elapsed_ns // 1000)
-        if self._conditions.has_monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
+            self._note_slow(session, cmd, shown, elapsed_ns // 1000)
+        if self._conditions.has_monitors and not cmd.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
             server.monitors.feed(session, shown)  # After the handler: MONITOR shows EXEC after its commands.
 
-    def count(self, row: Command, elapsed_ns: int, calls: int = 1) -> None:
+    def count(self, cmd: Command, elapsed_ns: int, calls: int = 1) -> None:
         """Count calls and their total duration for INFO."""
         self.spent_ns += elapsed_ns
-        row.calls += calls
-        row.note_durations(elapsed_ns, calls, self._conditions.tracks_latency)
+        cmd.calls += calls
+        cmd.note_durations(elapsed_ns, calls, self._conditions.tracks_latency)
         self._server.statistics.commands += calls
 
-    def refuse(self, row: Command, refusal: CommandError) -> bytes:
+    def refuse(self, cmd: Command, refusal: CommandError) -> bytes:
         """Count a refused call, and return the encoded error."""
-        row.failed_calls += 1
+        cmd.failed_calls += 1
         self._server.statistics.count_error(refusal.message)
         return error(reworded(refusal.message, self._server.settings))
 
@@ -192,12 +192,12 @@ class Handlers:
             self._server.log.warning(line)
         return INTERNAL_ERROR
 
-    def _note_sizes(self, session: Session, row: Command, argv: list[bytes], reply: bytes | None, first: int) -> None:
+    def _note_sizes(self, session: Session, cmd: Command, argv: list[bytes], reply: bytes | None, first: int) -> None:
         """Record a large request or reply in COMMANDLOG. Without ``reply``, the output from ``first`` on counts."""
         server = self._server
         reply_bytes = sum(map(len, session.out[first:])) if reply is None else len(reply)
         size = request_bytes(argv)
-        if max(size, reply_bytes) < self._conditions.large_bytes or row.flags & Flag.SKIP_SLOWLOG:
+        if max(size, reply_bytes) < self._conditions.large_bytes or cmd.flags & Flag.SKIP_SLOWLOG:
             return
         shown = session.redacted or argv
         if size >= server.settings.commandlog_request_larger_than >= 0 and not session.is_script:
@@ -205,12 +205,12 @@ class Handlers:
         if reply_bytes >= server.settings.commandlog_reply_larger_than >= 0:
             server.large_replies.add(session, shown, reply_bytes)
 
-    def _note_slow(self, session: Session, row: Command, shown: list[bytes], elapsed_us: int) -> None:
+    def _note_slow(self, session: Session, cmd: Command, shown: list[bytes], elapsed_us: int) -> None:
         """Record a command that took long enough for LATENCY, the slow log, or both."""
         server = self._server
-        server.latency.note(b"fast-command" if row.flags & Flag.FAST else b"command", elapsed_us)
+        server.latency.note(b"fast-command" if cmd.flags & Flag.FAST else b"command", elapsed_us)
         if session.blocked is not None and server.settings.compat_mode.counts_after_wait:
             return
         threshold_us = server.settings.slowlog_log_slower_than
-        if elapsed_us >= threshold_us >= 0 and not row.flags & Flag.SKIP_SLOWLOG and not row.is_exec:
+        if elapsed_us >= threshold_us >= 0 and not cmd.flags & Flag.SKIP_SLOWLOG and not cmd.is_exec:
             server.slow_log.add(session, shown, elapsed_us)

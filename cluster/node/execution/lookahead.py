@@ -22,18 +22,18 @@ def look_ahead(requests: list[list[bytes]], first: int, table: Table) -> int:
     """Prefetch the keys for the next requests. Return the index of the request before which to call it again."""
     following: int = table.look_ahead(requests, first)
     if following - first >= FEW:
-        words, last = requests[first], requests[following - 1]
-        if len(words) > 2 and len(last) > 2 and words[1] is last[1]:  # All of them change or read one collection.
-            value = table.peek(words[1])
+        argv, last = requests[first], requests[following - 1]
+        if len(argv) > 2 and len(last) > 2 and argv[1] is last[1]:  # All of them change or read one collection.
+            value = table.peek(argv[1])
             if type(value) is HashValue:
                 _for_members(requests, first, 2, value.fields)
             elif type(value) is SetValue:
                 _for_members(requests, first, 2, value.members)
             elif type(value) is SortedSetValue:  # ZADD has a score before the member.
-                _for_members(requests, first, 3 if len(words) > 3 else 2, value.scores)
+                _for_members(requests, first, 3 if len(argv) > 3 else 2, value.scores)
     return following
 
 
-def _for_members(requests: list[list[bytes]], first: int, place: int, members: object) -> None:
+def _for_members(requests: list[list[bytes]], first: int, member_index: int, members: object) -> None:
     if isinstance(members, MEMBER_TABLE):
-        members.look_ahead(requests, first, place)
+        members.look_ahead(requests, first, member_index)

@@ -64,12 +64,12 @@ def _key_test(database: Database, requests: list[tuple[Command, list[bytes]]]) -
     """
     databases = database.keyspace.databases
     homes: list[Database] = []
-    for row, argv in requests:
-        if row.name == b"select" and (index := parse_int64(argv[1])) is not None and 0 <= index < len(databases):
+    for cmd, argv in requests:
+        if cmd.name == b"select" and (index := parse_int64(argv[1])) is not None and 0 <= index < len(databases):
             database = databases[index]
-        if row.name == b"move" or (row.name == b"copy" and _names_other_database(argv[3:], database)):
+        if cmd.name == b"move" or (cmd.name == b"copy" and _names_other_database(argv[3:], database)):
             return None
-        homes += [database] * len(keys_of(row, argv))
+        homes += [database] * len(keys_of(cmd, argv))
     remaining = iter(homes)
     return lambda key: next(remaining).contains(key)
 

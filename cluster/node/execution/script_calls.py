@@ -50,7 +50,7 @@ class ScriptRun:
         self.slot: int | None = None
         """The slot of the declared keys, or else of the first key used; None before any key is known."""
         self.began_ms = clock.monotonic_ms()
-        self.told_unix_us = 0
+        self.frozen_unix_us = 0
         """The first reply of TIME, in the compatibility modes that repeat it; else 0."""
         self.targets = TO_ALL
         self.has_written = False
@@ -102,152 +102,152 @@ class ScriptCalls:
         if run is None or session is None:
             raise ScriptFailure(NOT_RUNNING)
         server = self._server
-        row = self._admit(run, session, argv)
+        cmd = self._admit(run, session, argv)
         keyspace = server.keyspace
         dirty_before = keyspace.dirty
-        reply = server.handlers.call(session, row, argv)
+        reply = server.handlers.call(session, cmd, argv)
         run.caller.commands_run += 1
-        if run.caller.tracking is not None and row.flags & Flag.READONLY:
-            self._remember_keys(run, row, argv)
+        if run.caller.tracking is not None and cmd.flags & Flag.READONLY:
+            self._remember_keys(run, cmd, argv)
         if session.has_failed:
             assert reply is not None
             raise failure_of(reply)
         if keyspace.collects_effects and not session.prevent_propagation:
             if keyspace.dirty != dirty_before or session.propagated_commands is not None:
-                self._collect(run, session, row, argv)
+                self._collect(run, session, cmd, argv)
         if reply is None:
             raise ScriptFailure(b"ERR This Redis command is not allowed from script")
         return reply
 
     def _admit(self, run: ScriptRun, session: Session, argv: list[bytes]) -> Command:
-        """Return the command's row if the script may run the command now. Raises ScriptFailure."""
+        """Return the command table entry if the script may run the command now. Raises ScriptFailure."""
         server = self._server
-        row = server.commands.resolve(argv)
-        if row is None:
+        cmd = server.commands.resolve(argv)
+        if cmd is None:
             if (
                 server.settings.compat_mode.scripts_name_unknown_subcommand
                 and server.commands.find(argv[0]) is not None
             ):
                 raise self._refused(None, errors.unknown_subcommand(argv[0], argv[1]).message)
             raise self._refused(None, b"ERR Unknown Redis command called from script")
-        if not row.accepts(len(argv)) or row.handler is None:
-            raise self._refused(row, b"ERR Wrong number of args calling Redis command from script")
-        if row.flags & Flag.NOSCRIPT and not self.allows_all_commands:
-            raise self._refused(row, b"ERR This Redis command is not allowed from script")
-        if not row.flags & Flag.STALE and is_stale(server):
-            raise self._refused(row, b"ERR Can not execute the command on a stale replica")
+        if not cmd.accepts(len(argv)) or cmd.handler is None:
+            raise self._refused(cmd, b"ERR Wrong number of args calling Redis command from script")
+        if cmd.flags & Flag.NOSCRIPT and not self.allows_all_commands:
+            raise self._refused(cmd, b"ERR This Redis command is not allowed from script")
+        if not cmd.flags & Flag.STALE and is_stale(server):
+            raise self._refused(cmd, b"ERR Can not execute the command on a stale replica")
         user = run.caller.user
-        denial = None if user.is_unrestricted else server.acl.check(user, row, argv, session.db.index)
+        denial = None if user.is_unrestricted else server.acl.check(user, cmd, argv, session.db.index)
         if denial is not None:
             server.access.note_denial(run.caller, denial.reason, denial.subject(argv), context="lua")
-            raise self._refused(row, b"ERR " + denial.script_text())
-        if row.is_may_replicate:
+            raise self._refused(cmd, b"ERR " + denial.script_text())
+        if cmd.is_may_replicate:
             if run.is_read_only:
-                raise self._refused(row, b"ERR Write commands are not allowed from read-only scripts.")
-            if server.pauses.paused_slots and self._writes_paused_slot(row, argv):
-                raise self._refused(row, _NOT_LOCAL)
-            if row.is_write and not run.has_written:
-                self._check_first_write(run, row)
+                raise self._refused(cmd, b"ERR Write commands are not allowed from read-only scripts.")
+            if server.pauses.paused_slots and self._writes_paused_slot(cmd, argv):
+                raise self._refused(cmd, _NOT_LOCAL)
+            if cmd.is_write and not run.has_written:
+                self._check_first_write(run, cmd)
         cluster = server.cluster
-        if cluster is not None and row.has_keys:
-            self._check_keys(cluster, run, session, row, argv)
-        return row
+        if cluster is not None and cmd.has_keys:
+            self._check_keys(cluster, run, session, cmd, argv)
+        return cmd
 
-    def _refused(self, row: Command | None, message: bytes) -> ScriptFailure:
-        if row is not None:
-            row.rejected_calls += 1
+    def _refused(self, cmd: Command | None, message: bytes) -> ScriptFailure:
+        if cmd is not None:
+            cmd.rejected_calls += 1
         self._server.statistics.count_error(message)
         return ScriptFailure(message, is_counted=True)
 
-    def _writes_paused_slot(self, row: Command, argv: list[bytes]) -> bool:
+    def _writes_paused_slot(self, cmd: Command, argv: list[bytes]) -> bool:
         """Return whether a command writes to a slot that an atomic slot migration is about to give away.
 
         A script cannot wait.
         """
         pauses = self._server.pauses
-        if pauses.holds_keyless(row):
+        if pauses.holds_keyless(cmd):
             return True
-        return row.is_write and any(pauses.paused_slots >> key_slot(key) & 1 for key in keys_of(row, argv))
+        return cmd.is_write and any(pauses.paused_slots >> key_slot(key) & 1 for key in keys_of(cmd, argv))
 
-    def _check_first_write(self, run: ScriptRun, row: Command) -> None:
+    def _check_first_write(self, run: ScriptRun, cmd: Command) -> None:
         """Refuse the script's first write if the node accepts none. Raises ScriptFailure."""
         server = self._server
         obeys = run.caller.is_master_link
         busy = server.dispatcher.busy_request
         if busy is not None and busy.refuses_first_write() and not obeys:
             busy.note_refusal()
-            raise self._refused(row, _FAILOVER_BEGAN)
+            raise self._refused(cmd, _FAILOVER_BEGAN)
         if may_refuse_writes(server):
             if server.conditions.is_read_only and not obeys:
-                raise self._refused(row, errors.READONLY)
+                raise self._refused(cmd, errors.READONLY)
             if (problem := disk_error(server)) is not None:
-                raise self._refused(row, problem)
+                raise self._refused(cmd, problem)
             if not server.replication.feed.enough_good_replicas():
-                raise self._refused(row, errors.NOREPLICAS)
-        if server.conditions.limits_memory and row.flags & Flag.DENYOOM and not run.allows_oom and not obeys:
+                raise self._refused(cmd, errors.NOREPLICAS)
+        if server.conditions.limits_memory and cmd.flags & Flag.DENYOOM and not run.allows_oom and not obeys:
             if server.memory_limit.is_out_of_memory:
-                raise self._refused(row, errors.OOM)
+                raise self._refused(cmd, errors.OOM)
         run.has_written = True
         if busy is not None:
             busy.note_write()
 
     def _check_keys(
-        self, cluster: ClusterState, run: ScriptRun, session: Session, row: Command, argv: list[bytes]
+        self, cluster: ClusterState, run: ScriptRun, session: Session, cmd: Command, argv: list[bytes]
     ) -> None:
         """Refuse keys that other nodes serve, and keys of a second slot unless the script allows them."""
         server = self._server
-        slot = slot_of(row, argv)
+        slot = slot_of(cmd, argv)
         if slot == NO_SLOT or run.caller.is_master_link:
             return
         slots = server.dispatcher.slots
         slots.refresh()  # The cluster bus runs while a script is busy.
         if slot < 0 or not slots.served[slot]:
-            self._route(cluster, run, session, row, argv)
-            slot = key_slot(keys_of(row, argv)[0])  # MIGRATE may have keys of several slots.
+            self._route(cluster, run, session, cmd, argv)
+            slot = key_slot(keys_of(cmd, argv)[0])  # MIGRATE may have keys of several slots.
         # An undeclared key may be one that MIGRATE has sent, and would delete after this write.
-        if row.is_write and server.pauses.holds_slots and server.pauses.holds_write_to({slot}):
-            raise self._refused(row, _NOT_LOCAL)
+        if cmd.is_write and server.pauses.holds_slots and server.pauses.holds_write_to({slot}):
+            raise self._refused(cmd, _NOT_LOCAL)
         if not run.allows_cross_slot:
             if run.slot is None:
                 run.slot = slot
             elif run.slot != slot:
-                raise self._refused(row, b"ERR Script attempted to access keys that do not hash to the same slot")
+                raise self._refused(cmd, b"ERR Script attempted to access keys that do not hash to the same slot")
 
-    def _route(self, cluster: ClusterState, run: ScriptRun, session: Session, row: Command, argv: list[bytes]) -> None:
+    def _route(self, cluster: ClusterState, run: ScriptRun, session: Session, cmd: Command, argv: list[bytes]) -> None:
         """Refuse keys that this node may not use now. Raises ScriptFailure."""
         server = self._server
         if session.is_plain and server.plain is not None:
             refusal = server.plain.refusal()
             if refusal is not None or not server.plain.serves():
-                raise self._refused(row, refusal or _NO_MASTER)
+                raise self._refused(cmd, refusal or _NO_MASTER)
             return
-        caller, keys = run.caller, keys_of(row, argv)
+        caller, keys = run.caller, keys_of(cmd, argv)
         request = Request(
             keys=keys,
-            is_write=row.is_write,
-            is_asking=caller.asking or bool(row.flags & Flag.ASKING),
+            is_write=cmd.is_write,
+            is_asking=caller.asking or bool(cmd.flags & Flag.ASKING),
             is_readonly_session=reads_from_replica(caller, keys[0]),
-            is_migrate=row.name == b"migrate",
-            is_shard_pubsub=row.is_shard_pubsub,
+            is_migrate=cmd.name == b"migrate",
+            is_shard_pubsub=cmd.is_shard_pubsub,
         )
         policy = routing_policy(server.settings)
         if cluster.migrating or cluster.importing:
-            outcome = route_in_script(cluster, request, policy, session.db, (row, argv), run.keys_here)
+            outcome = route_in_script(cluster, request, policy, session.db, (cmd, argv), run.keys_here)
         else:
             outcome = route(cluster, request, session.db.contains, policy)
         if outcome is not Serve.HERE or server.pauses.closed_slots >> key_slot(keys[0]) & 1:
             raise self._refused(
-                row,
+                cmd,
                 (_IN_DETAIL if server.settings.compat_mode.scripts_explain_cluster_refusals else _WHILE_DOWN)
                 .get(outcome, _NOT_LOCAL)
-                .replace(b"{name}", row.name),
+                .replace(b"{name}", cmd.name),
             )
 
-    def _collect(self, run: ScriptRun, session: Session, row: Command, argv: list[bytes]) -> None:
+    def _collect(self, run: ScriptRun, session: Session, cmd: Command, argv: list[bytes]) -> None:
         """Add the command's effects to the script's unit."""
         effects = session.propagated_commands
         if effects is None:
-            effects = [argv] if row.is_write else []
+            effects = [argv] if cmd.is_write else []
         keyspace = self._server.keyspace
         if run.targets != TO_ALL:
             if not run.targets:
@@ -262,9 +262,9 @@ class ScriptCalls:
         self._server.tracking.remember_keys(run.caller, called, argv)
         if not self._server.settings.compat_mode.tracks_declared_keys:
             return
-        row = self._server.commands.find(run.argv[0])
-        if row is not None:
-            self._server.tracking.remember_keys(run.caller, row, run.argv)
+        cmd = self._server.commands.find(run.argv[0])
+        if cmd is not None:
+            self._server.tracking.remember_keys(run.caller, cmd, run.argv)
 
 
 _NOT_LOCAL: Final = b"ERR Script attempted to access a non local key in a cluster node"

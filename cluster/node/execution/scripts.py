@@ -193,9 +193,9 @@ class Scripting:
 
     # Questions of the checks ---------------------------------------------------------------------------------------
 
-    def script_flags(self, row: Command, argv: list[bytes]) -> int:
+    def script_flags(self, cmd: Command, argv: list[bytes]) -> int:
         """Return the flags to check before a script runs: its command's, adjusted by the script's shebang line."""
-        return flags_of_script(row.flags, self._declared_flags(row.name, argv[1]))
+        return flags_of_script(cmd.flags, self._declared_flags(cmd.name, argv[1]))
 
     def _declared_flags(self, command: bytes, script: bytes) -> int:
         """Return the flags that a script declares. ``script`` is its source, its SHA1 or a function's name."""
@@ -333,10 +333,10 @@ class Scripting:
             self.current.targets = targets
 
     def may_run(self, argv: list[bytes]) -> bool | None:
-        row = self._server.commands.resolve(argv)
-        if row is None or self.current is None or self._session is None:
+        cmd = self._server.commands.resolve(argv)
+        if cmd is None or self.current is None or self._session is None:
             return None
-        return self._server.acl.check(self.current.caller.user, row, argv, self._session.db.index) is None
+        return self._server.acl.check(self.current.caller.user, cmd, argv, self._session.db.index) is None
 
     def log(self, level: int, text: bytes) -> None:
         getattr(self._server.log, _LOG_LEVELS[level])(text.decode("utf-8", "backslashreplace"))
@@ -348,9 +348,9 @@ class Scripting:
 
     def note_error(self) -> None:
         run = self.current
-        row = None if run is None else self._server.commands.find(run.argv[0])
-        if row is not None:
-            row.failed_calls += 1
+        cmd = None if run is None else self._server.commands.find(run.argv[0])
+        if cmd is not None:
+            cmd.failed_calls += 1
 
     def report_exception(self) -> None:
         self._server.report_exception()

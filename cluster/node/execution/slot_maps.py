@@ -18,13 +18,13 @@ NO_SLOT: Final = -1
 SEVERAL_SLOTS: Final = -2
 
 
-def slot_of(row: Command, argv: list[bytes]) -> int:
+def slot_of(cmd: Command, argv: list[bytes]) -> int:
     """Return the slot of a command's keys, NO_SLOT or SEVERAL_SLOTS."""
-    if row.single_key:
+    if cmd.single_key:
         return key_slot(argv[1])
-    if not row.has_keys:
+    if not cmd.has_keys:
         return NO_SLOT
-    keys = keys_of(row, argv)
+    keys = keys_of(cmd, argv)
     if not keys:
         return NO_SLOT
     slot = key_slot(keys[0])
@@ -39,8 +39,8 @@ def slot_of(row: Command, argv: list[bytes]) -> int:
 def _slot_of_queue(queue: list[tuple[Command, list[bytes]]]) -> int:
     """Return the slot of a transaction's keys, NO_SLOT or SEVERAL_SLOTS."""
     common = NO_SLOT
-    for row, argv in queue:
-        slot = slot_of(row, argv)
+    for cmd, argv in queue:
+        slot = slot_of(cmd, argv)
         if common == NO_SLOT:
             common = slot
         elif slot not in (NO_SLOT, common):
@@ -75,17 +75,17 @@ class SlotMaps:
         self._restricted, self._version = slots, -1
         self.refresh()
 
-    def serves(self, client: Session, row: Command, argv: list[bytes], is_write: bool) -> bool:
+    def serves(self, client: Session, cmd: Command, argv: list[bytes], is_write: bool) -> bool:
         """Return True if this node runs the request. After False, ``route`` decides."""
-        if row.single_key and self.served[key_slot(argv[1])]:
+        if cmd.single_key and self.served[key_slot(argv[1])]:
             return True
         transaction = client.transaction
-        slot = _slot_of_queue(transaction.queue) if row.is_exec and transaction is not None else slot_of(row, argv)
+        slot = _slot_of_queue(transaction.queue) if cmd.is_exec and transaction is not None else slot_of(cmd, argv)
         if slot < 0:
             return slot == NO_SLOT
         if self.served[slot]:
             return True
-        if row.implies_asking:
+        if cmd.implies_asking:
             return self._imports(slot)
         return client.readonly and not is_write and self._copied[slot] == 1 and not has_foreign_data(self._server)
 

@@ -27,16 +27,16 @@ class SlotUsage:
         self.slot_of_script: int | None = None
         """The only slot that the last script was allowed to use; None: it used none, or could use all."""
 
-    def run(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
+    def run(self, client: Session, cmd: Command, argv: list[bytes]) -> bytes | None:
         """Run a request or a transaction, and count it for its slot. A blocked request counts when its wait ends."""
         server, replication = client.server, client.server.replication
-        requests = [(row, argv)]
-        if row.is_exec and client.transaction is not None:
-            requests += [(row, [b"MULTI"]), *client.transaction.queue]
+        requests = [(cmd, argv)]
+        if cmd.is_exec and client.transaction is not None:
+            requests += [(cmd, [b"MULTI"]), *client.transaction.queue]
         offset: int = replication.state.master_repl_offset
-        database, row_ns = replication.feed.selected_database, row.nanoseconds
+        database, cmd_ns = replication.feed.selected_database, cmd.nanoseconds
         self.slot_of_script = None
-        reply = server.dispatcher.run(client, row, argv)
+        reply = server.dispatcher.run(client, cmd, argv)
         slot = self._slot_of(requests)
         if slot is None:
             return reply
@@ -45,19 +45,19 @@ class SlotUsage:
             stream_bytes -= len(encode_select(replication.feed.selected_database))
         self.bytes_out[slot] += stream_bytes * len(replication.feed.replicas)
         input_bytes = 0
-        for _row, words in requests:
+        for _cmd, words in requests:
             input_bytes += request_bytes(words)
         blocked = client.blocked
         if blocked is not None and blocked.uncounted is not None:
             blocked.on_reply = partial(self._count, slot, blocked.uncounted[1], input_bytes)
         else:
-            self._count(slot, row.nanoseconds - row_ns, input_bytes, None if client.is_master_link else reply)
+            self._count(slot, cmd.nanoseconds - cmd_ns, input_bytes, None if client.is_master_link else reply)
         return reply
 
     def _slot_of(self, requests: list[tuple[Command, list[bytes]]]) -> int | None:
         """Return the slot of the first key, or else that of the script that has just run."""
-        for row, argv in requests:
-            if row.has_keys and (keys := keys_of(row, argv)):
+        for cmd, argv in requests:
+            if cmd.has_keys and (keys := keys_of(cmd, argv)):
                 return key_slot(keys[0])
         return self.slot_of_script
 

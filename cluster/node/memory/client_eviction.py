@@ -65,10 +65,10 @@ class ClientUsage:
         return CLIENT_BYTES + small + self.transaction + self.unsent + self.stream + self.other
 
 
-def _total_length(pieces: list[bytes]) -> int:
+def _total_length(chunks: list[bytes]) -> int:
     size = 0
-    for piece in pieces:
-        size += len(piece)
+    for chunk in chunks:
+        size += len(chunk)
     return size
 
 

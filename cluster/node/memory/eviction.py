@@ -50,7 +50,7 @@ _OVERSHOOT_BYTES: Final = 8 << 20
 _SCRIPTS_SHARE: Final = 16
 _SCRIPTS_BYTES_MIN: Final = 64 << 10
 """EVAL scripts may keep a sixteenth of the limit, and at least 64 kB."""
-_LOOK_AFTER_KEYS: Final = 16
+_KEYS_PER_CLOCK_CHECK: Final = 16
 _RECLAIM_US: Final = 10_000
 _TIMER_MS: Final = 1
 _TIMER_SLICE_US: Final = 2500
@@ -140,8 +140,8 @@ class MemoryLimit:
         """Return the size of the buffers and deleted values that do not count towards the limit."""
         server = self._server
         for_replicas = max(server.replication.feed.buffer_bytes - server.settings.repl_backlog_size, 0)
-        for_moves = 0 if server.migrations is None else server.migrations.exports.buffer_bytes
-        return for_replicas + for_moves + server.aof.buffer_bytes + RECLAIMER.counted_bytes()
+        for_migrations = 0 if server.migrations is None else server.migrations.exports.buffer_bytes
+        return for_replicas + for_migrations + server.aof.buffer_bytes + RECLAIMER.counted_bytes()
 
     def _counted_bytes(self) -> int:
         """Return the memory that evictions can free."""
@@ -185,23 +185,23 @@ class MemoryLimit:
 
     # Checks before commands ---------------------------------------------------------------------------------
 
-    def check(self, client: Client, row: Command, flags: int) -> None:
+    def check(self, client: Client, cmd: Command, flags: int) -> None:
         """Evict keys if needed. Raises CommandError (OOM) if the request may add data and the limit is exceeded.
 
         ``flags`` are those of the command, of its script or of its transaction.
         """
-        if (row.uses_only_keys or row.is_quick) and client.transaction is None:
-            fits = not row.is_write or client.is_master_link
+        if (cmd.uses_only_keys or cmd.is_quick) and client.transaction is None:
+            fits = not cmd.is_write or client.is_master_link
             fits = fits or (not RECLAIMER.queue and (self.credit_bytes >= 0 or self._make_room()))
-            if row.grows_much:
+            if cmd.grows_much:
                 self.end_credit()
             if fits:
                 return
         if self._server.scripting.is_busy:
             return
-        if row.reports_memory:
+        if cmd.reports_memory:
             self._is_current = False
-        if row.is_write or row.runs_script or row.ends_transaction:
+        if cmd.is_write or cmd.runs_script or cmd.ends_transaction:
             self.end_credit()
         self.is_out_of_memory = not self._evict()
         if RECLAIMER:
@@ -209,12 +209,12 @@ class MemoryLimit:
             RECLAIMER.shrink_to(self._limit_bytes - self._used(), _RECLAIM_US)
         if not self.is_out_of_memory:
             return
-        refused = bool((row.flags | flags) & Flag.DENYOOM)
-        if client.transaction is not None and not row.ends_transaction:
+        refused = bool((cmd.flags | flags) & Flag.DENYOOM)
+        if client.transaction is not None and not cmd.ends_transaction:
             # Redis 7.0 has no other limit for the memory of a queue.
             refused = refused or not self._server.settings.compat_mode.queues_at_maxmemory
         if refused:
-            row.rejected_calls += 1
+            cmd.rejected_calls += 1
             raise CommandError(errors.OOM)
 
     def tick(self) -> None:
@@ -302,7 +302,11 @@ class MemoryLimit:
             else:
                 return self._used() <= limit_bytes
             evicted += 1
-            if evicted % _LOOK_AFTER_KEYS == 0 and used <= self._ceiling_bytes and clock.monotonic_us() > deadline_us:
+            if (
+                evicted % _KEYS_PER_CLOCK_CHECK == 0
+                and used <= self._ceiling_bytes
+                and clock.monotonic_us() > deadline_us
+            ):
                 self._ceiling_bytes = min(self._ceiling_bytes, used + _OVERSHOOT_BYTES)
                 self._start_timer()
                 break

@@ -32,7 +32,7 @@ class Trimmer:
         """The least resident memory without data since the last trim."""
         self._data_bytes = 0
         """The size of the data at the last tick."""
-        self._owes_last_trim = False
+        self._needs_final_trim = False
         """True until one more trim after the data has stopped shrinking. The last deleted keys can free most pages."""
         self._earliest_us = 0
 
@@ -43,9 +43,9 @@ class Trimmer:
         self._spare_bytes = min(self._spare_bytes, spare_bytes)
         has_grown = spare_bytes - self._spare_bytes > max(_WORTH_BYTES, data_bytes // _WORTH_SHARE)
         began_us = clock.monotonic_us()
-        if (has_grown or (self._owes_last_trim and not is_shrinking)) and began_us >= self._earliest_us:
+        if (has_grown or (self._needs_final_trim and not is_shrinking)) and began_us >= self._earliest_us:
             gc.collect()  # Empties Python's free lists, which hold on to pages. Nearly all objects are frozen.
             system.release_free_memory()
             self._earliest_us = began_us + (clock.monotonic_us() - began_us) * _TIME_SHARE
             self._spare_bytes = MACHINE.process.resident_bytes()[1] - data_bytes
-            self._owes_last_trim = has_grown
+            self._needs_final_trim = has_grown

@@ -66,23 +66,23 @@ def _add_settings(page: Page, server: Server) -> None:
 
 
 def _add_commands(page: Page, server: Server) -> None:
-    rows = {labels(cmd=row.name.decode()): row for row in server.commands.used_rows()}
+    cmds = {labels(cmd=cmd.name.decode()): cmd for cmd in server.commands.used_rows()}
     for name, meaning, series in (
-        ("total", "Calls", {cmd: row.calls for cmd, row in rows.items()}),
-        ("duration_seconds_total", "Time", {cmd: row.usec / 1e6 for cmd, row in rows.items()}),
-        ("rejected_calls_total", "Refused calls", {cmd: row.rejected_calls for cmd, row in rows.items()}),
-        ("failed_calls_total", "Calls with an error", {cmd: row.failed_calls for cmd, row in rows.items()}),
+        ("total", "Calls", {cmd_label: cmd.calls for cmd_label, cmd in cmds.items()}),
+        ("duration_seconds_total", "Time", {cmd_label: cmd.usec / 1e6 for cmd_label, cmd in cmds.items()}),
+        ("rejected_calls_total", "Refused calls", {cmd_label: cmd.rejected_calls for cmd_label, cmd in cmds.items()}),
+        ("failed_calls_total", "Calls with an error", {cmd_label: cmd.failed_calls for cmd_label, cmd in cmds.items()}),
     ):
         page.add(f"redis_commands_{name}", f"{meaning} of each command.", series, "counter")
     # The exporter has percentages in the label, where Prometheus expects fractions.
     shares = {share: f',quantile="{share:g}"}}' for share in server.settings.latency_tracking_info_percentiles}
     quantiles = list(shares.items())[:_PERCENTILES_MAX]
     summary: dict[str, float] = {}
-    for cmd, row in rows.items():
-        if row.latencies:
+    for cmd_label, cmd in cmds.items():
+        if cmd.latencies:
             for share, quantile in quantiles:
-                summary[cmd[:-1] + quantile] = round(percentile_us(row.latencies, share), 3)
-            summary[f"_sum{cmd}"], summary[f"_count{cmd}"] = row.usec, row.calls
+                summary[cmd_label[:-1] + quantile] = round(percentile_us(cmd.latencies, share), 3)
+            summary[f"_sum{cmd_label}"], summary[f"_count{cmd_label}"] = cmd.usec, cmd.calls
     page.add("redis_latency_percentiles_usec", "Percentiles of the duration of each command.", summary, "summary")
     errors: Counter[str] = Counter()
     for code, count in server.statistics.errors_by_code.items():
@@ -157,11 +157,14 @@ def _add_monitored_masters(page: Page, sentinel: SentinelAdapter) -> None:
     state = sentinel.state
     found: dict[str, dict[str, float]] = {}
     for master in state.masters.values():
-        place = {"master_name": master.name, "master_address": f"{state.shown(master.address)}:{master.address.port}"}
-        which, status = labels(**place), status_of(master)
+        master_labels = {
+            "master_name": master.name,
+            "master_address": f"{state.shown(master.address)}:{master.address.port}",
+        }
+        which, status = labels(**master_labels), status_of(master)
         has_quorum, message = quorum_report(sentinel.engine.operations.usable_sentinels(master), master)
         for name, series, value in (
-            ("status", labels(**place, master_status=status), status == "ok"),
+            ("status", labels(**master_labels, master_status=status), status == "ok"),
             ("slaves", which, len(master.replicas)),
             ("sentinels", which, len(master.sentinels) + 1),
             ("ok_slaves", which, sum(not each.is_down for each in master.replicas.values())),

@@ -1,6 +1,6 @@
 """The names and types that redis_exporter 1.45 gives to single fields of INFO and CLUSTER INFO.
 
-A word is a field, or a field and its metric's name without ``redis_``.
+Each table entry is ``field``, or ``field:metric`` if the names differ. Metric names omit the prefix ``redis_``.
 """
 
 from __future__ import annotations

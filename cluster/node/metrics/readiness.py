@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 
 def reason_to_wait(server: Server) -> str | None:
     """Return why the node is not ready for clients, or None if it is."""
-    reason = obstacle(server)
+    reason = unmet_condition(server)
     if reason is None:
         return None if server.search is None else server.search.progress.reason_to_wait()
-    return reason if server.bootstrap is None else server.bootstrap.trouble() or reason
+    return reason if server.bootstrap is None else server.bootstrap.problem() or reason
 
 
-def obstacle(server: Server) -> str | None:
-    """Return the first condition of readiness that the node does not meet, or None. Builds do not count."""
+def unmet_condition(server: Server) -> str | None:
+    """Return the first condition of readiness that the node does not meet, or None. Index builds do not count."""
     if server.stopping.in_progress or server.stopping.is_requested:
         return "the node stops"
     if server.loader.is_loading or (server.bus is not None and not server.bus.has_started):

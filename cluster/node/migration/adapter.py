@@ -5,6 +5,9 @@ the stream are written. :meth:`MigrationAdapter.flush` runs after them, and only
 
 While no migration is in progress, no timer runs, and the bus calls nothing here.
 
+The engine restricts slots in three ways. Keys of *hidden* slots are invisible to SCAN and other keyless commands, and
+to expiry and eviction. Writes to *paused* slots wait. All requests for *closed* slots wait, without a redirection.
+
 Units: monotonic milliseconds. Sets of slots are integer bitmaps.
 """
 
@@ -158,7 +161,13 @@ class MigrationAdapter:
             attempt(server.report_exception, self.held_replies.answer)
 
     def flush(self) -> None:
-        """Send the queued bytes of the links, and arrange for the next event-loop iteration."""
+        """Send the queued bytes of the links, and arrange for the next event-loop iteration.
+
+        No migration message leaves before its state is saved: :meth:`advance` only queues messages, and
+        ``EventLoop.before_sleep`` calls this method after writing nodes.conf and the AOF. Otherwise source A could
+        grant its slots to target B, crash, and restart as their owner with no record of the grant. If a step also needs
+        an fsync or the replicas' acknowledgements, the engine waits for them before it queues the message.
+        """
         server = self._server
         attempt(server.report_exception, self.exports.flush)
         attempt(server.report_exception, self.imports.flush)
@@ -179,9 +188,9 @@ class MigrationAdapter:
                 self.exports.connect(link)
             case SendSnapshot(link):
                 self.exports.send_snapshot(link)
-            case Send(link, words):
+            case Send(link, args):
                 if (links := self._holder_of(link)) is not None:
-                    links.send(link, words)
+                    links.send(link, args)
             case Close(link):
                 if (links := self._holder_of(link)) is not None:
                     links.close(link)
@@ -216,7 +225,7 @@ class MigrationAdapter:
         if gone:
             server.channels.close_slots(bits_to_slots(gone))
 
-    def spare_subscribers(self, slots: tuple[int, ...]) -> tuple[int, ...]:
+    def slots_to_unsubscribe(self, slots: tuple[int, ...]) -> tuple[int, ...]:
         """Return those of the shard's former slots whose subscribers must leave now. The others follow later."""
         closed = self._server.pauses.closed_slots
         if not closed:

@@ -79,10 +79,10 @@ class ExportLinks:
         self._server.nursery.start_soon(connection.run)
         self._server.reactor.let_tasks_run()
 
-    def send(self, link: Link, words: tuple[bytes, ...]) -> None:
-        """Queue CLUSTER SYNCSLOTS with these words."""
-        self._connections[link].queue_message(words)
-        if words[0] == SNAPSHOT_EOF:  # Valkey's own writes begin in database 0 here, so a target may return to it.
+    def send(self, link: Link, args: tuple[bytes, ...]) -> None:
+        """Queue CLUSTER SYNCSLOTS with these arguments."""
+        self._connections[link].queue_message(args)
+        if args[0] == SNAPSHOT_EOF:  # Valkey's own writes begin in database 0 here, so a target may return to it.
             self._writes.select_again(link)
 
     def send_snapshot(self, link: Link) -> None:
@@ -167,9 +167,9 @@ class _Connection:
 
     # The end of an event-loop iteration ---------------------------------------------------------------------
 
-    def queue_message(self, words: tuple[bytes, ...]) -> None:
-        message = encode_command((*_SYNCSLOTS, *words))
-        if self.snapshot is not None and words[0] in (ACK, ABORT):
+    def queue_message(self, args: tuple[bytes, ...]) -> None:
+        message = encode_command((*_SYNCSLOTS, *args))
+        if self.snapshot is not None and args[0] in (ACK, ABORT):
             self._overtaking = message
         else:
             self._queued.add(message)
@@ -219,9 +219,9 @@ class _Connection:
             link.is_snapshot_sent = True
             self._wake()  # The libraries leave with SNAPSHOT_EOF.
             return
-        order = SlotSnapshotRequest(link.slots, self._lacked_types, settings.rdb_key_save_delay)
+        request = SlotSnapshotRequest(link.slots, self._lacked_types, settings.rdb_key_save_delay)
         try:
-            self.snapshot = SlotSnapshot(server.keyspace, order)
+            self.snapshot = SlotSnapshot(server.keyspace, request)
         except OSError as problem:
             self._end(lost=f"Can't begin the snapshot: fork: {text_of(problem)}")
             return

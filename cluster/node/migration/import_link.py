@@ -55,9 +55,9 @@ class ImportLinks:
     def has(self, link: Link) -> bool:
         return link in self._connections
 
-    def send(self, link: Link, words: tuple[bytes, ...]) -> None:
-        """Queue CLUSTER SYNCSLOTS with these words."""
-        self._connections[link].messages.append(words)
+    def send(self, link: Link, args: tuple[bytes, ...]) -> None:
+        """Queue CLUSTER SYNCSLOTS with these arguments."""
+        self._connections[link].messages.append(args)
 
     def close(self, link: Link) -> None:
         """Run no further command of the link. :meth:`flush` closes it, after its last messages."""
@@ -104,8 +104,8 @@ class _Connection:
         messages, self.messages = self.messages, []
         if client.closed:
             return
-        for words in messages:
-            client.push(encode_command((b"CLUSTER", b"SYNCSLOTS", *words)))
+        for args in messages:
+            client.push(encode_command((b"CLUSTER", b"SYNCSLOTS", *args)))
         if self.is_closed:
             self._read_again()
             if messages and messages[-1][0] == ABORT:
@@ -115,7 +115,7 @@ class _Connection:
         elif not self._has_begun:
             self._has_begun = True
             if client.queued or client.parser.pending:
-                server.reactor.set_aside(client)
+                server.reactor.pause_polling(client)
                 server.reactor.call_soon(lambda: self._receive(b""))
 
     # Input --------------------------------------------------------------------------------------------------
@@ -172,11 +172,11 @@ class _Connection:
             link.lost = link.lost or "The target has become a replica"
         elif not self._has_begun or self._must_wait():
             link.heard_ms = clock.monotonic_ms()  # The source is responsive.
-            server.reactor.set_aside(self._client)
+            server.reactor.pause_polling(self._client)
             server.timers.call_at(link.heard_ms + WAIT_MS, self._work)
             return
         elif self._catch_up():
-            server.reactor.set_aside(self._client)
+            server.reactor.pause_polling(self._client)
             server.reactor.busy_tasks += 1  # The reactor must not linger meanwhile.
             server.reactor.call_soon(self._continue)
         else:
@@ -215,7 +215,7 @@ class _Connection:
 
     def _read_again(self) -> None:
         if self._client.is_polling_paused and not self._client.closed:
-            self._server.reactor.watch_again(self._client)
+            self._server.reactor.resume_polling(self._client)
 
     def _must_wait(self) -> bool:
         server = self._server

@@ -11,6 +11,8 @@ ends.
 
 MULTI and EXEC only enclose their commands, which run at once. No client sees the keys, and a migration that ends early
 drops them. A message of the engine inside a transaction ends the migration.
+
+``link.is_extended`` means that the peer is Hashslot rather than Valkey.
 """
 
 from __future__ import annotations
@@ -38,9 +40,9 @@ SLICE_NS: Final = 1_500_000
 """The time for which commands may run before other clients are served."""
 _BATCH_MAX: Final = 128
 """The maximum number of commands that run between two clock checks."""
-_BATCH_WORDS_MAX: Final = 1024
-_WORD_BYTES: Final = 48
-"""The memory that a word of a command is expected to need, besides its bytes."""
+_BATCH_ARGS_MAX: Final = 1024
+_ARG_BYTES: Final = 48
+"""The memory that an argument of a command is expected to need, besides its bytes."""
 _IGNORED: Final = (b"ping", b"spublish")
 """The commands that change no data. The subscribers of a moving slot are at its source."""
 UNLISTED_WRITES: Final = (b"pfcount", b"vadd", b"vrem", b"vsetattr", b"hgetdel", b"hgetex", b"delex")
@@ -102,7 +104,7 @@ class ImportStream:
                 argv = parser.take()
                 if argv is None:
                     return False
-                self._take(argv, sum([len(piece) for piece in parser.release()]))
+                self._take(argv, sum([len(chunk) for chunk in parser.release()]))
             if clock.monotonic_ns() > deadline_ns:
                 return True
         return False
@@ -117,27 +119,27 @@ class ImportStream:
         parser, session = self._parser, self._session
         parser.read_ahead()
         ahead, first = parser.ahead, parser.next_ahead
-        rows, slots = self._server.commands.by_spelling, self._slots
-        end, last, words = first, min(first + _BATCH_MAX, len(ahead)), 0
+        cmds, slots = self._server.commands.by_spelling, self._slots
+        end, last, arg_count = first, min(first + _BATCH_MAX, len(ahead)), 0
         name = b""
-        row: Command | None = None
-        while end < last and words < _BATCH_WORDS_MAX:
+        cmd: Command | None = None
+        while end < last and arg_count < _BATCH_ARGS_MAX:
             argv = ahead[end]
             if argv[0] is not name:  # Repeated names are the same object: see kernel.py.
                 name = argv[0]
-                row = rows.get(name)
-            if row is None or not (row.is_write and row.is_quick and row.single_key):
+                cmd = cmds.get(name)
+            if cmd is None or not (cmd.is_write and cmd.is_quick and cmd.single_key):
                 break
-            if not row.accepts(len(argv)) or not slots[key_slot(argv[1])]:
+            if not cmd.accepts(len(argv)) or not slots[key_slot(argv[1])]:
                 break
-            words += len(argv)
+            arg_count += len(argv)
             end += 1
         if end == first:
             return False
         batch = ahead[first:end]
         parser.take_up_to(end)
         encoded = b"".join(parser.release())
-        if self._make_room(len(encoded), words):
+        if self._make_room(len(encoded), arg_count):
             keys = len(session.db.table)
             is_exact = encoded.startswith(b"*%d\r\n" % len(batch[0]))  # Empty requests may stand before the first.
             self._server.dispatcher.run_requests(session, batch, encoded if is_exact else None)
@@ -148,10 +150,10 @@ class ImportStream:
             session.out.clear()
         return True
 
-    def _make_room(self, size_bytes: int, words: int) -> bool:
+    def _make_room(self, size_bytes: int, arg_count: int) -> bool:
         """Make room for writes of this size below maxmemory, or end the migration and return False."""
         server = self._server
-        needed_bytes = size_bytes + words * _WORD_BYTES + RESERVE_BYTES
+        needed_bytes = size_bytes + arg_count * _ARG_BYTES + RESERVE_BYTES
         if server.settings.maxmemory and not server.memory_limit.make_room_for(needed_bytes):
             self._fail(OUT_OF_MEMORY)
             return False
@@ -196,13 +198,13 @@ class ImportStream:
             self._take_command([b"FUNCTION", b"LOAD", code], size_bytes)
 
     def _take_command(self, argv: list[bytes], size_bytes: int) -> None:
-        row = self._server.commands.resolve_replicated(argv)
-        if row is None or row.handler is None:
+        cmd = self._server.commands.resolve_replicated(argv)
+        if cmd is None or cmd.handler is None:
             self._fail_with(argv, b"unknown command")
-        elif refusal := self._refusal(row, argv):
+        elif refusal := self._refusal(cmd, argv):
             self._fail_with(argv, refusal)
-        elif not row.is_write or self._make_room(size_bytes, len(argv)):
-            self._run(row, argv, size_bytes)
+        elif not cmd.is_write or self._make_room(size_bytes, len(argv)):
+            self._run(cmd, argv, size_bytes)
 
     def _is_due(self, word: bytes) -> bool:
         """Return False for a step that the source repeats, or takes before the previous one."""
@@ -215,21 +217,21 @@ class ImportStream:
         """Return whether a SELECT changes nothing. Valkey sends one before each slot."""
         return len(argv) == 2 and argv[1] == b"%d" % self._session.db.index
 
-    def _refusal(self, row: Command, argv: list[bytes]) -> bytes:
+    def _refusal(self, cmd: Command, argv: list[bytes]) -> bytes:
         """Return the reason for which a command may not run, or nothing."""
         server, session = self._server, self._session
-        if not row.accepts(len(argv)):
+        if not cmd.accepts(len(argv)):
             return b"wrong number of arguments"
-        denial = server.acl.check(session.user, row, argv, session.db.index)
-        if denial is not None and not (row.name in UNLISTED_WRITES and self._may_set(argv[1])):
+        denial = server.acl.check(session.user, cmd, argv, session.db.index)
+        if denial is not None and not (cmd.name in UNLISTED_WRITES and self._may_set(argv[1])):
             server.access.note_denial(self._client, denial.reason, denial.subject(argv))
             return denial.reply_text()
-        if row.name == b"select":
+        if cmd.name == b"select":
             return b""
-        if row.name != b"function|load":
-            keys = keys_of(row, argv)
-            is_write = row.is_write or row.name in UNLISTED_WRITES
-            if not is_write or not keys or row.flags & Flag.ADMIN or row.name == b"migrate":
+        if cmd.name != b"function|load":
+            keys = keys_of(cmd, argv)
+            is_write = cmd.is_write or cmd.name in UNLISTED_WRITES
+            if not is_write or not keys or cmd.flags & Flag.ADMIN or cmd.name == b"migrate":
                 return b"it is not allowed in a slot migration"
             for key in keys:
                 if not self._slots[key_slot(key)]:
@@ -240,20 +242,20 @@ class ImportStream:
 
     def _may_set(self, key: bytes) -> bool:
         server, session, argv = self._server, self._session, [b"SET", key, b""]
-        row = server.commands.resolve_replicated(argv)
-        return row is not None and server.acl.check(session.user, row, argv, session.db.index) is None
+        cmd = server.commands.resolve_replicated(argv)
+        return cmd is not None and server.acl.check(session.user, cmd, argv, session.db.index) is None
 
-    def _run(self, row: Command, argv: list[bytes], size_bytes: int) -> None:
+    def _run(self, cmd: Command, argv: list[bytes], size_bytes: int) -> None:
         server, session = self._server, self._session
         database = session.db
         keys = len(database.table)
-        session.is_master_link = row.name != b"function|load"  # The code of a master's library has no time limit.
-        reply = server.dispatcher.run(session, row, argv)
+        session.is_master_link = cmd.name != b"function|load"  # The code of a master's library has no time limit.
+        reply = server.dispatcher.run(session, cmd, argv)
         session.is_master_link = True
         self._count(len(database.table) - keys, size_bytes)
         if session.has_failed:
             self._fail_with(argv, reply or b"")
-        elif row.is_write:
+        elif cmd.is_write:
             self._make_room(0, 0)  # A short command can add much data.
         session.out.clear()
 

@@ -5,6 +5,8 @@ because no client of the target sees the slots before the migration ends.
 
 A library that is loaded during a migration is offered to the target (libraries.py). Deletions of libraries are not
 sent, because the target may need the libraries for its other slots.
+
+``link.is_extended`` means that the peer is Hashslot rather than Valkey.
 """
 
 from __future__ import annotations
@@ -42,15 +44,15 @@ class _Receiver:
         self._write = write
         self._database = 0
 
-    def take(self, database: int, argv: list[bytes], row: Command | None) -> None:
+    def take(self, database: int, argv: list[bytes], cmd: Command | None) -> None:
         link = self.link
         if not link.takes_data:
             # A read, such as PFCOUNT, changes only a cache.
-            if type(argv) is not Housekeeping and (row is None or row.is_write):
+            if type(argv) is not Housekeeping and (cmd is None or cmd.is_write):
                 link.lost = link.lost or LATE_WRITE
-        elif not link.is_extended and row is not None and (kind := _unportable_type(row, argv)) is not None:
+        elif not link.is_extended and cmd is not None and (kind := _unportable_type(cmd, argv)) is not None:
             link.failure = link.failure or type_refusal(argv[1], kind)
-        elif link.is_extended or row is None or row.is_write:  # Valkey would require read permission.
+        elif link.is_extended or cmd is None or cmd.is_write:  # Valkey would require read permission.
             if database != self._database:
                 self._database = database
                 self._write(encode_select(database))
@@ -65,9 +67,9 @@ class _Receiver:
             self._write(message)
 
 
-def _unportable_type(row: Command, argv: list[bytes]) -> AddedType | None:
+def _unportable_type(cmd: Command, argv: list[bytes]) -> AddedType | None:
     """Return the type that a command writes, if only Hashslot can take its values."""
-    kind = added_type_in(argv[3]) if row.name in _RESTORES else _TYPES_BY_WRITE.get(row.name)
+    kind = added_type_in(argv[3]) if cmd.name in _RESTORES else _TYPES_BY_WRITE.get(cmd.name)
     return None if kind is None or kind.is_portable else kind
 
 
@@ -101,16 +103,16 @@ class SlotWrites:
 
     def feed(self, effects: list[tuple[int, list[bytes]]]) -> None:
         """Take the effects of one or more units of execution."""
-        rows, by_slot = self._commands.by_spelling, self._by_slot
+        cmds, by_slot = self._commands.by_spelling, self._by_slot
         try:
             for database, argv in effects:
                 if type(argv) is FileOnly:
                     continue
-                row = rows.get(argv[0])
-                if row is not None and row.single_key and row.is_write and len(argv) > 1:
+                cmd = cmds.get(argv[0])
+                if cmd is not None and cmd.single_key and cmd.is_write and len(argv) > 1:
                     receiver = by_slot.get(key_slot(argv[1]))
                     if receiver is not None:
-                        receiver.take(database, argv, row)
+                        receiver.take(database, argv, cmd)
                 else:
                     self._feed_other(database, argv)
         except Exception:
@@ -119,36 +121,36 @@ class SlotWrites:
             self._report_exception()
 
     def _feed_other(self, database: int, argv: list[bytes]) -> None:
-        row = self._commands.resolve_replicated(argv)
-        if row is None:  # The effect of another command, whose name rename-command has taken away.
+        cmd = self._commands.resolve_replicated(argv)
+        if cmd is None:  # The effect of another command, whose name rename-command has taken away.
             keys = argv[2:3] if argv[0].upper() == b"XGROUP" else argv[1:2]
-        elif row.is_shard_pubsub or not row.accepts(len(argv)):
+        elif cmd.is_shard_pubsub or not cmd.accepts(len(argv)):
             return
-        elif not row.has_keys:
-            self._feed_keyless(row, argv)
+        elif not cmd.has_keys:
+            self._feed_keyless(cmd, argv)
             return
         else:
-            keys = keys_of(row, argv)
+            keys = keys_of(cmd, argv)
         receivers = [self._by_slot.get(key_slot(key)) for key in keys]
         concerned = set(receivers)
         for receiver in concerned:
             if receiver is None:
                 continue
             if len(concerned) == 1:
-                receiver.take(database, argv, row)
-            elif row is not None and row.name in _DELETIONS:  # MIGRATE takes keys of several slots.
+                receiver.take(database, argv, cmd)
+            elif cmd is not None and cmd.name in _DELETIONS:  # MIGRATE takes keys of several slots.
                 own = [key for key, other in zip(keys, receivers, strict=True) if other is receiver]
-                receiver.take(database, type(argv)([argv[0], *own]), row)
+                receiver.take(database, type(argv)([argv[0], *own]), cmd)
             else:
                 receiver.link.lost = receiver.link.lost or MIXED_WRITE
 
-    def _feed_keyless(self, row: Command, argv: list[bytes]) -> None:
+    def _feed_keyless(self, cmd: Command, argv: list[bytes]) -> None:
         sources: Iterable[bytes] = ()
-        if row.name == b"function|load":
+        if cmd.name == b"function|load":
             sources = argv[-1:]
-        elif row.name == b"function|restore":
+        elif cmd.name == b"function|restore":
             sources = restore_libraries(argv[2])
-        elif row.name in _FLUSHES:
+        elif cmd.name in _FLUSHES:
             for link in self._receivers:
                 link.failure = link.failure or FLUSHED
         for source in sources:

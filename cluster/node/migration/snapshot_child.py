@@ -40,34 +40,34 @@ class _FrameWriter:
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
-        self._pieces: list[bytes] = []
+        self._chunks: list[bytes] = []
         self._size = 0
         self.keys = 0
 
     def write(self, commands: bytes) -> None:
-        self._pieces.append(commands)
+        self._chunks.append(commands)
         self._size += len(commands)
         if self._size >= FRAME_BYTES:
             self.flush()
 
     def flush(self) -> None:
         if self._size:
-            self.send(_Frame.COMMANDS, b"".join(self._pieces))
-        self._pieces, self._size = [], 0
+            self.send(_Frame.COMMANDS, b"".join(self._chunks))
+        self._chunks, self._size = [], 0
 
     def send(self, kind: _Frame, body: bytes = b"") -> None:
         self._socket.sendall(_HEADER.pack(kind, len(body), self.keys) + body)
 
 
-def _work(keyspace: Keyspace, order: SlotSnapshotRequest, sock: socket.socket, reporter: ChildReporter) -> bool:
+def _work(keyspace: Keyspace, request: SlotSnapshotRequest, sock: socket.socket, reporter: ChildReporter) -> bool:
     frames = _FrameWriter(sock)
     try:
         try:
-            for count in write_slots(keyspace, order, frames.write):
+            for count in write_slots(keyspace, request, frames.write):
                 frames.keys += count
-                if order.key_save_delay_us:
+                if request.key_save_delay_us:
                     frames.flush()
-                    delay_save(order.key_save_delay_us, frames.keys)
+                    delay_save(request.key_save_delay_us, frames.keys)
             frames.flush()
             frames.send(_Frame.END)
         except UnfitValue as refusal:
@@ -80,7 +80,7 @@ def _work(keyspace: Keyspace, order: SlotSnapshotRequest, sock: socket.socket, r
 class SlotSnapshot:
     """A child that writes a snapshot of slots, as its parent sees it."""
 
-    def __init__(self, keyspace: Keyspace, order: SlotSnapshotRequest) -> None:
+    def __init__(self, keyspace: Keyspace, request: SlotSnapshotRequest) -> None:
         """Fork the child. Raises OSError."""
         self.socket, other_end = MACHINE.network.socketpair()
         """Readable when :meth:`read` has a result."""
@@ -91,7 +91,7 @@ class SlotSnapshot:
                 self.socket.setblocking(False)
                 self.child = fork_child(
                     ChildKind.SLOTS,
-                    lambda reporter: _work(keyspace, order, other_end, reporter),
+                    lambda reporter: _work(keyspace, request, other_end, reporter),
                     label="slot migration",
                     title="redis-slot-migration",
                     keep_descriptors=(other_end.fileno(),),

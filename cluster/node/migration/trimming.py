@@ -51,7 +51,7 @@ class Trimming:
         new, self._obsolete, self._left = slots & ~self._obsolete, slots, []
         if self._timer is not None:
             self._timer.cancel()
-        for evidence, some in ((Evidence.NONE, new & unconfirmed), (Evidence.FINISHED_MOVE, new & ~unconfirmed)):
+        for evidence, some in ((Evidence.NONE, new & unconfirmed), (Evidence.FINISHED_MIGRATION, new & ~unconfirmed)):
             if some:
                 self._server.erase_guard.before_erasing(Reason.LOST_SLOTS, evidence, tuple(bits_to_slots(some)))
         if slots:

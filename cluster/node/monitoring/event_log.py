@@ -59,18 +59,18 @@ class EventLog:
         self._observer = Observer(shard.ctx.state, self.journal, shard)
         self._written_revision = -1
         self._is_failing = False
-        self._must_look, self._must_write = trio.Event(), trio.Event()
+        self._must_check, self._must_write = trio.Event(), trio.Event()
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start the tasks."""
-        nursery.start_soon(self._look_forever)
+        nursery.start_soon(self._check_forever)
         nursery.start_soon(self._write_forever)
 
     def check_soon(self) -> None:
         """Schedule a check for new events after the current event-loop iteration."""
-        self._must_look.set()
+        self._must_check.set()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Bring the journal up to date, and log the failovers in it."""
         for event in attempt(self._server.report_exception, self._observer.look, clock.monotonic_ms()) or ():
             if event.is_account:
@@ -105,7 +105,7 @@ class EventLog:
 
     def note_lost_writes(self, count: int, *, has_more: bool) -> None:
         """Note how many of its writes this former master has lost."""
-        self.look()
+        self.check()
         self._observer.note_lost_writes(count, has_more=has_more)
         self._must_write.set()
 
@@ -122,19 +122,19 @@ class EventLog:
 
     def close(self) -> None:
         """Note the stop, and write the file at once."""
-        self.look()
+        self.check()
         self._observer.note_stop(clock.monotonic_ms())
         try:
             write_events(self._path, self.journal.lines())
         except OSError as failure:
             self._note_failure(failure)
 
-    async def _look_forever(self) -> None:
+    async def _check_forever(self) -> None:
         while True:
-            self.look()
+            self.check()
             await trio.sleep(CHECK_INTERVAL_S)
-            await self._must_look.wait()
-            self._must_look = trio.Event()
+            await self._must_check.wait()
+            self._must_check = trio.Event()
 
     async def _write_forever(self) -> None:
         while True:

@@ -1,7 +1,9 @@
 """Unexpected exceptions in the server's log: each cause once, with its traceback.
 
 A periodic job may fail ten times a second. An exception of the same type from the same lines of code is therefore
-logged again only after REPEAT_MS. INFO (``unexpected_error_replies``) counts every exception.      Units  monotonic ms.
+logged again only after REPEAT_MS. INFO (``unexpected_error_replies``) counts every exception.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations

@@ -443,7 +443,7 @@ def _stats(server: Server, text: list[str]) -> None:
         text.append(
             f"eventloop_cycles:{statistics.iterations}\r\n"
             f"eventloop_duration_sum:{statistics.iterations_ns // 1000}\r\n"
-            f"eventloop_duration_cmd_sum:{sum(row.usec for row in server.commands.used_rows())}\r\n"
+            f"eventloop_duration_cmd_sum:{sum(cmd.usec for cmd in server.commands.used_rows())}\r\n"
             f"instantaneous_eventloop_cycles_per_sec:{round(iterations)}\r\n"
             f"instantaneous_eventloop_duration_usec:{int(iterations_ns / iterations / 1000) if iterations else 0}\r\n"
             f"acl_access_denied_auth:{statistics.denials.get(Reason.AUTH, 0)}\r\n"
@@ -493,11 +493,11 @@ def _search(server: Server, text: list[str]) -> None:
 
 
 def _command_stats(server: Server, text: list[str]) -> None:
-    for row in server.commands.used_rows():
-        each = row.usec / row.calls if row.calls else 0.0
+    for cmd in server.commands.used_rows():
+        each = cmd.usec / cmd.calls if cmd.calls else 0.0
         text.append(
-            f"cmdstat_{row.name.decode()}:calls={row.calls},usec={row.usec},usec_per_call={_decimals(each)},"
-            f"rejected_calls={row.rejected_calls},failed_calls={row.failed_calls}\r\n"
+            f"cmdstat_{cmd.name.decode()}:calls={cmd.calls},usec={cmd.usec},usec_per_call={_decimals(each)},"
+            f"rejected_calls={cmd.rejected_calls},failed_calls={cmd.failed_calls}\r\n"
         )
 
 
@@ -509,10 +509,10 @@ def _error_stats(server: Server, text: list[str]) -> None:
 def _latency_stats(server: Server, text: list[str]) -> None:
     percentiles = server.settings.latency_tracking_info_percentiles
     named = [(f"p{share:.6f}".rstrip("0").rstrip("."), share) for share in percentiles]
-    for row in server.commands.used_rows():
-        if row.latencies:
-            pairs = [f"{name}={_decimals(percentile_us(row.latencies, share), 3)}" for name, share in named]
-            text.append(f"latency_percentiles_usec_{row.name.decode()}:{','.join(pairs)}\r\n")
+    for cmd in server.commands.used_rows():
+        if cmd.latencies:
+            pairs = [f"{name}={_decimals(percentile_us(cmd.latencies, share), 3)}" for name, share in named]
+            text.append(f"latency_percentiles_usec_{cmd.name.decode()}:{','.join(pairs)}\r\n")
 
 
 def _cluster(server: Server, text: list[str]) -> None:

@@ -79,61 +79,61 @@ class LoggedCommands:
             self._take(argv, end)
 
     def _take(self, argv: list[bytes], end: int) -> None:
-        row = self._server.commands.by_spelling.get(argv[0])
-        if row is None or row.handler is None or row.subcommands is not None:
-            row = self._resolve(argv)
-        if not row.accepts(len(argv)):
-            raise BadFormat(self.valid_up_to, f"{len(argv) - 1} arguments for '{_shown(row.name)}'")
+        cmd = self._server.commands.by_spelling.get(argv[0])
+        if cmd is None or cmd.handler is None or cmd.subcommands is not None:
+            cmd = self._resolve(argv)
+        if not cmd.accepts(len(argv)):
+            raise BadFormat(self.valid_up_to, f"{len(argv) - 1} arguments for '{_shown(cmd.name)}'")
         if self._queue is not None:
-            if row.name != b"exec":
-                self._queue.append((row, argv))
+            if cmd.name != b"exec":
+                self._queue.append((cmd, argv))
                 return
             self._run_transaction()
-        elif row.name == b"multi":
+        elif cmd.name == b"multi":
             self._queue = []
             return
         else:
-            self._run(row, argv)
+            self._run(cmd, argv)
         self.valid_up_to = end
 
     def _resolve(self, argv: list[bytes]) -> Command:
-        row = self._server.commands.resolve_replicated(argv)
-        if row is None or row.handler is None:
+        cmd = self._server.commands.resolve_replicated(argv)
+        if cmd is None or cmd.handler is None:
             raise Refused(f"Unknown command '{_shown(argv[0])}' reading the append only file {self._name}")
-        return row
+        return cmd
 
     def _run_transaction(self) -> None:
         queue, self._queue = self._queue, None
         assert queue is not None
         self._session.in_exec = True
         try:
-            for row, argv in queue:
-                self._run(row, argv)
+            for cmd, argv in queue:
+                self._run(cmd, argv)
         finally:
             self._session.in_exec = False
 
-    def _run(self, row: Command, argv: list[bytes]) -> None:
+    def _run(self, cmd: Command, argv: list[bytes]) -> None:
         session = self._session
-        self.ends_with_saved_position = row.name == b"replconf"
-        reply = self._server.handlers.call(session, row, argv, is_counted=False)
+        self.ends_with_saved_position = cmd.name == b"replconf"
+        reply = self._server.handlers.call(session, cmd, argv, is_counted=False)
         if reply is INTERNAL_ERROR:
-            raise Refused(f"Internal error while running '{_shown(row.name)}' of the append only file")
+            raise Refused(f"Internal error while running '{_shown(cmd.name)}' of the append only file")
         if reply is not None and reply[:1] == b"-":
-            self._report(row, reply[1:].split(b"\r\n", 1)[0])
+            self._report(cmd, reply[1:].split(b"\r\n", 1)[0])
         if session.blocked is not None:
             session.blocked.cancel()
             session.blocked = None
 
-    def _report(self, row: Command, message: bytes) -> None:
+    def _report(self, cmd: Command, message: bytes) -> None:
         """Log that a logged command failed, or panic if propagation-error-behavior says so.
 
         The data then differs from that at the time of logging.
         """
         server = self._server
-        name = _shown(row.name)
+        name = _shown(cmd.name)
         text = _shown(message[:SHOWN_ERROR_BYTES])
         server.statistics.internal_errors += 1
-        server.aof.failed_command = row.name
+        server.aof.failed_command = cmd.name
         server.log.warning(
             f"== CRITICAL == This server is sending an error to its AOF-loading-client: '{text}' after processing the "
             f"command '{name}'"

@@ -1,7 +1,7 @@
 """The one-time snapshot that lets a node without persistence survive a cluster-wide shutdown.
 
 Such a node never saves again, so after a later crash it would load stale data. It therefore renames the snapshot on the
-first write after the restart. A sidecar file with the snapshot's size and time tells it to do so.
+first write after the restart. A sidecar file (the "note") with the snapshot's size and time tells it to do so.
 
 This applies only to snapshots requested by the CLI's ``shutdown``. Once the node has loaded any other snapshot, or
 another client has requested one, it leaves its snapshots in place.
@@ -29,7 +29,7 @@ class ShutdownSnapshot:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._has_other_snapshots = False
-        self._is_ordered = False
+        self._is_requested = False
         self._noted: str | None = None  # The path of the snapshot that has a note.
 
     @property
@@ -50,7 +50,7 @@ class ShutdownSnapshot:
     def note_save_command(self, client: Session) -> None:
         """Note that ``client`` has sent SAVE or BGSAVE."""
         if client.name == CLUSTER_STOPPER.encode():
-            self._is_ordered = True
+            self._is_requested = True
         else:
             self._has_other_snapshots = True
 
@@ -71,8 +71,8 @@ class ShutdownSnapshot:
         server = self._server
         if server.saving.child_is_active() or server.loader.is_loading:
             return
-        if self._is_ordered:
-            self._is_ordered = False
+        if self._is_requested:
+            self._is_requested = False
             self.write_note()
         if (path := self._noted) is None or not server.keyspace.dirty:
             return

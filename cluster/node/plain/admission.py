@@ -56,7 +56,7 @@ class _Waiting:
     awaits_reply: bool = False
     """True if the client has sent a request, and has kept its connection open while no master answered."""
 
-    def look(self) -> None:
+    def peek_for_request(self) -> None:
         """Set ``awaits_reply``."""
         with contextlib.suppress(OSError):
             if not self.awaits_reply and MACHINE.network.peek(self.sock):
@@ -140,10 +140,10 @@ class Admission:
         Stop at the first connection that must keep waiting.
         """
         for _ in range(ACCEPTS_MAX):
-            if not self._queue or not self._place(next(iter(self._queue)), now_ms):
+            if not self._queue or not self._dispatch(next(iter(self._queue)), now_ms):
                 return
 
-    def _place(self, waiting: _Waiting, now_ms: int) -> bool:
+    def _dispatch(self, waiting: _Waiting, now_ms: int) -> bool:
         """Take a connection out of the queue. Return False if it must stay there."""
         port = self._port
         if waiting.has_given_up():
@@ -232,7 +232,7 @@ class Admission:
 
     def watch_outage(self, now_ms: int) -> None:
         """Measure the time without a master, also while no connection waits."""
-        self._outage.look(now_ms)
+        self._outage.tick(now_ms)
         if self._port.refusal() or not self._roles.cause_to_wait():
             self.forget_outage()
         elif self._roles.target(now_ms) is None:
@@ -269,7 +269,7 @@ class Admission:
             elif waiting.has_given_up():
                 self._drop(waiting)
             else:
-                waiting.look()
+                waiting.peek_for_request()
 
     def _error_after_wait(self, now_ms: int) -> bytes:
         cluster = self._server.cluster

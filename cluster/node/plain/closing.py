@@ -64,7 +64,7 @@ class Closing:
 
     def review_sessions(self) -> None:
         """Close the plain sessions if this node is not the serving master."""
-        if self.may_have_sessions and self._roles.obstacle():
+        if self.may_have_sessions and self._roles.why_not_serving():
             self.may_have_sessions = False
             for client in list(self._server.sessions.by_id.values()):
                 if client.is_plain:
@@ -97,7 +97,7 @@ class Closing:
         self._leaving.setdefault(client, now_ms + DRAIN_MS)
         self._set_timer(now_ms)
         self._server.sessions.cancel_wait(client)
-        if not client.close_after_reply and (self._port.sentinel.tell_successor(client) or not may_wait):
+        if not client.close_after_reply and (self._port.sentinel.announce_successor(client) or not may_wait):
             self._leaving[client] = now_ms + DRAIN_MS
             self._server.reactor.output.end_after_output(client)
 
@@ -122,7 +122,7 @@ class Closing:
         server = self._server
         for node in {relay.node for relay in self.relays}:
             is_replaced = self._roles.is_replaced(node)
-            is_lost = self._roles.is_gone(node, now_ms) or (is_replaced and self._roles.is_unanswering(node, now_ms))
+            is_lost = self._roles.is_gone(node, now_ms) or (is_replaced and self._roles.is_ping_overdue(node, now_ms))
             if is_lost or node.port in server.faults.refused_ports:
                 for relay in [relay for relay in self.relays if relay.node is node]:
                     relay.lose_master()

@@ -22,14 +22,14 @@ class Outage:
     def __init__(self) -> None:
         self._began_ms: int | None = None
         self._noted_ms = 0
-        self._looked_ms = 0
+        self._last_tick_ms = 0
         self._awake_ms = 0
 
-    def look(self, now_ms: int) -> None:
+    def tick(self, now_ms: int) -> None:
         """Note that this process runs. The time of its own stall does not count as an outage."""
-        if now_ms - self._looked_ms > _STALL_MS:
+        if now_ms - self._last_tick_ms > _STALL_MS:
             self._awake_ms, self._began_ms = now_ms, None
-        self._looked_ms = now_ms
+        self._last_tick_ms = now_ms
 
     def note(self, since_ms: int, now_ms: int, wait_ms: int) -> None:
         """Note that no master has served since ``since_ms``. Notes more than ``wait_ms`` apart do not add up."""

@@ -54,7 +54,7 @@ class PlainPort:
         self.admission.watch_outage(now_ms)
 
     def review(self) -> None:
-        """Act on the present roles: close the connections that have lost their master, and place the waiting ones."""
+        """Act on the present roles: close the connections that have lost their master, and retry the waiting ones."""
         self.tick()
         self.closing.review()
         self.admission.review()
@@ -70,7 +70,7 @@ class PlainPort:
         self._busy_review_ms = now_ms
         attempt(server.report_exception, self.review)
         run = server.scripting.current
-        if run is not None and run.caller.is_plain and not run.has_written and self.roles.obstacle():
+        if run is not None and run.caller.is_plain and not run.has_written and self.roles.why_not_serving():
             server.log.warning("Ending the script of a plain client, because this node does not serve as the master.")
             run.is_killed = True
 

@@ -82,7 +82,7 @@ def _host_of(address: str) -> str:
 def _require_replication(client: Client) -> None:
     """Raise CommandError unless the client's user may replicate."""
     server, words = client.server, [b"psync", b"?", b"-1"]
-    row = server.commands.resolve(words)
-    if row is not None and (denial := server.acl.check(client.user, row, words)) is not None:
+    cmd = server.commands.resolve(words)
+    if cmd is not None and (denial := server.acl.check(client.user, cmd, words)) is not None:
         server.access.note_denial(client, denial.reason, denial.subject(words))
         raise CommandError(denial.reply_text())

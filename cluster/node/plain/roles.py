@@ -25,7 +25,7 @@ class Roles:
         """Return whether this node has loaded its data, and uses the cluster bus."""
         return self._server.bus is not None and self._server.bus.has_started
 
-    def obstacle(self) -> bytes:
+    def why_not_serving(self) -> bytes:
         """Return the reason why this node is not the serving master, or nothing."""
         server = self._server
         cluster, stream = server.cluster, server.replication.state
@@ -44,20 +44,20 @@ class Roles:
         server = self._server
         if server.stopping.in_progress:
             return b"the node is shutting down"
-        if cause := self.obstacle():
+        if cause := self.why_not_serving():
             return cause
         if server.pauses.holds_stream():
             return b"the master is passing its role on"
         return b""
 
-    def is_unanswering(self, node: Node, now_ms: int) -> bool:
+    def is_ping_overdue(self, node: Node, now_ms: int) -> bool:
         """Return whether a node's reply to a ping is overdue."""
         limit_ms = min(UNANSWERED_MS, self._server.settings.cluster_node_timeout // 2)
         return node.ping_sent_ms != 0 and now_ms - node.ping_sent_ms > limit_ms
 
     def is_gone(self, node: Node, now_ms: int) -> bool:
         """Return whether a node has failed. FAIL alone does not tell: the flag outlasts the node's return."""
-        return node.is_unreachable or (self.has_started() and node.is_suspected and self.is_unanswering(node, now_ms))
+        return node.is_unreachable or (self.has_started() and node.is_suspected and self.is_ping_overdue(node, now_ms))
 
     def target(self, now_ms: int, attempts: int = 0) -> Node | None:
         """Return the node to which a connection is proxied now, or None."""

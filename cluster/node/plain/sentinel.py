@@ -26,9 +26,9 @@ NEEDS_LOGIN: Final = (
 )
 _HAND_OVER_MS: Final = 1000
 """A master that closes a connection may have heard of its successor before this node does, by at most this time."""
-_GUEST_SUBSCRIPTIONS_MAX: Final = 64
+_ANONYMOUS_SUBSCRIPTIONS_MAX: Final = 64
 _VERSIONS: Final = ("redis_version:", "server_name:", "valkey_version:")
-_OF_GUESTS: Final = frozenset(
+_ANONYMOUS_COMMANDS: Final = frozenset(
     {b"acl|whoami", b"info", b"ping", b"punsubscribe", b"role", b"unsubscribe"}
     | {b"client|" + name for name in (b"getname", b"id", b"info", b"setinfo", b"setname")}
 )
@@ -43,20 +43,20 @@ class SentinelEmulation:
         self.addresses = Addresses(server)
         self.command = SentinelAnswers(server, self.addresses).command
 
-    def refusal_for_anonymous(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
+    def refusal_for_anonymous(self, client: Session, cmd: Command, argv: list[bytes]) -> bytes | None:
         """Return the error for an anonymous request, None if cluster-plain-open-sentinel allows the request."""
         is_open = self._server.settings.cluster_plain_open_sentinel
-        if row.name in (b"subscribe", b"psubscribe"):
+        if cmd.name in (b"subscribe", b"psubscribe"):
             held = client.subscriptions
             count = len(argv) - 1 + (0 if held is None else sum(map(held.count, Kind)))
-            is_pattern = row.name == b"psubscribe"
-            is_small = count <= _GUEST_SUBSCRIPTIONS_MAX and max(map(len, argv)) <= NAME_BYTES_MAX
+            is_pattern = cmd.name == b"psubscribe"
+            is_small = count <= _ANONYMOUS_SUBSCRIPTIONS_MAX and max(map(len, argv)) <= NAME_BYTES_MAX
             is_for_sentinel = is_small and any(names_event(name, is_pattern=is_pattern) for name in argv[1:])
         else:
-            is_for_sentinel = row.name.startswith(b"sentinel|")
+            is_for_sentinel = cmd.name.startswith(b"sentinel|")
         if is_for_sentinel:
             return None if is_open else NEEDS_LOGIN
-        return None if is_open and row.name in _OF_GUESTS else errors.NOAUTH
+        return None if is_open and cmd.name in _ANONYMOUS_COMMANDS else errors.NOAUTH
 
     def is_anonymous(self, client: Session) -> bool:
         """Return whether a client uses the plain port without the login that it needs for data."""
@@ -93,7 +93,7 @@ class SentinelEmulation:
         offset = self._server.replication.state.master_repl_offset
         return array([bulk(b"slave"), bulk(host), integer(addresses.own_port), bulk(b"connected"), integer(offset)])
 
-    def tell_successor(self, client: Client) -> bool:
+    def announce_successor(self, client: Client) -> bool:
         """Send ``+switch-master`` to a subscriber that this node closes. Return False if no successor is known yet.
 
         A proxied client gets the message from the proxying node.
@@ -130,5 +130,5 @@ class SentinelEmulation:
         new = None if cluster is None else cluster.owners[0]
         if new is None or new is old or not addresses.port(new):
             return b""
-        places = [f"{addresses.host(node, local_address)} {addresses.port(node)}" for node in (old, new)]
-        return encode_text(" ".join([self._server.settings.cluster_plain_name, *places]))
+        endpoints = [f"{addresses.host(node, local_address)} {addresses.port(node)}" for node in (old, new)]
+        return encode_text(" ".join([self._server.settings.cluster_plain_name, *endpoints]))

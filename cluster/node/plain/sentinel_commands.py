@@ -65,11 +65,11 @@ def with_sentinel(read_records: Callable[[str], list[Any]], compat_mode: str) ->
     return [*read_records(compat_mode), record_of("sentinel", [record_of(name, []) for name in names])]
 
 
-def _row(name: str, arity: int, handler: Handler | None) -> Command:
-    row = Command(Metadata(arity, "noscript loading stale allow_busy").record(name), handler)
-    row.acl_names = ()
-    row.concerns_node = False
-    return row
+def _new_command(name: str, arity: int, handler: Handler | None) -> Command:
+    cmd = Command(Metadata(arity, "noscript loading stale allow_busy").record(name), handler)
+    cmd.acl_names = ()
+    cmd.concerns_node = False
+    return cmd
 
 
 class SentinelAnswers:
@@ -88,10 +88,10 @@ class SentinelAnswers:
             ("myid", 2, lambda client, argv: bulk(self._cluster.myself.node_id.encode())),
             ("help", 2, lambda client, argv: help_reply(client, b"SENTINEL", _HELP)),
         ]
-        self.command = _row("sentinel", -2, None)
-        """The row of the command. It is not in the server's table, so other sessions and scripts do not have it."""
+        self.command = _new_command("sentinel", -2, None)
+        """The SENTINEL command. It is not in the server's table, so other sessions and scripts do not have it."""
         self.command.subcommands = {
-            name.encode(): _row(f"sentinel|{name}", arity, handler)
+            name.encode(): _new_command(f"sentinel|{name}", arity, handler)
             for names, arity, handler in table
             for name in names.split()
         }

@@ -134,7 +134,7 @@ class Stopping:
         if wait_ms and self._must_wait():
             if client is not None:
                 self._waiting.append(client)
-            self._look_again_soon()
+            self._poll_until_done()
             return False
         if not self._finish():
             raise CommandError(FAILED)
@@ -186,36 +186,36 @@ class Stopping:
                 return False
             self._wait = ShutdownDelay(engine.context, now_ms)
             if server.settings.cluster_stop_wait < 0:
-                self._look_while_listening(self._wait)
+                self._poll_while_listening(self._wait)
         must_stay = self._wait.advance(now_ms, limit_s)
         bus.before_sleep()
         return must_stay
 
-    def _look_while_listening(self, wait: ShutdownDelay) -> None:
+    def _poll_while_listening(self, wait: ShutdownDelay) -> None:
         """Call :meth:`check` every STEP_MS at the beginning of a wait, which the next message can end."""
 
-        def look() -> None:
+        def poll() -> None:
             if self._wait is wait and wait.reason == LISTENING and not self._server.loader.is_loading:
                 self.check()
-                self._look_while_listening(wait)
+                self._poll_while_listening(wait)
 
-        self._server.timers.call_at(clock.monotonic_ms() + STEP_MS, look)
+        self._server.timers.call_at(clock.monotonic_ms() + STEP_MS, poll)
 
     def _end_wait(self) -> None:
         if self._wait is not None:
             self._wait.give_up()
             self._wait = None
 
-    def _look_again_soon(self) -> None:
+    def _poll_until_done(self) -> None:
         """Call :meth:`check` every STEP_MS until the shutdown is done or cancelled."""
         options = self._options
 
-        def look() -> None:
+        def poll() -> None:
             if self._options is options:
                 self.check()
-                self._look_again_soon()
+                self._poll_until_done()
 
-        self._server.timers.call_at(clock.monotonic_ms() + STEP_MS, look)
+        self._server.timers.call_at(clock.monotonic_ms() + STEP_MS, poll)
 
     def _must_wait(self) -> bool:
         """Return whether the shutdown has to wait for other nodes, queries, or the last replies to plain clients."""

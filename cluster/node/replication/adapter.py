@@ -193,17 +193,17 @@ class ReplicationAdapter:
         except (KeyError, OSError):
             pass  # The replica is gone, or uses a Unix socket.
 
-    def _start_snapshot(self, order: StartSnapshot) -> None:
+    def _start_snapshot(self, request: StartSnapshot) -> None:
         server = self._server
-        cluster, info = server.cluster, order.info
+        cluster, info = server.cluster, request.info
         if cluster is not None and not cluster.rules.commits_slots:
             field = OPEN_SLOTS_FIELD if server.settings.compat_mode.replicates_setslot else NOTED_SLOTS_FIELD
             info = attrs.evolve(info, open_slots=open_slots.encode(cluster), open_slots_field=field)
-        if order.is_streamed:
-            started = server.sender.start_stream_snapshot(info, order.replicas, order.requirement)
+        if request.is_streamed:
+            started = server.sender.start_stream_snapshot(info, request.replicas, request.requirement)
         else:
-            started = server.saving.start_disk_snapshot(info, order.replicas[0].announced.family)
-        self.perform(self.engine.snapshot_started(order, started))
+            started = server.saving.start_disk_snapshot(info, request.replicas[0].announced.family)
+        self.perform(self.engine.snapshot_started(request, started))
 
     def _connect_to_master(self, host: str, port: int) -> None:
         self._drop_master_link()
@@ -256,7 +256,7 @@ class ReplicationAdapter:
         if address is not None and self._server.cluster is None:
             self.perform(self.engine.follow_at_start(address.host, address.port))
 
-    # Facts --------------------------------------------------------------------------------------------------
+    # Queries ------------------------------------------------------------------------------------------------
 
     def synced_offset(self, applied_offset: int) -> int | None:
         return self._server.aof_waits.synced_offset(applied_offset)

@@ -149,8 +149,8 @@ class LostWrites:
         return lost, keys_by_count(lost.commands, self._keys_of)
 
     def _keys_of(self, command: Command) -> list[bytes]:
-        row = self._server.commands.resolve_replicated(command)
-        return keys_of(row, command) if row is not None else []
+        cmd = self._server.commands.resolve_replicated(command)
+        return keys_of(cmd, command) if cmd is not None else []
 
     # The new master -----------------------------------------------------------------------------------------
 

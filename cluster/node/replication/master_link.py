@@ -348,8 +348,8 @@ class ReplicaLink:
             self._server.nursery.start_soon(self._lost_writes.run)
 
     def _prepare_receiver(self, replid: str, offset: int) -> None:
-        place = Span.exactly(replid, offset)
-        self._old_data = OldData(self._server, (self._host, self._port), place, self._lost_writes)
+        sync_point = Span.exactly(replid, offset)
+        self._old_data = OldData(self._server, (self._host, self._port), sync_point, self._lost_writes)
         try:
             self._receiver = new_receiver(
                 self._server, self._keep_link_alive, directly=self._loads_directly, replid=replid

@@ -136,16 +136,16 @@ class MasterStream:
         while end < stop:
             if end == first or ahead[end][0] != name:
                 name = ahead[end][0]
-                row = self._server.commands.by_spelling.get(name)
-                if row is None or not (row.uses_only_keys and row.is_write) or row.flags & Flag.BLOCKING:
+                cmd = self._server.commands.by_spelling.get(name)
+                if cmd is None or not (cmd.uses_only_keys and cmd.is_write) or cmd.flags & Flag.BLOCKING:
                     break
             end += 1
         return ahead[first:end]
 
     def _must_wait(self, argv: list[bytes]) -> bool:
         """Return whether a pause holds back this command: CLIENT PAUSE applies to the master's stream too."""
-        row = self._server.commands.resolve_replicated(argv)
-        return self._server.pauses.holds(may_replicate=row is not None and row.is_may_replicate)
+        cmd = self._server.commands.resolve_replicated(argv)
+        return self._server.pauses.holds(may_replicate=cmd is not None and cmd.is_may_replicate)
 
     def _applied(self, pieces: list[bytes]) -> None:
         for data in pieces:
@@ -154,12 +154,12 @@ class MasterStream:
     def _run(self, argv: list[bytes]) -> None:
         server = self._server
         session = self._session
-        row = server.commands.by_spelling.get(argv[0])
-        if row is not None and row.name in (b"replconf", b"multi") and session.transaction is None:
+        cmd = server.commands.by_spelling.get(argv[0])
+        if cmd is not None and cmd.name in (b"replconf", b"multi") and session.transaction is None:
             # Count the commands before this one as applied: REPLCONF GETACK reports their offset, and the rest of a
             # transaction may arrive much later.
             self._applied(self._parser.release_before_last())
-            if row.name == b"replconf":
+            if cmd.name == b"replconf":
                 self.asked_ms = server.event_loop.now_ms
                 if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_marker(argv[2]):
                     return  # Log markers are frequent, and need none of the checks.

@@ -34,27 +34,27 @@ def sentinel_records(compat_mode: str, *, is_strict: bool = False) -> list[Any]:
         for record in read_records(compat_mode)
         if record[0] in _FROM_NODE
     ]
-    return sorted([*shared, *own], key=lambda row: row[0])
+    return sorted([*shared, *own], key=lambda record: record[0])
 
 
 def build_command_table(handlers: Mapping[str, Handler], compat_mode: str, *, is_strict: bool = False) -> CommandTable:
     """Return the command table. Commands without a handler in ``handlers`` use the node's."""
     documentation.add_directory(_DIRECTORY)
     of_node = load_command_table(compat_mode)
-    rows = []
+    cmds = []
     for record in sentinel_records(compat_mode, is_strict=is_strict):
-        row = of_node.find(record[0].encode())
-        if row is None or record[0] in handlers:
-            declaration = Declaration() if row is None else row.declaration
-            row = Command(record, handlers.get(record[0]), declaration)
+        cmd = of_node.find(record[0].encode())
+        if cmd is None or record[0] in handlers:
+            declaration = Declaration() if cmd is None else cmd.declaration
+            cmd = Command(record, handlers.get(record[0]), declaration)
             if record[9]:
-                row.subcommands = {
+                cmd.subcommands = {
                     subrecord[0].partition("|")[2].encode(): Command(subrecord, handlers[subrecord[0]])
                     for subrecord in record[9]
                 }
-        elif row.subcommands is not None:
+        elif cmd.subcommands is not None:
             # Leave out subcommands of later Redis versions, because tools count the commands of a Sentinel.
             recorded = {subrecord[0].partition("|")[2].encode() for subrecord in record[9]}
-            row.subcommands = {name: subrow for name, subrow in row.subcommands.items() if name in recorded}
-        rows.append(row)
-    return CommandTable(rows)
+            cmd.subcommands = {name: subcmd for name, subcmd in cmd.subcommands.items() if name in recorded}
+        cmds.append(cmd)
+    return CommandTable(cmds)

@@ -108,14 +108,14 @@ class Sharing:
 
     # Clients ------------------------------------------------------------------------------------------------
 
-    def holds(self, client: Session, row: Command, argv: list[bytes]) -> bool:
+    def holds(self, client: Session, cmd: Command, argv: list[bytes]) -> bool:
         """Return whether a request must wait until this node has caught up."""
         if not self.is_behind or client.is_master_link or client.replica is not None or self._server.scripting.is_busy:
             return False
         if self.users is None and self.libraries is None:
-            return bool(row.name.startswith(b"ft."))
+            return bool(cmd.name.startswith(b"ft."))
         is_node = self.users is not None and client.user is self.users.node_user
-        return not (is_node or row.name in _NEVER_HELD or (row.name == b"auth" and argv[1] == NODE_USER))
+        return not (is_node or cmd.name in _NEVER_HELD or (cmd.name == b"auth" and argv[1] == NODE_USER))
 
     def shares_any(self, names: list[bytes]) -> bool:
         """Return whether a change of the users with these names is for :meth:`change_users`."""

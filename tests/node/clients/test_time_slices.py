@@ -27,7 +27,7 @@ from tests.support.wire import encode
 
 SLOW_MS = 400
 BAD_BULK = b"-ERR Protocol error: expected '$', got ':'\r\n"
-HALF_A_PIECE = "x" * (dispatch.PIECE_BYTES // 2)
+HALF_A_PIECE = "x" * (dispatch.CHUNK_BYTES // 2)
 NEW_LINK_ROUNDS = 8
 """The rounds of trio that the stand-in for the bus needs for one answer."""
 
@@ -184,7 +184,7 @@ def test_a_time_slice_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The requests pile up behind a BLPOP. A pause postpones one of them in the middle of a part."""
-    monkeypatch.setattr(dispatch, "TOGETHER_MAX", 4)
+    monkeypatch.setattr(dispatch, "PIPELINE_MAX", 4)
     counts = [("INCR", "n")] * 5
     client = scene.client(("BLPOP", "list", "0"))
     scene.bench.run()
@@ -213,7 +213,7 @@ def test_a_time_slice_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
 
 def test_a_time_slice_parses_only_a_piece_of_the_input_that_a_blocked_client_has_piled_up(scene: Scene) -> None:
     count = encode("INCR", "n")
-    counts = 4 * dispatch.PIECE_BYTES // len(count)
+    counts = 4 * dispatch.CHUNK_BYTES // len(count)
     client = scene.client(("BLPOP", "list", "0"))
     scene.bench.run()
     assert client.send(encode("KEYS", "a") + encode("CLIENT", "REPLY", "OFF") + count * counts) == b""
@@ -226,7 +226,7 @@ def test_a_time_slice_parses_only_a_piece_of_the_input_that_a_blocked_client_has
         scene.server.sessions.unblock(client.session, b"")
 
     scene.run(1, unblock)
-    assert unparsed[0] > 2 * dispatch.PIECE_BYTES
+    assert unparsed[0] > 2 * dispatch.CHUNK_BYTES
     assert client.read() == b"+a\r\n+OK\r\n$%d\r\n%d\r\n" % (len(str(counts)), counts) + BAD_BULK
     assert client.closed
 

@@ -38,7 +38,7 @@ class Replica:
         monkeypatch.setattr(PlainPort, "refusal", lambda port: None)
         monkeypatch.setattr(Roles, "target", lambda *_: self.master)
         monkeypatch.setattr(Roles, "has_started", lambda roles: True)
-        monkeypatch.setattr(Roles, "obstacle", lambda roles: b"the node is a replica")
+        monkeypatch.setattr(Roles, "why_not_serving", lambda roles: b"the node is a replica")
         monkeypatch.setattr(Roles, "is_replaced", lambda *_: False)
         monkeypatch.setattr(Roles, "is_gone", lambda *_: False)
         monkeypatch.setattr(admission, "Opening", self._open)

@@ -163,8 +163,8 @@ MUTATIONS = [
     Mutation(
         "torn-transaction-loaded",
         "cluster/node/persistence/aof_commands.py",
-        "                self._queue.append((row, argv))\n",
-        "                self._run(row, argv)\n",
+        "                self._queue.append((cmd, argv))\n",
+        "                self._run(cmd, argv)\n",
         "a load runs the first commands of a transaction whose end is missing",
         "storage-files",
         6,
