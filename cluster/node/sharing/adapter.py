@@ -290,9 +290,9 @@ class Sharing:
                 return
             self._step_soon()
 
-    def _send(self, link: Link, number: int, note: SharingMessage) -> None:
+    def _send(self, link: Link, number: int, message: SharingMessage) -> None:
         header = outgoing.build_header(self._ctx, MessageType.MODULE)
-        outgoing.send(self._ctx, [link], header, Module(SHARING_MODULE_ID, number, encode_message(note)))
+        outgoing.send(self._ctx, [link], header, Module(SHARING_MODULE_ID, number, encode_message(message)))
 
     # Time ---------------------------------------------------------------------------------------------------
 
@@ -346,15 +346,15 @@ class Sharing:
 
     def _exchange(self, now_ms: int, *, is_tick: bool) -> None:
         inbox, self._inbox = self._inbox, []
-        for sender, link, number, note in inbox:
+        for sender, link, number, message in inbox:
             if (kind := self.kinds.get(number)) is not None:
-                kind.receive(sender, link, note)
-            elif not note.is_answer:
-                self._send(link, number, SharingMessage(True, note.asked_ms, note.revision))
+                kind.receive(sender, link, message)
+            elif not message.is_answer:
+                self._send(link, number, SharingMessage(True, message.asked_ms, message.revision))
         for kind in self.kinds.values():
             if is_tick:
                 kind.engine.tick()
             kind.reconcile()
             kind.save(tries_again=is_tick)
-            for link, note in kind.engine.take_messages(now_ms, is_tick=is_tick):
-                self._send(link, kind.number, note)
+            for link, message in kind.engine.take_messages(now_ms, is_tick=is_tick):
+                self._send(link, kind.number, message)

@@ -57,9 +57,9 @@ class SharedKind(ABC):
     def reconcile(self) -> None:
         """Do the work that a change of the server's role or settings has caused. Called often."""
 
-    def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
+    def receive(self, node: Node, link: Link, message: SharingMessage) -> list[bytes]:
         """Process the message of a peer. Return the names whose records have changed."""
-        names = self.engine.receive(node, link, note)
+        names = self.engine.receive(node, link, message)
         self.apply(names)
         return names
 

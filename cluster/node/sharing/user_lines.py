@@ -38,35 +38,35 @@ class ConfiguredLines(NamedTuple):
         return [report[name] for report in known if name in report] if len(known) == len(self.reports) else None
 
 
-def followed(name: bytes, record: Record, survey: ConfiguredLines) -> Record | None:
+def followed(name: bytes, record: Record, configured: ConfiguredLines) -> Record | None:
     """Return the record with which this node replaces ``record``, if any."""
     generation, counter, origin, _ = record.version
-    line, witness = survey.own.get(name), _witness(record)
+    line, witness = configured.own.get(name), _witness(record)
     if name == DEFAULT_NAME or counter == PROPOSED:
         return None
     if record.value is None:  # A deletion by a command has a greater counter, or the generation 0.
         is_back = line is not None and counter == ADOPTED and generation > 0
-        return new_record(generation + 1, ADOPTED, _marked(origin, survey.my_id), line) if is_back else None
-    if witness not in survey.reports:
-        mine = survey.reports[survey.my_id] or {}
+        return new_record(generation + 1, ADOPTED, _marked(origin, configured.my_id), line) if is_back else None
+    if witness not in configured.reports:
+        mine = configured.reports[configured.my_id] or {}
         can_witness = mine.get(name) or (line is not None and counter > ADOPTED)
-        return new_record(generation, counter, _marked(origin, survey.my_id), record.value) if can_witness else None
-    verdicts = survey.verdicts(name)
-    if witness != survey.my_id or counter > ADOPTED or verdicts is None or any(verdicts):
+        return new_record(generation, counter, _marked(origin, configured.my_id), record.value) if can_witness else None
+    verdicts = configured.verdicts(name)
+    if witness != configured.my_id or counter > ADOPTED or verdicts is None or any(verdicts):
         return None
     if not verdicts:
         return new_record(generation + 1, ADOPTED, origin, None)
-    return None if line is None else new_record(generation, ADOPTED, _marked(origin, survey.my_id), line)
+    return None if line is None else new_record(generation, ADOPTED, _marked(origin, configured.my_id), line)
 
 
-def is_unconfigured(name: bytes, record: Record, survey: ConfiguredLines) -> bool:
+def is_unconfigured(name: bytes, record: Record, configured: ConfiguredLines) -> bool:
     """Return whether a user has come from a line, and stays although no node has that line."""
-    verdicts = survey.verdicts(name)
+    verdicts = configured.verdicts(name)
     if record.value is None or verdicts is None or record.version.counter == PROPOSED:
         return False
     if record.version.counter > ADOPTED:
         return bool(_witness(record)) and not verdicts
-    of_witness = survey.reports.get(_witness(record))
+    of_witness = configured.reports.get(_witness(record))
     is_followed = of_witness is not None and (not verdicts or name in of_witness)
     return not any(verdicts) and not is_followed and (bool(verdicts) or name != DEFAULT_NAME)
 

@@ -63,7 +63,7 @@ class SharedUsers(SharedKind):
         self._compared: dict[bytes, tuple[str, bool]] = {}
         """For each of them: the checksum of a record, and whether the line equals it. Salts make that costly."""
         self._compared_revision = 0
-        self._surveyed: object = None
+        self._last_checked: object = None
         """The revision and the reports at the last check of the configured ``user`` lines."""
         self.unconfigured: list[bytes] = []
         """The users that stay although no node has their line."""
@@ -116,10 +116,10 @@ class SharedUsers(SharedKind):
                 "its line when all nodes have started with the new one, unless a command has changed that user."
             )
 
-    def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
+    def receive(self, node: Node, link: Link, message: SharingMessage) -> list[bytes]:
         """Also disconnect the clients that have logged in with an outdated password before the first comparison."""
         is_first = not self.engine.has_caught_up
-        names = super().receive(node, link, note)
+        names = super().receive(node, link, message)
         for client in list(self._server.sessions.by_id.values()) if is_first and names else ():
             user = client.user
             if client.authenticated and user.name in names and not user.accepts_hash(client.password_hash):
@@ -165,16 +165,16 @@ class SharedUsers(SharedKind):
         engine, records, state, log = self.engine, self.engine.records, self._server.cluster, self._server.log
         assert state is not None
         self._compare_lines()
-        survey = user_lines.ConfiguredLines(state.myself.node_id, self._lines, engine.reports())
-        is_behind = engine.away_ms or (len(survey.reports) > 1 and not engine.has_caught_up)
-        if is_behind or self._surveyed == (records.revision, survey.reports):
+        configured = user_lines.ConfiguredLines(state.myself.node_id, self._lines, engine.reports())
+        is_behind = engine.away_ms or (len(configured.reports) > 1 and not engine.has_caught_up)
+        if is_behind or self._last_checked == (records.revision, configured.reports):
             return
-        self._surveyed = records.revision, survey.reports
+        self._last_checked = records.revision, configured.reports
         present = records.by_name
-        news = {name: new for name, old in present.items() if (new := user_lines.followed(name, old, survey))}
-        changed = [name for name, new in news.items() if new.value != present[name].value]
-        if None not in survey.reports.values():
-            names = sorted(name for name, one in present.items() if user_lines.is_unconfigured(name, one, survey))
+        updates = {name: new for name, old in present.items() if (new := user_lines.followed(name, old, configured))}
+        changed = [name for name, new in updates.items() if new.value != present[name].value]
+        if None not in configured.reports.values():
+            names = sorted(name for name, one in present.items() if user_lines.is_unconfigured(name, one, configured))
             if added := sorted(set(names) - set(self.unconfigured)):
                 log.warning(
                     f"WARNING: No node has the configured line of these shared users, which stay in effect: "
@@ -183,7 +183,7 @@ class SharedUsers(SharedKind):
             self.unconfigured = names
         if changed:
             log.warning(f"These shared users follow the edit of their lines in the configuration: {_listed(changed)}.")
-        records.put(news)
+        records.put(updates)
         self.apply(changed)
 
     def info(self) -> str:
@@ -202,14 +202,14 @@ class SharedUsers(SharedKind):
                 "WARNING: Users are shared on a cluster bus without cluster-token and TLS. Any host that reaches the "
                 "bus port can change them, and so read and write all data without a password. Set cluster-token."
             )
-        news = {
+        updates = {
             name: new_record(version.generation, version.counter, version.origin + "+", hidden)
             for name, (version, value) in records.by_name.items()
             if value is not None and (hidden := _salted(value)) != value
         }
-        records.put(news)
+        records.put(updates)
         self._salted_revision = records.revision
-        self.apply(news)
+        self.apply(updates)
 
     # Logins of nodes ----------------------------------------------------------------------------------------
 

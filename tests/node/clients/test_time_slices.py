@@ -27,7 +27,7 @@ from tests.support.wire import encode
 
 SLOW_MS = 400
 BAD_BULK = b"-ERR Protocol error: expected '$', got ':'\r\n"
-HALF_A_PIECE = "x" * (dispatch.CHUNK_BYTES // 2)
+HALF_A_CHUNK = "x" * (dispatch.CHUNK_BYTES // 2)
 NEW_LINK_ROUNDS = 8
 """The rounds of trio that the stand-in for the bus needs for one answer."""
 
@@ -241,7 +241,7 @@ def test_piled_up_requests_that_are_refused_use_up_a_time_slice_too(
 ) -> None:
     """After a failover, every request of a paused client gets MOVED. No command runs, so none is timed."""
     monkeypatch.setattr(dispatch, "error", lambda _message: scene.work(b"refused"))
-    client = scene.blocked_client(*[("GET", "key", HALF_A_PIECE)] * 12)
+    client = scene.blocked_client(*[("GET", "key", HALF_A_CHUNK)] * 12)
     scene.unblock(client)
     assert len(scene.done) <= 3
     scene.run(12)
@@ -251,7 +251,7 @@ def test_piled_up_requests_that_are_refused_use_up_a_time_slice_too(
 def test_piled_up_publications_do_not_go_ahead_of_the_run_queue(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     """A piece has as few of them as a Sentinel sends."""
     monkeypatch.setattr(scene.server.commands.find(b"publish"), "handler", lambda _client, argv: scene.work(argv[1]))
-    scene.unblock(scene.blocked_client(*[("PUBLISH", "a", HALF_A_PIECE)] * 12))
+    scene.unblock(scene.blocked_client(*[("PUBLISH", "a", HALF_A_CHUNK)] * 12))
     scene.client(("KEYS", "b"))
     scene.run(13)
     assert scene.done.index(b"b") <= 3
@@ -261,7 +261,7 @@ def test_a_delay_does_not_repeat_for_each_piece_of_a_long_pipeline(scene: Scene,
     scene.server.settings.enable_debug_command = "yes"
     client = scene.bench.connect()
     assert client.ask("DEBUG", "FAULT", "DELAY", "100") == b"+OK\r\n"
-    assert client.pipeline(*[("SET", "key", HALF_A_PIECE)] * 12) == b""
+    assert client.pipeline(*[("SET", "key", HALF_A_CHUNK)] * 12) == b""
     for _ in range(2):  # The first delay is for the first read, and the second one for the rest.
         still_time.pass_ms(100)
         scene.server.timers.run_due(clock.monotonic_ms())
