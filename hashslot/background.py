@@ -261,13 +261,13 @@ def _cluster_roles(servers: ServerSet) -> dict[int, dict[str, Any]]:
     roles = {}
     newest = max(views, key=lambda lines: sum(int(words[6]) for words in lines if words[8:]), default=[])
     for node_id, address, flags, master, _ping, _pong, _epoch, link, *slots in newest:
-        troubles = [flag for flag in flags.split(",") if flag not in ("myself", "master", "slave")]
+        failure_flags = [flag for flag in flags.split(",") if flag not in ("myself", "master", "slave")]
         roles[int(address.partition("@")[2].partition(",")[0]) - BUS_PORT_OFFSET] = {
             "id": node_id,
             "role": "master" if master == "-" else "replica",
             "master_id": None if master == "-" else master,
             "slots": " ".join(slots),
-            "link": ",".join(troubles) or link,
+            "link": ",".join(failure_flags) or link,
         }
     return roles
 

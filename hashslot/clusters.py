@@ -180,14 +180,14 @@ class Cluster(ServerSet):
         others = sorted(set(move.keys()) - {name})
         chosen = others[: len(others) // 2]
         move.move([name, *chosen] if name else chosen)
-        self._remedies.append(move.finish)
+        self._undo_actions.append(move.finish)
         return move.target
 
     def move_slot(self, key: str | bytes | int, to: AnyServer | None = None) -> Server:
         """Move a slot with all its keys to another master, and return this master. ``key`` is a key or a slot."""
         move = self._begin_move(key, to)
-        if move.finish in self._remedies:
-            self._remedies.remove(move.finish)
+        if move.finish in self._undo_actions:
+            self._undo_actions.remove(move.finish)
         move.run()
         return move.target
 
@@ -225,7 +225,7 @@ class Cluster(ServerSet):
 
     # Faults -------------------------------------------------------------------------------------------------
 
-    def _notice(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
+    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
         """Have servers mark others as failed, and the best replica of each failed master request votes.
 
         Without a majority of masters, no node can be marked as failed (FAIL), only as possibly failed (PFAIL).
@@ -239,7 +239,7 @@ class Cluster(ServerSet):
         voters = next(iter(views.values())).voters
         ids = [self._ids[node.name] for node in lost]
         has_quorum = len(voters.difference(ids)) > len(voters) // 2
-        self._tell(nodes, "FAIL" if has_quorum else "SUSPECT", *ids)
+        self._debug_fault(nodes, "FAIL" if has_quorum else "SUSPECT", *ids)
         if not has_quorum or self._is_durable:
             return
         replaced = set()
@@ -259,7 +259,7 @@ class Cluster(ServerSet):
                 _ELECTION_S,
             )
             # In the first two seconds after its start, a new master would answer CLUSTERDOWN.
-            self._tell([node for node in nodes if views[node].master in replaced], "TRUST")
+            self._debug_fault([node for node in nodes if views[node].master in replaced], "TRUST")
 
     @property
     def _is_durable(self) -> bool:
@@ -285,7 +285,7 @@ class Cluster(ServerSet):
 
     def _elect(self, replica: Server, master_id: str) -> None:
         if self.is_hashslot:
-            self._tell([replica], "ELECT")
+            self._debug_fault([replica], "ELECT")
         else:
             self._command_and_wait(
                 lambda: replica.call("CLUSTER", "FAILOVER", "FORCE"),
@@ -298,12 +298,12 @@ class Cluster(ServerSet):
 
     def _rejoin(self) -> None:
         nodes = self._reachable()
-        self._tell(nodes, "FORGIVE", *(self._ids[node.name] for node in nodes))
+        self._debug_fault(nodes, "FORGIVE", *(self._ids[node.name] for node in nodes))
 
-    def _tell(self, nodes: Sequence[Server], *order: str) -> None:
+    def _debug_fault(self, nodes: Sequence[Server], *arguments: str) -> None:
         """Notify Hashslot nodes so that they skip a timeout, which other servers have to wait for."""
         if self.is_hashslot:
-            ask_all(nodes, ("DEBUG", "FAULT", *order))
+            ask_all(nodes, ("DEBUG", "FAULT", *arguments))
 
     def _views(self, nodes: Iterable[Server]) -> dict[Server, _View]:
         """Return the view of each server. All are asked at the same time."""
@@ -320,7 +320,7 @@ class Cluster(ServerSet):
         # Other servers mark a node as failed only after the node timeout. Without slots, the node does not matter.
         lost = set() if self.is_hashslot else {self._ids[node.name] for node in self.nodes if node not in nodes}
         slots = set()
-        doubtful = []
+        not_serving = []
         has_members = True
         views = {}
         replies = ask_all(nodes, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"), ("INFO", "replication"))
@@ -329,7 +329,7 @@ class Cluster(ServerSet):
             slots.add(view.owners)
             info = fields(state)
             if info["cluster_state"] != "ok":
-                doubtful.append(node)
+                not_serving.append(node)
             elif self._is_durable and (
                 info.get("durable_state") != "ok" or info["durable_members"].count(",") < self.replica_count
             ):
@@ -338,14 +338,14 @@ class Cluster(ServerSet):
                 return False
         if len(slots) != 1:
             return False
-        if doubtful:
+        if not_serving:
             # All nodes agree on the slots, so a master that was disconnected need not wait before it serves again.
-            self._tell(doubtful, "TRUST")
+            self._debug_fault(not_serving, "TRUST")
         if not has_members:
             return False
         if unlisted := self._unlisted_replicas(views):
             self._announce(unlisted)
-        return not doubtful and not unlisted
+        return not not_serving and not unlisted
 
     def _unlisted_replicas(self, views: dict[Server, _View]) -> list[Server]:
         """Return the replicas that CLUSTER SLOTS leaves out on some server, which has seen only their offset 0.
@@ -362,7 +362,7 @@ class Cluster(ServerSet):
         for master in self._writable():
             if master.info("replication")["master_repl_offset"] == "0":  # With appendonly, it has loaded no snapshot.
                 master.call("WAIT", len(self.nodes), 1)  # This adds a request for acknowledgements to the stream.
-        self._tell(replicas, "ANNOUNCE")
+        self._debug_fault(replicas, "ANNOUNCE")
 
 
 class _View:

@@ -33,7 +33,7 @@ class UnrepeatableRun(UserWarning):
     """Warns that a simulated test passed but is not deterministic: two runs of one seed differed."""
 
 
-def for_earlier_programs(failure: ReplyError | OSError, host: str, port: int) -> Exception:
+def with_legacy_base(failure: ReplyError | OSError, host: str, port: int) -> Exception:
     """Return a failure of ``Server.call`` as an exception that programs for the first release catch too.
 
     These programs catch the classes of ``cluster.admin.errors``, so they have imported that module. This package must

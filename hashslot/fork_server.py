@@ -30,7 +30,7 @@ from typing import Any, Final
 
 from hashslot.children import collect_with_group, end_with_parent
 
-_PARENT_LOOK_S: Final = 1.0
+_PARENT_POLL_S: Final = 1.0
 _POLL_S: Final = 0.001
 _RUN_NODE: Final = "import sys; sys.path[:] = {path!a}; from cluster.node.__main__ import main; main()"
 
@@ -49,7 +49,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
         while os.getppid() == parent:
-            if select.select([sys.stdin], [], [], _PARENT_LOOK_S)[0]:
+            if select.select([sys.stdin], [], [], _PARENT_POLL_S)[0]:
                 line = sys.stdin.readline()
                 if not line:
                     break
@@ -79,7 +79,7 @@ def _import_server() -> Callable[[list[str]], int]:
     from cluster.node.process.start import run_process
     from cluster.sessions.registry import load_command_table
 
-    load_command_table("redis-7.0")  # This imports the commands of all dialects.
+    load_command_table("redis-7.0")  # This imports the commands of all compatibility modes.
     gc.freeze()  # As Python's documentation advises before a fork: collections in the nodes then copy fewer pages.
     return run_process
 

@@ -15,7 +15,7 @@ from hashslot.server_clocks import REAL, Setting
 
 _TOLERANCE_US: Final = 1000
 """The difference up to which two running clocks count as the same."""
-_LOOK_US: Final = 5
+_TICK_US: Final = 5
 """The time in which a running clock changes visibly."""
 
 
@@ -32,7 +32,7 @@ def read(known: Setting) -> Setting:
         now_us, after_us = round(now_s * 1_000_000), real_time.unix_us()
         if before_us - 1 <= now_us <= after_us + 1:
             return REAL
-        while 0 <= real_time.unix_us() - after_us < _LOOK_US:
+        while 0 <= real_time.unix_us() - after_us < _TICK_US:
             pass
         runs = time.time() != now_s
     if now_us < 0:

@@ -8,8 +8,8 @@ from typing import Final
 
 from hashslot.connection import Argument
 
-LOOK: Final = (("INFO", "server", "commandstats"), ("CLIENT", "LIST"))
-FORGET: Final = (
+INSPECT_COMMANDS: Final = (("INFO", "server", "commandstats"), ("CLIENT", "LIST"))
+RESET_STATS_COMMANDS: Final = (
     ("SLOWLOG", "RESET"),
     ("ACL", "LOG", "RESET"),
     ("LATENCY", "RESET"),

@@ -30,11 +30,11 @@ PATIENCE_S: Final = 300.0
 """The default timeout. It is long, because a state that normally comes at once can be late on a busy machine."""
 _AGREEMENT_S: Final = 60.0
 """The time for new servers to find one another after all answer, if directives may prevent that."""
-_FIRST_LOOK_S: Final = 0.001
-_LAST_LOOK_S: Final = 0.02
-_ORDER_S: Final = 6.0
+_MIN_POLL_S: Final = 0.001
+_MAX_POLL_S: Final = 0.02
+_RESEND_S: Final = 6.0
 """The time after which a command is retried. A replica gives up a CLUSTER FAILOVER after five seconds."""
-_LASTING_REFUSALS: Final = ("NOAUTH", "NOPERM", "ERR unknown", "ERR DEBUG command not allowed")
+_PERMANENT_ERRORS: Final = ("NOAUTH", "NOPERM", "ERR unknown", "ERR DEBUG command not allowed")
 """Prefixes of permanent errors, which are not worth retrying."""
 _FAILED_LINK: Final = re.compile(
     r"^.*(?:Unable to AUTH to|Error reply to PING from|Unexpected reply to PSYNC|Error condition on socket for SYNC).*",
@@ -42,7 +42,7 @@ _FAILED_LINK: Final = re.compile(
 )
 """The log lines of a replica that cannot connect to its master. It tries once a second."""
 _LINK_ATTEMPTS: Final = 4
-_LAST_WORDS: Final = 5
+_LOG_TAIL_LINES: Final = 5
 """The number of log lines that show why a server has ended."""
 _COMMON: Final[dict[str, Any]] = {
     "save": "",
@@ -90,8 +90,8 @@ class Lifecycle(ABC):
         self.directives = {name.replace("_", "-").lower(): value for name, value in (directives or {}).items()}
         self.server = os.fspath(server or programs.HASHSLOT)
         """The name or path of the servers' program."""
-        self._obstacle = programs.obstacle(self.server)
-        self.is_hashslot = not self._obstacle
+        self._unsupported_reason = programs.unsupported_reason(self.server)
+        self.is_hashslot = not self._unsupported_reason
         if version:
             self._require_hashslot(f"version={version!r}")
             self.directives["compatible-with"] = version
@@ -112,10 +112,10 @@ class Lifecycle(ABC):
         self._uses_unix_socket = unix_socket
         self._program = self.server
         self._leases: list[PortRange] = []
-        self._lent_ports: dict[str, int] = {}
+        self._inherited_ports: dict[str, int] = {}
         """The ports of the set that this one replaces, by the server's name."""
         self._processes: ForkServer | None = None
-        self._remedies: list[Callable[[], object]] = []
+        self._undo_actions: list[Callable[[], object]] = []
         """Functions that end the faults that were caused by changes of settings."""
         self.is_disturbed = False
         """A test has caused a fault or a change of roles, so that emptying the servers is not enough."""
@@ -147,7 +147,7 @@ class Lifecycle(ABC):
 
     def _require_hashslot(self, what: str) -> None:
         if not self.is_hashslot:
-            raise Unsupported(f"{what} {self._obstacle}")
+            raise Unsupported(f"{what} {self._unsupported_reason}")
 
     # Start and stop -----------------------------------------------------------------------------------------
 
@@ -169,7 +169,7 @@ class Lifecycle(ABC):
         self._program = programs.HASHSLOT if program.is_forked else program.path
         self._processes = fork_server(program.python if program.is_forked else None)
         try:
-            ports = self._borrow_ports(names) if self._lent_ports else self._reserve_ports(len(names))
+            ports = self._inherit_ports(names) if self._inherited_ports else self._reserve_ports(len(names))
             self.directory = self._make_directory()
             directories.refuse_foreign(map(self._directory_of, names, ports))
             if self._uses_tls:
@@ -216,8 +216,8 @@ class Lifecycle(ABC):
         """Return the ports for a set that temporarily replaces this one."""
         return {node.name: node.port for node in self.nodes}
 
-    def _borrow_ports(self, names: list[str]) -> list[int]:
-        return [self._lent_ports.get(name) or self._lease(1, None)[0] for name in names]
+    def _inherit_ports(self, names: list[str]) -> list[int]:
+        return [self._inherited_ports.get(name) or self._lease(1, None)[0] for name in names]
 
     def _lease(self, count: int, first: int | None, *, with_bus: bool = False) -> list[int]:
         lease = lease_ports(count, self.host, first or None, with_bus=with_bus or not first)
@@ -258,7 +258,7 @@ class Lifecycle(ABC):
             self._write_configuration(node)
             for name, content in self._files(node).items():
                 (node.directory / name).write_bytes(content if isinstance(content, bytes) else content.encode())
-        self._remedies.clear()
+        self._undo_actions.clear()
         self.is_disturbed = False
         self._launch_all(_AGREEMENT_S if self.directives else PATIENCE_S)
 
@@ -331,7 +331,7 @@ class Lifecycle(ABC):
     def wait_for(self, condition: Callable[[], object], what: str = "a condition", timeout: float = PATIENCE_S) -> None:
         """Wait until ``condition`` returns a true value. An unreachable server counts as "not yet"."""
         deadline = real_time.monotonic() + timeout
-        pause_s = _FIRST_LOOK_S
+        pause_s = _MIN_POLL_S
         problem = ""
         while True:
             try:
@@ -339,20 +339,20 @@ class Lifecycle(ABC):
                     return
             except (OSError, ReplyError, LookupError) as failure:
                 problem = f" ({failure})"
-                if isinstance(failure, ReplyError) and failure.text.startswith(_LASTING_REFUSALS):
+                if isinstance(failure, ReplyError) and failure.text.startswith(_PERMANENT_ERRORS):
                     raise
                 for node, status in self.find_ended().items():
-                    last_words = "\n".join(node.log.strip().splitlines()[-_LAST_WORDS:])
-                    raise StartError(f"{node!r} ended with status {status}:\n{last_words}") from None
+                    log_tail = "\n".join(node.log.strip().splitlines()[-_LOG_TAIL_LINES:])
+                    raise StartError(f"{node!r} ended with status {status}:\n{log_tail}") from None
             if real_time.monotonic() > deadline:
                 raise TimeoutError(f"waited {timeout:g} s for {what}{problem}\n{self.logs()}")
             real_time.sleep(pause_s)  # The pauses grow, because each check delays the servers on a busy machine.
-            pause_s = min(pause_s * 1.5, _LAST_LOOK_S)
+            pause_s = min(pause_s * 1.5, _MAX_POLL_S)
 
-    def _command_and_wait(self, order: Callable[[], object], condition: Callable[[], object], what: str) -> None:
+    def _command_and_wait(self, send: Callable[[], object], condition: Callable[[], object], what: str) -> None:
         """Send a command, and wait until ``condition`` returns a true value.
 
-        The order is repeated, because on a busy machine servers may run out of time for it and give up.
+        The command is resent, because on a busy machine servers may run out of time for it and give up.
         """
         next_s = 0.0
 
@@ -361,8 +361,8 @@ class Lifecycle(ABC):
             if condition():
                 return True
             if real_time.monotonic() >= next_s:
-                order()
-                next_s = real_time.monotonic() + _ORDER_S
+                send()
+                next_s = real_time.monotonic() + _RESEND_S
             return False
 
         self.wait_for(is_done, what)

@@ -96,7 +96,7 @@ def find(name: str) -> Program:
     return _ask(_path_of(name))._replace(is_forked=False)
 
 
-def obstacle(name: str) -> str:
+def unsupported_reason(name: str) -> str:
     """Return why a value of the option ``server`` gives no faults, as the rest of a sentence. Return "" if it does."""
     if name == HASHSLOT and not os.environ.get(_VARIABLE):
         return ""

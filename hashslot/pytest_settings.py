@@ -135,7 +135,7 @@ def takes_versions(options: Mapping[str, Any]) -> bool:
     """Return whether the option ``server`` stands for Hashslot's server, which is compatible with several versions."""
     from hashslot import programs  # Only runs that use servers need this module.
 
-    return not programs.obstacle(os.fspath(options.get("server") or programs.HASHSLOT))
+    return not programs.unsupported_reason(os.fspath(options.get("server") or programs.HASHSLOT))
 
 
 def _of_kind(kind: str, options: dict[str, Any]) -> dict[str, Any]:

@@ -27,7 +27,7 @@ _NO_TILT: Final = ("TILT-TRIGGER", 1_000_000_000)
 """A setting of Sentinels for tests. On a busy machine, a Sentinel may often get no CPU time for two seconds. Then it
 would enter TILT again and again, and never fail over. Without TILT, it still does not count such a pause as silence of
 the other servers."""
-_ALERT: Final = tuple(word for name in ("INFO-PERIOD", "PING-PERIOD", "ASK-PERIOD") for word in (name, 100))
+_FAST_PERIODS: Final = tuple(word for name in ("INFO-PERIOD", "PING-PERIOD", "ASK-PERIOD") for word in (name, 100))
 """Settings of Sentinels from the first fault on. They notice changes within 0.1 s, which costs CPU time."""
 _SETTINGS: Final = (("SENTINEL", "MASTERS"), ("SENTINEL", "DEBUG"), ("ACL", "LIST"), ("INFO", "sentinel"))
 _PUBLISH_MS: Final = 100
@@ -114,7 +114,7 @@ class Replication(ServerSet):
             if node is not successor and node.is_reachable:
                 node.call("REPLICAOF", successor.host, successor.port)  # Otherwise it would follow the old master.
 
-    def _notice(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
+    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
         """Do nothing. The servers notice closed connections by themselves, and no replica takes over."""
 
     def _rejoin(self) -> None:
@@ -274,11 +274,11 @@ class Sentinel(Replication):
         super()._launch(nodes)
         for node in nodes:
             if node in self.sentinels:
-                node.call("SENTINEL", "DEBUG", *_NO_TILT, *(self._alert if self.is_disturbed else ()))
+                node.call("SENTINEL", "DEBUG", *_NO_TILT, *(self._fast_periods if self.is_disturbed else ()))
 
     @property
-    def _alert(self) -> tuple[str | int, ...]:
-        return (*_ALERT, "PUBLISH-PERIOD", _PUBLISH_MS if self.is_hashslot else _OTHERS_PUBLISH_MS)
+    def _fast_periods(self) -> tuple[str | int, ...]:
+        return (*_FAST_PERIODS, "PUBLISH-PERIOD", _PUBLISH_MS if self.is_hashslot else _OTHERS_PUBLISH_MS)
 
     def _fingerprint(self, node: Server, info: dict[str, str]) -> object:
         """Return the settings of a Sentinel, because it has no statistics of commands."""
@@ -293,7 +293,7 @@ class Sentinel(Replication):
 
     def _expect_faults(self) -> None:
         if not self.is_disturbed:
-            ask_all([node for node in self.sentinels if node.is_reachable], ("SENTINEL", "DEBUG", *self._alert))
+            ask_all([node for node in self.sentinels if node.is_reachable], ("SENTINEL", "DEBUG", *self._fast_periods))
         super()._expect_faults()
 
     def _refuse_peers(self, node: Server, ports: list[int]) -> None:
@@ -308,7 +308,7 @@ class Sentinel(Replication):
         else:
             super()._heal_one(node)
 
-    def _notice(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
+    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
         """Have a Sentinel replace a lost master at once, instead of after ``down-after-milliseconds``."""
         sentinels = [node for node in self.sentinels if node.is_reachable and (among is None or node in among)]
         if len(sentinels) > self.sentinel_count // 2:

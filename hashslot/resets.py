@@ -11,7 +11,7 @@ from typing import Final, Unpack
 
 from hashslot.directives import word_of
 from hashslot.errors import ReplyError
-from hashslot.leftovers import FORGET, LOOK, Usage, busy_clients
+from hashslot.leftovers import INSPECT_COMMANDS, RESET_STATS_COMMANDS, Usage, busy_clients
 from hashslot.lifecycle import PATIENCE_S, Lifecycle, Options
 from hashslot.server import Server, ask_all, fields
 
@@ -46,20 +46,20 @@ class Resettable(Lifecycle):
         """Delete all data and statistics. Return False if that is not enough, or if a server does not answer."""
         masters = self._first_masters()
         try:
-            looks = self._look(self.nodes)
-            if looks is None or any(self._needs_restart(node, info) for node, (info, _) in looks.items()):
+            states = self._inspect(self.nodes)
+            if states is None or any(self._needs_restart(node, info) for node, (info, _) in states.items()):
                 return False  # WAIT would hang if a replica had been detached from its master.
-            for node, (_, clients) in looks.items():
+            for node, (_, clients) in states.items():
                 for number, ending in busy_clients(clients):
                     if (node, number) not in self._kept_clients:
                         node.call(*ending)
-            with_scripts = [node for node in self._data_nodes if Usage(looks[node][0]).has_scripts]
+            with_scripts = [node for node in self._data_nodes if Usage(states[node][0]).has_scripts]
             # Replicas must be empty as well before a test reads from them.
             flush = _FLUSH[:2] if with_scripts else _FLUSH[:1]
             ask_all(masters, *flush, ("WAIT", self.replica_count, 0))
             ask_all(with_scripts, _FLUSH[2])
             with contextlib.suppress(ReplyError):  # The directive rename-command may have removed a command.
-                ask_all(self._data_nodes, *FORGET)
+                ask_all(self._data_nodes, *RESET_STATS_COMMANDS)
             for node in self._data_nodes:
                 node.own_debug_calls = 0
                 self._restore_snapshot(node)
@@ -67,12 +67,12 @@ class Resettable(Lifecycle):
             return False
         return True
 
-    def _look(self, nodes: Sequence[Server]) -> dict[Server, tuple[dict[str, str], bytes]] | None:
+    def _inspect(self, nodes: Sequence[Server]) -> dict[Server, tuple[dict[str, str], bytes]] | None:
         """Return INFO and CLIENT LIST of each server, or None if a test has paused the clients of one."""
         try:
             for node in nodes:
                 node.tidy_connection()
-                node.send_all(LOOK)
+                node.send_all(INSPECT_COMMANDS)
             if any(node.holds_request() for node in nodes):
                 return None
             return {node: (fields(node.receive()), node.receive()) for node in nodes}
@@ -107,8 +107,8 @@ class Resettable(Lifecycle):
 
     def _busy_clients(self) -> set[tuple[Server, int]]:
         with contextlib.suppress(OSError, ReplyError):
-            looks = self._look([node for node in self.nodes if node.is_reachable]) or {}
-            return {(node, number) for node, (_, clients) in looks.items() for number, _ in busy_clients(clients)}
+            states = self._inspect([node for node in self.nodes if node.is_reachable]) or {}
+            return {(node, number) for node, (_, clients) in states.items() for number, _ in busy_clients(clients)}
         return set()
 
     @contextlib.contextmanager
@@ -119,7 +119,7 @@ class Resettable(Lifecycle):
         for node in self.nodes:
             node.pid = 0
             node.hang_up()
-        other._directory, other._lent_ports = self.directory, self._ports_by_name()
+        other._directory, other._inherited_ports = self.directory, self._ports_by_name()
         try:
             with other:
                 yield

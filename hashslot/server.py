@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 
 from hashslot.access import Access, Login
 from hashslot.connection import Argument, Connection, as_bytes
-from hashslot.errors import ReplyError, for_earlier_programs
+from hashslot.errors import ReplyError, with_legacy_base
 from hashslot.ports import BUS_PORT_OFFSET
 
 if TYPE_CHECKING:
@@ -261,13 +261,13 @@ class Server:
             reply = self._control.receive()
         except OSError as failure:
             self.hang_up()
-            raise for_earlier_programs(failure, self.host, self.port) from None
+            raise with_legacy_base(failure, self.host, self.port) from None
         except BaseException:
             self.hang_up()
             raise
         self._unread -= 1
         if isinstance(reply, ReplyError):
-            raise for_earlier_programs(reply, self.host, self.port)
+            raise with_legacy_base(reply, self.host, self.port)
         return reply
 
     def info(self, section: str = "default") -> dict[str, str]:

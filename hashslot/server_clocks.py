@@ -109,7 +109,7 @@ class ServerClocks:
         with FOLLOWERS.lock:
             wanted = self._wanted(setting or FOLLOWERS.setting())
             behind = [node for node in self._nodes() if node.is_reachable and self._given.get(node, REAL) != wanted]
-            return all([self._give(node, wanted) for node in behind])  # noqa: C419 - each server gets its order
+            return all([self._give(node, wanted) for node in behind])  # noqa: C419 - must not short-circuit
 
     def _wanted(self, setting: Setting) -> Setting:
         wanted = setting.later(self.ahead_ms)

@@ -212,7 +212,7 @@ class ServerSet(Resettable):
         server.is_paused = False
         server.hang_up()
         if noticed:
-            self._notice([server])
+            self._report_lost([server])
         return server
 
     def pause(self, node: AnyServer | None = None, *, noticed: bool = False) -> Server:
@@ -224,7 +224,7 @@ class ServerSet(Resettable):
         self._signal(server, signal.SIGSTOP)
         server.is_paused = True
         if noticed:
-            self._notice([server])
+            self._report_lost([server])
         return server
 
     def resume(self, node: AnyServer | None = None) -> Server:
@@ -278,7 +278,7 @@ class ServerSet(Resettable):
                     self._refuse_peers(node, ports)
         if noticed:
             for part in parts:
-                self._notice([node for node in self.nodes if node not in part], among=part)
+                self._report_lost([node for node in self.nodes if node not in part], among=part)
 
     def delay(self, node: AnyServer | None = None, seconds: float = 0.0) -> Server:
         """Delay all answers of a server. 0 ends the delay."""
@@ -293,8 +293,8 @@ class ServerSet(Resettable):
         for node in self.nodes:
             if node.is_paused:
                 self.resume(node)
-        while self._remedies:
-            self._remedies.pop()()
+        while self._undo_actions:
+            self._undo_actions.pop()()
         self._rejoin()  # Do this before the servers can exchange old FAIL marks.
         self._note_unused_faults(self.nodes)
         for node in self.nodes:
@@ -325,7 +325,7 @@ class ServerSet(Resettable):
         """Make a replica stop applying its master's commands until :meth:`heal`. It still answers clients."""
         server = self._disturb(replica)
         _answering(server).call_with_retry("CLIENT", "PAUSE", _LONG_MS, "WRITE")
-        self._remedies.append(partial(_call_if_reachable, server, "CLIENT", "UNPAUSE"))
+        self._undo_actions.append(partial(_call_if_reachable, server, "CLIENT", "UNPAUSE"))
         return server
 
     # Faults of single commands ------------------------------------------------------------------------------
@@ -343,7 +343,7 @@ class ServerSet(Resettable):
         The fault hits ``count`` commands, and only those with the name ``command`` and the ``key``, if these are given.
         The server is ``node``, or else the master of the key, or else the only master.
         """
-        return self._hit("lose_reply", node, count, command, key, "")
+        return self._inject_command_fault("lose_reply", node, count, command, key, "")
 
     def fail_next(
         self,
@@ -355,7 +355,7 @@ class ServerSet(Resettable):
         key: str | bytes | None = None,
     ) -> Server:
         """Make a server refuse the next command with an error. The other arguments are as for :meth:`lose_reply`."""
-        return self._hit("fail_next", node, count, command, key, error)
+        return self._inject_command_fault("fail_next", node, count, command, key, error)
 
     def slow_next(
         self,
@@ -367,9 +367,9 @@ class ServerSet(Resettable):
         key: str | bytes | None = None,
     ) -> Server:
         """Make a server run the next command, and reply late. The other arguments are as for :meth:`lose_reply`."""
-        return self._hit("slow_next", node, count, command, key, _milliseconds(seconds))
+        return self._inject_command_fault("slow_next", node, count, command, key, _milliseconds(seconds))
 
-    def _hit(
+    def _inject_command_fault(
         self,
         fault: str,
         node: AnyServer | None,
@@ -408,7 +408,7 @@ class ServerSet(Resettable):
         for node in [node for node in nodes if node in self._with_faults]:
             self._with_faults.remove(node)
             with contextlib.suppress(OSError, ReplyError):  # The test may have left the server in any state.
-                if node.is_reachable and self._look([node]):
+                if node.is_reachable and self._inspect([node]):
                     for fault, name, key in node.call_with_retry("DEBUG", "FAULT", "UNUSED"):
                         given = {"command": name.decode().replace("|", " ").upper(), "key": key}
                         arguments = ", ".join(f"{option}={value!r}" for option, value in given.items() if value)
@@ -468,7 +468,7 @@ class ServerSet(Resettable):
                     node.call_with_retry("DEBUG", "FAULT", "RECORD", 0)
 
     def _bring_up_to_date(self, server: Server) -> None:
-        """Give a server the orders that it has missed while it was killed or paused."""
+        """Send a server the clock and recording settings that it missed while it was killed or paused."""
         self.clocks.update()
         if server in self._data_nodes and self._records:
             server.call_with_retry("DEBUG", "FAULT", "RECORD", 1)
@@ -483,16 +483,16 @@ class ServerSet(Resettable):
         self._expect_faults()
         return self.node(node)
 
-    def _fault(self, name: str, node: AnyServer | None, *order: str | int) -> Server:
+    def _fault(self, name: str, node: AnyServer | None, *arguments: str | int) -> Server:
         self._require_hashslot(name)
         server = self._disturb(node)
-        _answering(server).call_with_retry("DEBUG", "FAULT", *order)
+        _answering(server).call_with_retry("DEBUG", "FAULT", *arguments)
         return server
 
     def _set_until_healed(self, server: Server, name: str, value: Argument) -> None:
         before = _answering(server).call_with_retry("CONFIG", "GET", name)[1]
         server.call_with_retry("CONFIG", "SET", name, value)
-        self._remedies.append(partial(_call_if_reachable, server, "CONFIG", "SET", name, before))
+        self._undo_actions.append(partial(_call_if_reachable, server, "CONFIG", "SET", name, before))
 
     def _agrees_on_roles(self) -> bool:
         """Return False while a server has a role that the others will take from it."""
@@ -505,7 +505,7 @@ class ServerSet(Resettable):
         node.call_with_retry("DEBUG", "FAULT", "HEAL")
 
     @abstractmethod
-    def _notice(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
+    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
         """Tell all servers, or those in ``among``, that other servers are lost."""
 
     @abstractmethod

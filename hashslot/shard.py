@@ -56,9 +56,9 @@ class Shard(Cluster):
     def _ports_by_name(self) -> dict[str, int]:
         return {**super()._ports_by_name(), **{f"plain {node.name}": self.plain(node).port for node in self.nodes}}
 
-    def _borrow_ports(self, names: list[str]) -> list[int]:
-        self._plain_ports = super()._borrow_ports([f"plain {name}" for name in names])
-        return super()._borrow_ports(names)
+    def _inherit_ports(self, names: list[str]) -> list[int]:
+        self._plain_ports = super()._inherit_ports([f"plain {name}" for name in names])
+        return super()._inherit_ports(names)
 
     def _own_directives(self, server: Server) -> dict[str, Any]:
         return {

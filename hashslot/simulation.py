@@ -147,7 +147,7 @@ def _decorate(simulation: SimulationOptions, test: _Test) -> Callable[..., None]
     signature = inspect.signature(test)
     if "world" not in signature.parameters:
         raise TypeError(f"{test.__name__} needs a parameter with the name world")
-    place = list(signature.parameters).index("world")
+    position = list(signature.parameters).index("world")
 
     @functools.wraps(test)
     def simulated(*arguments: object, **options: object) -> None:
@@ -156,8 +156,8 @@ def _decorate(simulation: SimulationOptions, test: _Test) -> Callable[..., None]
 
         def call(world: object) -> None:
             __tracebackhide__ = True
-            if len(arguments) > place:
-                test(*arguments[:place], world, *arguments[place:], **options)
+            if len(arguments) > position:
+                test(*arguments[:position], world, *arguments[position:], **options)
             else:
                 test(*arguments, world=world, **options)
 

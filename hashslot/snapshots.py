@@ -15,7 +15,7 @@ def empty_snapshot(replication_id: str) -> bytes:
 
     At offset 0, a replica would count as not yet synchronised, and CLUSTER SLOTS would leave it out.
     """
-    place = {b"repl-stream-db": b"0", b"repl-id": replication_id.encode(), b"repl-offset": b"1"}
+    aux = {b"repl-stream-db": b"0", b"repl-id": replication_id.encode(), b"repl-offset": b"1"}
     # A string of up to 63 bytes is stored as one byte with its length, followed by its bytes.
-    fields = [_AUX_FIELD + bytes([len(name)]) + name + bytes([len(text)]) + text for name, text in place.items()]
+    fields = [_AUX_FIELD + bytes([len(name)]) + name + bytes([len(text)]) + text for name, text in aux.items()]
     return _HEADER + b"".join(fields) + _END + _NO_CHECKSUM

@@ -10,4 +10,9 @@ are ``loading/restore_files.py`` and ``loading/payloads.py``, which use the serv
 - Reading the cluster's state: ``nodes/``.
 - Commands by subject: ``membership/``, ``slots/``, ``backups/``, ``loading/``, ``recovery/``, ``inspection/``,
   ``watch/``.
+
+Each CLI command that changes data needs a job in ``checks/tool_faults``, which runs it while a node has a fault.
+
+Throughout the package, the *contact* is the node whose address the user gave, a *row* is a parsed line of CLUSTER
+NODES, and ``words`` are the arguments of a command.
 """

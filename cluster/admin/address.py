@@ -53,10 +53,10 @@ def parse_url(text: str) -> Url:
     user, colon, password = login.partition(":")
     if not colon:
         user, password = "", user
-    place, _, database = rest.partition("/")
-    if place.endswith("]") or ":" not in place:
-        place += ":6379"
-    address = parse_address("127.0.0.1" + place if place.rfind(":") == 0 else place)
+    netloc, _, database = rest.partition("/")
+    if netloc.endswith("]") or ":" not in netloc:
+        netloc += ":6379"
+    address = parse_address("127.0.0.1" + netloc if netloc.rfind(":") == 0 else netloc)
     if address is None:
         raise UsageError("[ERR] Invalid host or port in the URL. Example: redis://127.0.0.1:7000")
     if database and not (database.isascii() and database.isdecimal() and len(database) < 10):

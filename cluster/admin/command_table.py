@@ -1,7 +1,7 @@
 """The commands of ``redis-cluster-cli`` with their options and help texts.
 
-Invariants  Only the standard library is imported, so that the help answers at once.
-Source      The options are those of redis-cli, without their prefix ``--cluster-``.
+Only the standard library is imported, so that the help answers at once.
+The options are those of redis-cli, without their prefix ``--cluster-``.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ CONNECT_TIMEOUT_S = 5.0
 REPLY_TIMEOUT_S = 15.0
 KEEPALIVE_INTERVAL_S = 15  # As in redis-cli. It reveals a dead peer while a long command runs.
 IDLE_MS = 500  # No node closes a connection as idle before that: ``timeout`` counts in seconds.
-_WHO_IS_THERE = (b"INFO", b"server")
+_RUN_ID_QUERY = (b"INFO", b"server")
 _SEND_BYTES = 1 << 20  # The timeout applies to each chunk, so that a large value gets through a slow network.
 _PIPELINE = 128  # More commands at once would let the node's other clients wait.
 
@@ -99,7 +99,7 @@ class Connection:
         self._sent_count = 0
         self._received_count = 0
         self._has_asked_run_id = False
-        self._run_id_after: int | None = None  # The number of replies before the unread one to _WHO_IS_THERE.
+        self._run_id_after: int | None = None  # The number of replies before the unread one to _RUN_ID_QUERY.
         self._run_id: str | None = None
         self._sole_request: Sequence[tuple[bytes, ...]] = ()  # The only unanswered request, if it can be repeated.
         self._wait_for_load: LoadWait | None = None
@@ -153,7 +153,7 @@ class Connection:
             return commands
         # That request comes last, so that the caller gets the error with which a node refuses a connection.
         self._has_asked_run_id, self._run_id_after = True, self._sent_count
-        return [*commands, _WHO_IS_THERE]
+        return [*commands, _RUN_ID_QUERY]
 
     def _is_closed_by_node(self) -> bool:
         sock = self._open_socket()
@@ -177,7 +177,7 @@ class Connection:
             self._read_run_id(CONNECT_TIMEOUT_S)
         with contextlib.closing(_log_in(self.address, credentials)) as fresh:
             if self._has_asked_run_id:
-                run_id = info_field(call_text(fresh, *_WHO_IS_THERE), "run_id")
+                run_id = info_field(call_text(fresh, *_RUN_ID_QUERY), "run_id")
                 if run_id is None or run_id != self._run_id:
                     return
             for command in self._state.to_repeat.values():

@@ -44,7 +44,7 @@ def test_the_advice_of_doctor_covers_a_slot_without_an_owner() -> None:
 
 
 def test_a_success_without_the_work_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reshard, "carry_out", lambda *_: True)
+    monkeypatch.setattr(reshard, "execute", lambda *_: True)
 
     with pytest.raises(AssertionError, match="have not moved"):
         statuses(f"{TWO_MASTERS}; reshard")

@@ -29,7 +29,7 @@ class NewDirectory:
         parent, name = os.path.split(self.path)
         if not self._name:
             raise Refused("[ERR] The name of the folder is empty.")
-        with self._naming_failures():
+        with self._translating_os_errors():
             if MACHINE.files.exists(self.path):
                 hint = f"Name a new folder, such as {os.path.join(self._name, 'backup-1')}"
                 if not MACHINE.files.isdir(self.path):
@@ -57,7 +57,7 @@ class NewDirectory:
         digest, size = hashlib.sha256(), 0
         path, files = os.path.join(self._temporary, name), MACHINE.files
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-        with self._naming_failures(), files.open_file(files.open(path, flags, 0o600), "wb") as file:
+        with self._translating_os_errors(), files.open_file(files.open(path, flags, 0o600), "wb") as file:
             for chunk in chunks:
                 file.write(chunk)
                 digest.update(chunk)
@@ -68,7 +68,7 @@ class NewDirectory:
 
     def publish(self) -> None:
         """Rename the directory to its final name."""
-        with self._naming_failures():
+        with self._translating_os_errors():
             sync_directory(self._temporary)
             MACHINE.files.rename(self._temporary, self.path)
             self._temporary = self.path  # A failure to sync is a failure of the backup.
@@ -76,7 +76,7 @@ class NewDirectory:
             self._temporary = ""
 
     @contextlib.contextmanager
-    def _naming_failures(self) -> Iterator[None]:
+    def _translating_os_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:

@@ -73,7 +73,7 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
                 importing[target].add(slot)
     _check_coverage(by_id, owned)
     for state in states:
-        if state.myself.slot_ranges and (doubt := _doubt_about_data(state)):
+        if state.myself.slot_ranges and (doubt := _why_possibly_stale(state)):
             raise InconsistentState(
                 f"{state.address} may lack the keys of the slots {slots_text(state.myself.slots)}: {doubt}"
             )
@@ -93,7 +93,7 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
     return sorted(plans, key=lambda plan: (not plan.slots, plan.slots))
 
 
-def _doubt_about_data(state: MasterState) -> str:
+def _why_possibly_stale(state: MasterState) -> str:
     """Return the reason why another node may have more data than this master, or an empty text.
 
     Hashslot 0.2 refuses the snapshot itself while it waits for its replicas. Other servers only show these signs.

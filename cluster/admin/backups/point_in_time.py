@@ -27,11 +27,11 @@ from cluster.admin.nodes.node_table import NodeRow, slots_text
 from cluster.admin.nodes.view import read_nodes
 
 ATTEMPTS: Final = 12
-PATIENCE_MS: Final = 10_000
+RETRY_TIMEOUT_MS: Final = 10_000
 """No attempt begins after this time. The first three are exempt, because they may have waited for a save."""
-_REST_S: Final = 0.2
+_RETRY_DELAY_S: Final = 0.2
 _CLOCK_MARGIN_MS: Final = 3
-_PASSING_ERRORS: Final = ("TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "NOREPLICAS", "ERR this node is a replica")
+_TRANSIENT_ERRORS: Final = ("TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "NOREPLICAS", "ERR this node is a replica")
 
 
 @attrs.frozen
@@ -51,7 +51,7 @@ def capture_point_in_time(context: Context, contact: Address, pause_ms: int | No
             sources = _open_sources(context, contact)
             return _attempt(context, sources, pause_ms or max(one.wanted_pause_ms(slow_attempts) for one in sources))
         except (InconsistentState, CannotConnect, ConnectionLost, ReplyError) as failure:
-            if isinstance(failure, ReplyError) and not failure.text.startswith(_PASSING_ERRORS):
+            if isinstance(failure, ReplyError) and not failure.text.startswith(_TRANSIENT_ERRORS):
                 raise
             if isinstance(failure, CannotConnect) and attempt == 1 and failure.address == contact:
                 raise
@@ -59,9 +59,9 @@ def capture_point_in_time(context: Context, contact: Address, pause_ms: int | No
             is_slow, cause = isinstance(failure, TooSlow), cause_of(failure)
         slow_attempts += is_slow
         context.console.verbose(f"Attempt {attempt} has failed: {cause}")
-        if attempt == ATTEMPTS or (attempt >= 3 and context.now_ms() - began_ms > PATIENCE_MS):
+        if attempt == ATTEMPTS or (attempt >= 3 and context.now_ms() - began_ms > RETRY_TIMEOUT_MS):
             break
-        context.sleep_s(_REST_S)
+        context.sleep_s(_RETRY_DELAY_S)
     hint = "Allow a longer pause with --pause, or run this tool closer to the nodes." if is_slow else ""
     raise Refused(f"[ERR] No backup after {attempt} attempts: {cause}.", hint)
 

@@ -42,7 +42,7 @@ class Series:
         files = MACHINE.files
         if not self._path:
             raise Refused("[ERR] The name of the folder is empty.")
-        with contextlib.ExitStack() as stack, self._naming_failures():
+        with contextlib.ExitStack() as stack, self._translating_os_errors():
             if not files.exists(self._path):
                 with contextlib.suppress(FileExistsError):
                     files.mkdir(self._path, 0o700)
@@ -80,14 +80,14 @@ class Series:
             raise
         if not is_complete:
             return self.unfinished
-        with self._naming_failures():
+        with self._translating_os_errors():
             MACHINE.files.rename(self.unfinished, self._at(self._name))
             sync_directory(self._path)
         return self._at(self._name)
 
     def prune(self, console: Console, keep: int, manifest: Manifest) -> None:
         """Delete the backups that the last ``keep`` ones displace. ``manifest`` is that of the new backup."""
-        with self._naming_failures():
+        with self._translating_os_errors():
             names = sorted((name for name in self._directories(_NAME) if name != self._name), reverse=True)
         older, foreign = self._read_backups(console, names)
         verdicts = list(decide_retention(Backup(self._name, manifest), older, keep))
@@ -191,7 +191,7 @@ class Series:
         files.rmdir(self._at(to_delete))
 
     @contextlib.contextmanager
-    def _naming_failures(self) -> Iterator[None]:
+    def _translating_os_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:

@@ -34,7 +34,7 @@ from cluster.admin.nodes.view import read_myself
 PAUSE_MS: Final = 80
 """The time in which all masters must confirm their pause. The rest of 100 ms is for a late timer."""
 ANSWER_TIMEOUT_S: Final = 5.0
-SILENCE_TIMEOUT_S: Final = 60.0
+IDLE_TIMEOUT_S: Final = 60.0
 """The longest silence during a transfer; the default of repl-timeout."""
 CHILD_TIMEOUT_MS: Final = 600_000
 _READS_UNDER_WAY: Final = 4
@@ -49,9 +49,9 @@ class Source:
         self.link = link
         self.address = link.address
         self.info = info
-        self._questions: list[tuple[Argument, ...]] = [("INFO",)]
+        self._queries: list[tuple[Argument, ...]] = [("INFO",)]
         if info.get("cluster_enabled") == "1":
-            self._questions.extend([("CLUSTER", "NODES"), ("CLUSTER", "INFO")])
+            self._queries.extend([("CLUSTER", "NODES"), ("CLUSTER", "INFO")])
 
     def prepare(self, context: Context) -> None:
         """Do all that can be done before the pause."""
@@ -61,7 +61,7 @@ class Source:
         return PAUSE_MS
 
     def pause(self, pause_ms: int) -> None:
-        self.link.send_all([self._pause_command(pause_ms), *self._questions])
+        self.link.send_all([self._pause_command(pause_ms), *self._queries])
 
     def _pause_command(self, pause_ms: int) -> tuple[Argument, ...]:
         return "REPLCONF", "BACKUP-BEGIN", pause_ms
@@ -70,9 +70,9 @@ class Source:
         """Wait until the master is paused. Return its answers for :meth:`parse_state`."""
         raise_error(self.link, self.link.receive(ANSWER_TIMEOUT_S))
         answers = []
-        for question in self._questions:
+        for query in self._queries:
             answer = self.link.receive(ANSWER_TIMEOUT_S)
-            is_optional = question == ("CLUSTER", "INFO") and str(answer).startswith("NOPERM")
+            is_optional = query == ("CLUSTER", "INFO") and str(answer).startswith("NOPERM")
             answers.append(b"" if is_optional else raise_error(self.link, answer))
         return answers
 
@@ -101,7 +101,7 @@ class Source:
         """Yield the bytes of the RDB file."""
         request = ("REPLCONF", "BACKUP", "READ")
         self.link.send_all([request] * _READS_UNDER_WAY)
-        while chunk := raise_error(self.link, self.link.receive(SILENCE_TIMEOUT_S)):
+        while chunk := raise_error(self.link, self.link.receive(IDLE_TIMEOUT_S)):
             yield chunk
             self.link.send(*request)
 
@@ -172,19 +172,19 @@ class SyncSource(Source):
                 raise InconsistentState(f"{self.address} has given slots away during the pause")
 
     def chunks(self) -> Iterator[bytes]:
-        header = self._line(SILENCE_TIMEOUT_S)
+        header = self._line(IDLE_TIMEOUT_S)
         if header.startswith("$EOF:") and len(header) == len("$EOF:") + _MARK_BYTES:
             mark = header[-_MARK_BYTES:].encode()
             data = self._received
             while not data.endswith(mark):
                 yield data[:-_MARK_BYTES]
-                data = data[-_MARK_BYTES:] + self._replica_link.receive_bytes(SILENCE_TIMEOUT_S)
+                data = data[-_MARK_BYTES:] + self._replica_link.receive_bytes(IDLE_TIMEOUT_S)
             yield data[:-_MARK_BYTES]
         elif header.startswith("$") and header[1:].isdecimal():
             left, data = int(header[1:]), self._received
             while len(data) < left:
                 yield data
-                left, data = left - len(data), self._replica_link.receive_bytes(SILENCE_TIMEOUT_S)
+                left, data = left - len(data), self._replica_link.receive_bytes(IDLE_TIMEOUT_S)
             yield data[:left]
         else:
             raise UnexpectedReply(self.address, "PSYNC")

@@ -57,7 +57,7 @@ def examine(
 
 def _one_sided(reports: Sequence[Diagnostics]) -> list[Finding]:
     """Find one-sided membership. Replaced and empty nodes of cluster-members have findings of their own."""
-    if any(_is_replaced(report) or _has_no_place(report) for report in reports):
+    if any(_is_replaced(report) or _is_unassigned(report) for report in reports):
         return []
     tables = {report.node: report.rows for report in reports}
     return [Finding(Severity.ERROR, problem, advice) for problem, advice in one_sided.find(tables)]
@@ -76,12 +76,12 @@ def _replaced_members(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         )
 
 
-def _has_no_place(report: Diagnostics) -> bool:
+def _is_unassigned(report: Diagnostics) -> bool:
     return report.text("cluster_members_state") == "empty"
 
 
-def _members_without_place(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
-    for report in filter(_has_no_place, reports):
+def _unassigned_members(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    for report in filter(_is_unassigned, reports):
         yield Finding(
             Severity.ERROR,
             f"{report.node.address} has no place in a cluster yet: "
@@ -91,7 +91,7 @@ def _members_without_place(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 
 
 def _coverage(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
-    if reports and all(map(_has_no_place, reports)):
+    if reports and all(map(_is_unassigned, reports)):
         return  # Such a node knows no owner, although its cluster may have one for each slot.
     missing = ALL_SLOTS - {slot for report in reports for slot in report.node.slots | report.moving}
     if missing:
@@ -118,7 +118,7 @@ def _open_slots(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 
 def _state(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     for report in reports:
-        if report.text("cluster_state") != "ok" and not _is_replaced(report) and not _has_no_place(report):
+        if report.text("cluster_state") != "ok" and not _is_replaced(report) and not _is_unassigned(report):
             yield Finding(
                 Severity.ERROR,
                 f"{report.node.address} refuses queries: cluster_state is {report.text('cluster_state') or 'unknown'}",
@@ -346,7 +346,7 @@ def _erased_keys(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 
 _EXAMINATIONS = (
     _replaced_members,  # First, because the outdated view of such a node causes further findings.
-    _members_without_place,
+    _unassigned_members,
     _coverage,
     _agreement,
     _open_slots,

@@ -19,7 +19,7 @@ from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.tokens import demands_token
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
-from cluster.admin.slots.open_migrations import moves_of, slots_in
+from cluster.admin.slots.open_migrations import migrations_of, slots_in
 from cluster.clock import unix_ms
 from cluster.net.certificates import end_unix_s
 
@@ -115,7 +115,7 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         cluster_info=cluster_info,
         rows=tuple(read_nodes(node.link)),
         has_open_bus=_has_open_bus(settings) and not demands_token(cluster_info),
-        moving=slots_in(moves_of(view, node)),
+        moving=slots_in(migrations_of(view, node)),
         settings=settings,
         users=ask("users", read_users, (6, 0)),
         libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,

@@ -139,7 +139,7 @@ class Setting:
     harm: str
     peers: Callable[[Sequence[Diagnostics]], Groups] = _all
     choose: Callable[[str, Groups], list[Diagnostics]] = _most_common
-    obstacle: Callable[[Diagnostics, str], str] = _always_ready
+    blocker: Callable[[Diagnostics, str], str] = _always_ready
     is_secret: bool = False
     needs_restart: bool = False
 
@@ -155,12 +155,10 @@ SETTINGS: Final = (
     Setting("appendfsync", _SAVES, _with_append_only_file, _safest),
     Setting("no-appendfsync-on-rewrite", _SAVES, _with_append_only_file),
     Setting("save", _SAVES, _by_durability, _safest, _cannot_save),
-    Setting(
-        "stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save", obstacle=_cannot_save
-    ),
+    Setting("stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save", blocker=_cannot_save),
     Setting("shutdown-on-sigterm", "the nodes stop in different ways"),
     Setting("save-lost-writes", _SAVES, choose=_safest),
-    Setting("min-replicas-to-write", _ACCEPTS, _by_durability, obstacle=_lacks_replicas),
+    Setting("min-replicas-to-write", _ACCEPTS, _by_durability, blocker=_lacks_replicas),
     Setting("min-replicas-max-lag", _ACCEPTS, _by_durability),
     Setting("maxmemory", _EVICTS, _by_size, _without_eviction),
     Setting("maxmemory-policy", _EVICTS),
@@ -173,9 +171,7 @@ SETTINGS: Final = (
     Setting("cluster-require-full-coverage", "only some nodes serve while a shard is down"),
     Setting("cluster-allow-reads-when-down", "only some nodes serve while a shard is down"),
     Setting("cluster-allow-pubsubshard-when-down", "only some nodes serve while a shard is down"),
-    Setting(
-        "cluster-preferred-endpoint-type", "redirections name different kinds of address", obstacle=_lacks_hostname
-    ),
+    Setting("cluster-preferred-endpoint-type", "redirections name different kinds of address", blocker=_lacks_hostname),
     Setting("cluster-databases", "some nodes cannot take the keys of others", _without_plain_port, needs_restart=True),
     Setting("databases", "some nodes cannot take the keys of others", _with_plain_port, _most, needs_restart=True),
     Setting("cluster-plain-name", "Sentinel clients fail after a failover", _with_plain_port, needs_restart=True),
@@ -230,15 +226,15 @@ def _setting(setting: Setting, reports: Sequence[Diagnostics]) -> Iterator[Findi
     if setting.needs_restart:
         yield _finding(text, others, advice=f"write '{name} {value}' into the redis.conf of each, and restart it")
         return
-    commands, obstacles = [], []
+    commands, blockers = [], []
     for report in others:
-        if obstacle := setting.obstacle(report, value):
-            obstacles.append(f"{report.node.address} {obstacle}, and run doctor again")
+        if blocker := setting.blocker(report, value):
+            blockers.append(f"{report.node.address} {blocker}, and run doctor again")
             continue
         commands.append(redis_cli(report.node.address, "CONFIG", "SET", name, value))
         if report.text("config_file"):
             commands.append(redis_cli(report.node.address, "CONFIG", "REWRITE"))
-    yield _finding(text, others, commands, "; ".join(obstacles))
+    yield _finding(text, others, commands, "; ".join(blockers))
 
 
 def _durable_writes(reports: Sequence[Diagnostics]) -> Iterator[Finding]:

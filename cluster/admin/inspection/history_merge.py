@@ -93,15 +93,15 @@ def _views_by_failover(seen: list[_Seen]) -> list[list[_Seen]]:
     failover.
     """
     groups: list[list[_Seen]] = []
-    reigns: dict[str, list[_Seen]] = {}
+    latest_by_master: dict[str, list[_Seen]] = {}
     for one in sorted(seen, key=lambda one: (one.event.epoch, not one.event.is_account, one.event.at_ms)):
         event = one.event
-        group = reigns.get(event.node.node_id)
+        group = latest_by_master.get(event.node.node_id)
         if group is None or event.is_account or any(other.witness_id == one.witness_id for other in group):
-            group = reigns[event.node.node_id] = []
+            group = latest_by_master[event.node.node_id] = []
             groups.append(group)
             if event.former is not None:
-                reigns.pop(event.former.node_id, None)
+                latest_by_master.pop(event.former.node_id, None)
         group.append(one)
     return groups
 

@@ -30,7 +30,7 @@ from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
 from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, entry_of, shape_of
 from cluster.admin.loading.replicas import open_target
-from cluster.admin.loading.restore_capacity import costs_of, free_bytes, memory_of, no_room
+from cluster.admin.loading.restore_capacity import capacity_error, costs_of, free_bytes, memory_of
 from cluster.admin.loading.selection import scan
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.indexes import HiddenIndexes, create_indexes, read_indexes
@@ -161,8 +161,10 @@ class _Import:
                 advice = "--all-databases imports it. A URL that ends with /0 asks for database 0 alone."
                 self._console.left_out("database", str(database), f"It has {counts[database]} keys. {advice}")
         for replica in self._loader.replicas:
-            if replica.silence and replica.master is not None:
-                self._console.warn(f"*** WARNING: The replica {replica.address} is not checked. {replica.silence}")
+            if replica.unreachable_reason and replica.master is not None:
+                self._console.warn(
+                    f"*** WARNING: The replica {replica.address} is not checked. {replica.unreachable_reason}"
+                )
         if self._options.with_functions and self._has_exact_times:  # Functions came with Redis 7.0 too.
             self._copy_libraries()
         if 0 in databases:
@@ -381,7 +383,7 @@ class _Import:
         """Write keys, and add them to ``written``. Return those for which the target has another value."""
         loader, replace = self._loader, self._options.replace
         if self._evicts:
-            self._require_room(entries)
+            self._require_capacity(entries)
         overwriting = [entry for entry in entries if replace or entry.key in written]
         fresh = [entry for entry in entries if not (replace or entry.key in written)]
         busy = loader.write(fresh, replace=False, meanwhile=meanwhile)
@@ -398,7 +400,7 @@ class _Import:
         owner = self._loader.router.owner(key_slot(entry.key))
         return memory_of(entry, shape_of(entry), costs_of(self._loader.all_infos.get(owner, {}) if owner else {}))
 
-    def _require_room(self, entries: Sequence[Entry]) -> None:
+    def _require_capacity(self, entries: Sequence[Entry]) -> None:
         """Raise Refused before the target evicts keys: its own, or those that have left the source."""
         target = self._loader.router
         needs: Counter[Address | None] = Counter()
@@ -408,7 +410,7 @@ class _Import:
             info = target.info(address, "memory")
             free = free_bytes(info)
             if free is not None and needs[address] > max(free, 0):
-                raise no_room(address, info, needs[address], free)
+                raise capacity_error(address, info, needs[address], free)
 
     def _delete(self, database: int, reads: Sequence[_Read]) -> set[bytes]:
         """Delete the unchanged keys at the source. Return the others."""

@@ -1,6 +1,6 @@
 """Writing keys to a target, and comparing them with what the target has. ``restore`` and ``import`` share this.
 
-Expiry times are absolute. A value that arrives in pieces has the expiry time ``UNFINISHED_MS`` until it is complete, so
+Expiry times are absolute. A value that is sent in chunks has the expiry time ``UNFINISHED_MS`` until it is complete, so
 that a later run knows that it may overwrite the key.
 """
 
@@ -102,7 +102,7 @@ class KeyLoader:
             if info.get("role") != "master":
                 raise Refused(f"[ERR] {address} is not a master.")
             require_loaded(address, info)
-            router.succession.note(address, info)
+            router.stale_check.note(address, info)
         self.replicas = find_replicas(router, self.infos)
         self.all_infos = self.infos | {replica.address: replica.info for replica in self.replicas if replica.info}
         """INFO of each master and replica that answers."""
@@ -238,7 +238,7 @@ class KeyLoader:
             if not replace and self._run_one(entry, (b"EXISTS", entry.key)):
                 busy.append(entry)
             else:
-                self._write_in_pieces(entry)
+                self._write_in_chunks(entry)
         for entry, reply in zip(small, self._run(small, requests, meanwhile), strict=True):
             if reply != b"OK":
                 if not str(reply).startswith("BUSYKEY"):
@@ -261,14 +261,14 @@ class KeyLoader:
         states = {-2: Presence.ABSENT, UNFINISHED_MS: Presence.UNFINISHED}
         return [states.get(reply, Presence.NOT_COMPARED) for reply in replies]
 
-    def _write_in_pieces(self, entry: Entry) -> None:
+    def _write_in_chunks(self, entry: Entry) -> None:
         """Build a value with several commands. Start over after a lost connection, which may have repeated one."""
         key, router = entry.key, self.router
         last = (b"PERSIST", key) if entry.expire_ms is None else (b"PEXPIREAT", key, b"%d" % entry.expire_ms)
         while True:
             self._run_one(entry, (b"UNLINK", key))
             losses = router.losses
-            for number, command in enumerate(self.format.pieces(entry)):
+            for number, command in enumerate(self.format.chunked_commands(entry)):
                 (reply,) = router.run(entry.database, [(key, tuple(command))])
                 if router.losses != losses:
                     break

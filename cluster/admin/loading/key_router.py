@@ -1,7 +1,7 @@
 """Pipelines commands for many keys to the masters of a cluster, or to a single server.
 
 The router follows MOVED and ASK, retries after TRYAGAIN, CLUSTERDOWN and LOADING, and finds the new master after a
-failover. It gives up after ``PATIENCE_MS``. A command runs twice only if its connection was lost, which ``losses``
+failover. It gives up after ``RETRY_TIMEOUT_MS``. A command runs twice only if its connection was lost, which ``losses``
 counts.
 
 A failover can lose acknowledged writes. :meth:`KeyRouter.settle` reports whether that may have happened, even if the
@@ -42,12 +42,12 @@ Request: TypeAlias = tuple[bytes, Command]
 """A key, and a command for the master of that key."""
 Work: TypeAlias = Callable[[], None]
 
-PATIENCE_MS: Final = 60_000
+RETRY_TIMEOUT_MS: Final = 60_000
 _PAUSE_S: Final = 0.05
 _QUICK_TRIES: Final = 3
 _WAIT_MS: Final = 1000
 _ONLINE_REPLICA: Final = re.compile(r"ip=(.*),port=(\d+),state=online,offset=(\d{1,20})")
-_PASSING: Final = ("MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "BUSY")
+_TRANSIENT_ERRORS: Final = ("MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "BUSY")
 """The errors after which a command has not run, and may succeed later."""
 
 
@@ -63,7 +63,7 @@ class KeyRouter:
         """The number of connections that were lost."""
         self.rows: dict[Address, NodeRow] = {}
         """The nodes of the cluster. A single server has none."""
-        self.succession = StaleMasterCheck(self)
+        self.stale_check = StaleMasterCheck(self)
         self._credentials = credentials
         self._links: dict[Address, Link] = {}
         self._selected: dict[Address, int] = {}
@@ -73,7 +73,7 @@ class KeyRouter:
         self._owners: list[Address | None] = [contact] * SLOT_COUNT
         self._contact_id = ""
         self._required_run_id: str | None = None
-        self._turns = itertools.count()
+        self._round_robin = itertools.count()
         try:
             self.contact_info = self.info(contact)
             self.is_cluster = self.contact_info.get("cluster_enabled") == "1"
@@ -198,20 +198,20 @@ class KeyRouter:
     def run(
         self, database: int, requests: Sequence[Request], *, slow_s: float = 0.0, meanwhile: Work | None = None
     ) -> list[Reply]:
-        """Run the commands and return their replies, with errors as ErrorReply. Their order of running is open.
+        """Run the commands and return their replies, with errors as ErrorReply. They may run in any order.
 
         ``slow_s`` is the time that a reply may take in addition to the usual limit. ``meanwhile`` is called
         after each sending, and must not use this router.
         """
         replies: list[Reply] = [None] * len(requests)
         waiting: dict[int, Address | None] = dict.fromkeys(range(len(requests)))  # With the node that ASK has named.
-        tries, deadline_ms = 0, self.context.now_ms() + PATIENCE_MS
+        tries, deadline_ms = 0, self.context.now_ms() + RETRY_TIMEOUT_MS
         while waiting:
             waiting, cause = self._try(database, requests, waiting, replies, self.timeout_s + slow_s, meanwhile)
             tries += 1
             if waiting and tries >= _QUICK_TRIES:
                 if self.context.now_ms() >= deadline_ms:
-                    raise Refused(f"[ERR] No master has served a key for {PATIENCE_MS // 1000} seconds. {cause}")
+                    raise Refused(f"[ERR] No master has served a key for {RETRY_TIMEOUT_MS // 1000} seconds. {cause}")
                 self.context.sleep_s(_PAUSE_S)
         return replies
 
@@ -266,7 +266,7 @@ class KeyRouter:
                 self._unsettled.setdefault(link.address, sent_ms)
             for index in refused:
                 word, *rest = str(replies[index]).split(" ")
-                if word == "ASK" or word in _PASSING:
+                if word == "ASK" or word in _TRANSIENT_ERRORS:
                     again[index] = self._asked_node(link.address, rest) if word == "ASK" else None
                     cause = f"{link.address} answers: {replies[index]}"
                     is_stale |= word != "ASK"
@@ -278,7 +278,7 @@ class KeyRouter:
     def _next_node(self) -> Address:
         """Return the nodes round-robin, because a partitioned node never learns of its successor."""
         nodes = self.nodes or [self.contact]
-        return nodes[next(self._turns) % len(nodes)]
+        return nodes[next(self._round_robin) % len(nodes)]
 
     def _asked_node(self, asker: Address, words: list[str]) -> Address | None:
         """Return the node of an ASK. An empty host is that of the node that has answered."""
@@ -299,7 +299,7 @@ class KeyRouter:
         """Wait for the replicas of a master. Return False if the node is gone, or is no master now."""
         if address in self.rows and "fail" in self.rows[address].flags:
             return False
-        deadline_ms = self.context.now_ms() + PATIENCE_MS
+        deadline_ms = self.context.now_ms() + RETRY_TIMEOUT_MS
         written_offset = None
         try:
             while True:
@@ -308,19 +308,21 @@ class KeyRouter:
                     return False
                 if written_offset is None:
                     written_offset = int(info.get("master_repl_offset", 0))
-                self.succession.note(address, info)
-                if self.succession.is_replaced(address, info):
+                self.stale_check.note(address, info)
+                if self.stale_check.is_replaced(address, info):
                     return False
                 online = [found for text in info.values() if (found := _ONLINE_REPLICA.search(text))]
                 behind = [f"{found[1]}:{found[2]}" for found in online if int(found[3]) < written_offset]
                 if behind and not self._wait_for_replicas(address, len(online), written_ms):
-                    doubt = f"A replica of {address} does not confirm the keys that were written: {', '.join(behind)}"
+                    reason_to_wait = (
+                        f"A replica of {address} does not confirm the keys that were written: {', '.join(behind)}"
+                    )
                 else:
-                    doubt = self.succession.doubt(address, info, len(online))
-                if not doubt:
+                    reason_to_wait = self.stale_check.reason_to_wait(address, info, len(online))
+                if not reason_to_wait:
                     return not behind or self.info(address, "replication").get("role") == "master"
                 if self.context.now_ms() >= deadline_ms:
-                    raise Refused(f"[ERR] {doubt}")
+                    raise Refused(f"[ERR] {reason_to_wait}")
                 self.context.sleep_s(_PAUSE_S)
         except (CannotConnect, ConnectionLost):
             self._drop(address)

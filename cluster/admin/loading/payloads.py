@@ -75,7 +75,7 @@ _REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8)
 """The releases of Redis with a new version of the format."""
 _REQUEST_ROOM: Final = 1 << 16
 """The part of the query buffer that is left for the other words of a request, and for the next request."""
-_TEXT_PIECE_BYTES: Final = 1 << 19
+_STRING_CHUNK_BYTES: Final = 1 << 19
 _WORDS_PER_ELEMENT: Final = {b"RPUSH": 1, b"SADD": 1, b"HMSET": 2, b"ZADD": 2}
 _CLOCK_ERROR_MS: Final = 5000
 _COMPRESSED_STRING: Final = b"\0\xc3"
@@ -163,14 +163,14 @@ class Format:
         if self.is_hashslot and entry.body[0] == RdbType.MODULE_2:
             _decoded(entry)
         if not self.fits(entry.key, len(self.payload(entry))):
-            for _ in self.pieces(entry):
+            for _ in self.chunked_commands(entry):
                 pass
 
     def fits(self, key: bytes, payload_bytes: int) -> bool:
         """Return whether one RESTORE can carry a payload."""
         return payload_bytes <= self.bulk_bytes >= len(key) and len(key) + payload_bytes <= self.request_bytes
 
-    def pieces(self, entry: Entry) -> Iterator[Sequence[bytes]]:
+    def chunked_commands(self, entry: Entry) -> Iterator[Sequence[bytes]]:
         """Yield commands that build a large value at an unused key, without its expiry time. Raises CannotHold."""
         for command in self._small_commands(entry.key, self._value(entry)):
             if max(map(len, command)) > self.bulk_bytes or sum(map(len, command)) > self.request_bytes:
@@ -181,8 +181,8 @@ class Format:
         if isinstance(value, bytes):
             if len(value) > self.bulk_bytes:
                 raise CannotHold("a string above proto-max-bulk-len")
-            for start in range(0, len(value) + 1, _TEXT_PIECE_BYTES):
-                yield b"APPEND", key, value[start : start + _TEXT_PIECE_BYTES]
+            for start in range(0, len(value) + 1, _STRING_CHUNK_BYTES):
+                yield b"APPEND", key, value[start : start + _STRING_CHUNK_BYTES]
             return
         for command in commands_of(key, value, None):
             step = _WORDS_PER_ELEMENT.get(command[0])
@@ -214,7 +214,7 @@ def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:
 
 
 def sealed(body: bytes, version: int = RDB_VERSION) -> bytes:
-    """Return a payload: the body with its footer."""
+    """Return a DUMP payload: the body followed by the RDB version and a CRC64."""
     body += version.to_bytes(2, "little")
     return body + crc64(body).to_bytes(8, "little")
 

@@ -25,7 +25,7 @@ class Replica:
     address: Address
     master: Address | None  # None: a failed master, which returns as a replica.
     info: dict[str, str] = attrs.field(factory=dict)
-    silence: str = ""  # The reason why it cannot be asked. ``info`` is empty then.
+    unreachable_reason: str = ""  # The reason why it cannot be asked. ``info`` is empty then.
 
 
 def open_target(context: Context, contact: Address) -> KeyRouter:
@@ -71,14 +71,17 @@ def find_replicas(router: KeyRouter, infos: Mapping[Address, Mapping[str, str]])
     info = infos[router.contact]
     if has_plain_port(info):
         reason = "A plain port does not lead to it. Give the address of a client port."
-        return [Replica(address, router.contact, silence=reason) for address in followers(info)]
+        return [Replica(address, router.contact, unreachable_reason=reason) for address in followers(info)]
     found: dict[Address, Replica] = {}
     waiting = followers(info)
     while waiting:  # A replica can have replicas.
         if (address := waiting.pop(0)) not in found:
             replica = found[address] = _ask(router, Replica(address, router.contact))
             if replica.info and not _follows(replica.info, info):
-                replica.info, replica.silence = {}, "Another server answers at the address that it announces."
+                replica.info, replica.unreachable_reason = (
+                    {},
+                    "Another server answers at the address that it announces.",
+                )
             waiting += followers(replica.info)
     return list(found.values())
 
@@ -95,5 +98,5 @@ def _ask(router: KeyRouter, replica: Replica) -> Replica:
         replica.info = router.info(replica.address)
     except NodeError as error:
         router.forget(replica.address)
-        replica.silence = " ".join(str(error).split()).removesuffix(".") + "."
+        replica.unreachable_reason = " ".join(str(error).split()).removesuffix(".") + "."
     return replica

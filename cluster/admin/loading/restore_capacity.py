@@ -154,7 +154,9 @@ def is_cache(info: Mapping[str, str]) -> bool:
     return policy.startswith("allkeys-") or (policy.startswith("volatile-") and all_expire)
 
 
-def require_room(loader: KeyLoader, needs: Needs, freed: Counter[Address] | None, shards: Sequence[ShardFile]) -> None:
+def require_capacity(
+    loader: KeyLoader, needs: Needs, freed: Counter[Address] | None, shards: Sequence[ShardFile]
+) -> None:
     """Raise Refused if a master or a replica cannot hold the share of its shard.
 
     ``freed`` is the memory of the keys that each master deletes first. None: the share takes the place of all keys.
@@ -177,7 +179,7 @@ def require_room(loader: KeyLoader, needs: Needs, freed: Counter[Address] | None
         measured = _measured_bytes(loader, master, shards) if freed is None else None
         highest = _limit(info) * (100 + _CACHE_EXCESS_PERCENT) // 100 if evicts else _limit(info) - extra
         if measured is None or measured > highest or needed * 100 > free * _HIGHEST_ESTIMATE_PERCENT:
-            raise no_room(address, info, needed + extra, free)
+            raise capacity_error(address, info, needed + extra, free)
 
 
 def _measured_bytes(loader: KeyLoader, master: Address, shards: Sequence[ShardFile]) -> int | None:
@@ -197,7 +199,7 @@ def _backlog_growth(info: Mapping[str, str]) -> int:
     return max(int(info.get("repl_backlog_size", 0)) - int(info.get("mem_replication_backlog", 0)), 0)
 
 
-def no_room(address: Address, info: Mapping[str, str], needed: int, free: int) -> Refused:
+def capacity_error(address: Address, info: Mapping[str, str], needed: int, free: int) -> Refused:
     """Return the error for a node whose maxmemory is too low."""
     policy = info.get("maxmemory_policy", "noeviction")
     effect = "" if policy == "noeviction" else f" With {policy}, it would evict keys."

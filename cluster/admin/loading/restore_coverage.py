@@ -1,6 +1,7 @@
 """The slots that the files of a restore do not cover. ``--replace`` must not delete keys there.
 
-A bare RDB file does not tell its slots, so they are guessed from its keys. ``--slots`` ends the guessing.
+A bare RDB file (one without a manifest) does not record its slots, so they are inferred from its keys unless the user
+passes ``--slots``.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def uncovered_slots(files: Files, router: KeyRouter, *, trusts_bare_files: bool)
     if trusts_bare_files:
         return set()
     used = described.union(*(file.slots for file in files.files))
-    if any(file.is_kept for file in files.files):  # It may have only the few slots that its node has lost.
+    if any(file.is_safety_snapshot for file in files.files):  # It may have only the few slots that its node has lost.
         return ALL_SLOTS - used
     owners = set(map(router.owner, used))
     return unlikely_gaps(used) | {slot for slot in ALL_SLOTS if router.owner(slot) not in owners}

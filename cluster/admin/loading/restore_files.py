@@ -62,15 +62,15 @@ class RdbFile:
     path: str
     ranks: bytes = bytes([_OWNED]) * SLOT_COUNT
     owned: Set[int] | None = None
-    """The slots of the node that has written it. None: nothing tells them."""
+    """The slots of the node that has written it. None if unknown."""
     source: tuple[Manifest, ShardFile] | None = None
     slots: set[int] = attrs.field(factory=set)
-    """The slots in which it has keys that are not ignored. ``Files.survey`` finds them."""
+    """The slots in which it has keys that are not ignored. ``Files.scan_files`` finds them."""
 
     @property
-    def is_kept(self) -> bool:
+    def is_safety_snapshot(self) -> bool:
         """Whether this file is a safety snapshot."""
-        return _is_kept(self.path)
+        return _is_safety_snapshot(self.path)
 
 
 @attrs.define
@@ -81,11 +81,11 @@ class Files:
     directory: str = ""
     manifest: Manifest | None = None
     libraries: dict[bytes, bytes] = attrs.field(factory=dict)
-    """The sources of the function libraries by their names. ``survey`` finds them."""
+    """The sources of the function libraries by their names. ``scan_files`` finds them."""
     disputed_libraries: set[bytes] = attrs.field(factory=set)
     """The names under which the files have different code."""
     indexes: Indexes = attrs.field(factory=dict)
-    """The search indexes and aliases. ``survey`` finds them."""
+    """The search indexes and aliases. ``scan_files`` finds them."""
     warnings: list[str] = attrs.field(factory=list)
     skipped: dict[str, str] = attrs.field(factory=dict)
     """The unreadable files that are left out, with the reasons."""
@@ -105,7 +105,7 @@ class Files:
         """Open all files. This comes before any reading. Raises Unreadable."""
         for path, _, _ in self._parts():
             with _reading(path):
-                if path not in self.held and _is_kept_directory(path):
+                if path not in self.held and _is_safety_snapshot_directory(path):
                     with replayed(path) as snapshot:
                         self.held.hold(path, snapshot)
                 self.held.hold(path)
@@ -171,7 +171,7 @@ class Files:
 
     @property
     def has_shared_slots(self) -> bool:
-        """Whether several files have keys of one slot, so that ``survey`` may have yielded a key twice."""
+        """Whether several files have keys of one slot, so that ``scan_files`` may have yielded a key twice."""
         return bool(self._shared_slots)
 
     def close(self) -> None:
@@ -179,7 +179,7 @@ class Files:
         if self._winners is not None:
             self._winners.close()
 
-    def survey(self, on_progress: Callable[[int], None]) -> Iterator[Portion]:
+    def scan_files(self, on_progress: Callable[[int], None]) -> Iterator[Portion]:
         """Check all files, and yield their keys. This comes before ``entries``. Raises Refused."""
         strays, self.libraries, self.disputed_libraries, self.indexes = 0, {}, set(), {}
         for index, portion in self._read(on_progress, is_first=True):
@@ -247,7 +247,7 @@ class Files:
                 has_checksum = any(stream.read()) or file.source is not None
                 stream.seek(0)
                 parser = EntryParser(size, decodes=is_first and not has_checksum)
-                may_hide = is_first and file.is_kept and not self.takes_hidden_keys
+                may_hide = is_first and file.is_safety_snapshot and not self.takes_hidden_keys
                 for portion in parser.portions(stream):
                     on_progress(done + parser.offset)
                     if may_hide:  # The migration ledger precedes the first key.
@@ -315,7 +315,7 @@ def _reading(path: str) -> Iterator[None]:
 
 def find_files(paths: Sequence[str]) -> Files:
     """Return the files of one directory, or the named files. Raises Refused if a part of a backup is missing."""
-    if not any(MACHINE.files.isdir(path) and not _is_kept_directory(path) for path in paths):
+    if not any(MACHINE.files.isdir(path) and not _is_safety_snapshot_directory(path) for path in paths):
         return Files([_named_file(path) for path in dict.fromkeys(paths)])
     if len(paths) > 1:
         raise UsageError("[ERR] Name one folder, or any number of RDB files.")
@@ -331,26 +331,28 @@ def find_files(paths: Sequence[str]) -> Files:
             f"[ERR] {directory} has an append-only file, whose RDB part lacks the later writes.",
             hint="Start a server on it, and use backup or import.",
         )
-    names_of_files = [name for name in names if name.endswith(".rdb") and not _is_kept(name)]
-    if not names_of_files and any(map(_is_kept, names)):
+    names_of_files = [name for name in names if name.endswith(".rdb") and not _is_safety_snapshot(name)]
+    if not names_of_files and any(map(_is_safety_snapshot, names)):
         raise Refused(f"[ERR] {directory} has only files that a node has kept.", hint="Name one of them.")
     if not names_of_files:
         raise Refused(f"[ERR] {directory} has neither {MANIFEST_NAME} nor files whose names end with .rdb.")
     if _NODES_NAME in names:
         return _files_of_redis_cli(directory, names_of_files)
     warning = f"{directory} has no {MANIFEST_NAME}, so nothing tells whether a file is missing."
-    kept = [f"{name} is ignored: a node has kept it. To load it, name it." for name in names if _is_kept(name)]
+    kept = [
+        f"{name} is ignored: a node has kept it. To load it, name it." for name in names if _is_safety_snapshot(name)
+    ]
     return Files(
         [RdbFile(os.path.join(directory, name)) for name in names_of_files], directory, warnings=[warning, *kept]
     )
 
 
-def _is_kept(path: str) -> bool:
+def _is_safety_snapshot(path: str) -> bool:
     return NAME.fullmatch(os.path.basename(os.path.normpath(path))) is not None
 
 
-def _is_kept_directory(path: str) -> bool:
-    return _is_kept(path) and os.path.normpath(path).endswith(AOF_SUFFIX) and MACHINE.files.isdir(path)
+def _is_safety_snapshot_directory(path: str) -> bool:
+    return _is_safety_snapshot(path) and os.path.normpath(path).endswith(AOF_SUFFIX) and MACHINE.files.isdir(path)
 
 
 def _shard_file(path: str, manifest: Manifest, shard: ShardFile) -> RdbFile:

@@ -17,7 +17,7 @@ from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_n
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.libraries import compare_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, has_expired, is_plain, shape_of
-from cluster.admin.loading.restore_capacity import Needs, SampledShapes, require_room
+from cluster.admin.loading.restore_capacity import Needs, SampledShapes, require_capacity
 from cluster.admin.loading.restore_coverage import slots_to_spare, uncovered_slots
 from cluster.admin.loading.restore_files import Files, Portion, Unreadable
 from cluster.admin.loading.restore_users import UserPlan, plan_users
@@ -69,7 +69,7 @@ class Plan:
     expired: int = 0
     present: int = 0  # So many of ``keys`` stay as the target has them.
     databases: set[int] = attrs.field(factory=set)
-    misfits: dict[str, list[Entry]] = attrs.field(factory=lambda: defaultdict(list))
+    unsupported: dict[str, list[Entry]] = attrs.field(factory=lambda: defaultdict(list))
     """The keys, without values, for each kind of value that the target cannot hold."""
     keys_to_delete: Counter[Address] = attrs.field(factory=Counter)
     """The number of keys that each master deletes."""
@@ -89,17 +89,19 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
     console.info(f">>> Checking {len(files.files)} RDB files")
     while True:
         try:
-            plan = _survey(console, files, loader, options)
+            plan = _scan_files(console, files, loader, options)
             break
         except Unreadable as error:
             can_skip = files.skip(error)
             if not (options.skips_unreadable and can_skip):
                 raise Refused(str(error), _SKIP_HINT if can_skip else "") from None
-    if plan.misfits and not options.skips_unreadable:
-        lines = (f"\n  {key_text(keys[0])} is {kind} (such keys: {len(keys)})" for kind, keys in plan.misfits.items())
+    if plan.unsupported and not options.skips_unreadable:
+        lines = (
+            f"\n  {key_text(keys[0])} is {kind} (such keys: {len(keys)})" for kind, keys in plan.unsupported.items()
+        )
         raise Refused(f"[ERR] The target cannot hold some values. {UNCHANGED}" + "".join(lines), _SKIP_HINT)
     skipped = [("file", path, reason) for path, reason in files.skipped.items()]
-    for kind, entries in plan.misfits.items():
+    for kind, entries in plan.unsupported.items():
         skipped += [("key", key_name(entry), f"The target cannot hold {kind}.") for entry in entries]
         plan.selection.spared.update((entry.database, entry.key) for entry in entries)
     for kind, name, reason in skipped:
@@ -126,11 +128,11 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
     return plan
 
 
-def _survey(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+def _scan_files(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
     files.open()
     with console.progress("Checking (KB)", files.total_bytes // _KB) as bar:
         files.verify(lambda done: bar.show(done // _KB, "checksums"))
-        plan = _count(files, files.survey(lambda done: bar.show(done // _KB, "keys")), loader, options)
+        plan = _count(files, files.scan_files(lambda done: bar.show(done // _KB, "keys")), loader, options)
         if files.has_shared_slots:
             entries = files.entries(lambda done: bar.show(done // _KB, "keys in several files"))
             plan = _count(files, entries, loader, options)
@@ -154,7 +156,7 @@ def _count(files: Files, portions: Iterable[Portion], loader: KeyLoader | None, 
             if find_shape is not None:
                 plan.needs.add(slot, entry, find_shape(entry))
         except CannotHold as kind:
-            plan.misfits[str(kind)].append(entry._replace(body=b""))
+            plan.unsupported[str(kind)].append(entry._replace(body=b""))
             return False
         return True
 
@@ -204,7 +206,7 @@ def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, 
     elif options.is_partial:
         freed = Counter()
         _plan_additions(console, files, plan, loader, options.only_missing)
-    require_room(loader, plan.needs, freed, [file.source[1] for file in files.files if file.source])
+    require_capacity(loader, plan.needs, freed, [file.source[1] for file in files.files if file.source])
     loader.require_writable()
     if options.replace:
         loader.require_deletable(everything=plan.selection.is_everything)
@@ -263,24 +265,24 @@ def _plan_additions(console: Console, files: Files, plan: Plan, loader: KeyLoade
 def _require_no_foreign_keys(console: Console, files: Files, plan: Plan, loader: KeyLoader) -> None:
     """Raise Refused unless the files have every key of the target, with the same value and expiry time."""
     router = loader.router
-    lasting, expiring = _count_keys(router, router.masters)
-    if not lasting + expiring:
+    persistent, expiring = _count_keys(router, router.masters)
+    if not persistent + expiring:
         return
-    refusal = f"[ERR] The target is not empty (keys: {lasting + expiring})"
-    own_lasting = own_expiring = 0
+    refusal = f"[ERR] The target is not empty (keys: {persistent + expiring})"
+    own_persistent = own_expiring = 0
     # A server counts an expired key until a command asks for that key.
     for batch in batches(console, "Comparing (KB)", files, plan.selection, with_expired=True):
         for entry, state in zip(batch, loader.compare(batch), strict=True):
             if state is Presence.DIFFERENT:
                 raise Refused(f"{refusal}, and its key {key_text(entry)} differs from the backup.", _KEEP_HINT)
             if state is Presence.SAME and entry.expire_ms is None:
-                own_lasting += 1
+                own_persistent += 1
             elif state is not Presence.ABSENT:
                 own_expiring += 1
-    lasting, expiring = _count_keys(router, router.masters)  # Keys may have expired meanwhile.
-    if foreign := max(lasting - own_lasting, 0) + max(expiring - own_expiring, 0):
+    persistent, expiring = _count_keys(router, router.masters)  # Keys may have expired meanwhile.
+    if foreign := max(persistent - own_persistent, 0) + max(expiring - own_expiring, 0):
         raise Refused(f"{refusal}. Keys that are not in the backup: {foreign}.", _KEEP_HINT)
-    console.line(f"The target has {own_lasting + own_expiring} of these keys already, and no others.")
+    console.line(f"The target has {own_persistent + own_expiring} of these keys already, and no others.")
 
 
 def _count_keys(router: KeyRouter, masters: Iterable[Address]) -> tuple[int, int]:
@@ -307,11 +309,13 @@ def _report_unresponsive_nodes(console: Console, plan: Plan, loader: KeyLoader) 
     router = loader.router
     concerned = set(map(router.owner, plan.needs.slots))
     for replica in loader.replicas:
-        if not replica.silence:
+        if not replica.unreachable_reason:
             continue
         if plan.users.has_own_users:
-            console.left_out("node", str(replica.address), f"It is not checked, and gets no users. {replica.silence}")
+            console.left_out(
+                "node", str(replica.address), f"It is not checked, and gets no users. {replica.unreachable_reason}"
+            )
         elif replica.master in concerned and router.is_cluster:
-            console.left_out("node", str(replica.address), f"This replica is not checked. {replica.silence}")
+            console.left_out("node", str(replica.address), f"This replica is not checked. {replica.unreachable_reason}")
         elif replica.master in concerned:  # Its master lists it as connected, so WAIT shows that it has the keys.
-            console.warn(f"*** WARNING: The replica {replica.address} is not checked. {replica.silence}")
+            console.warn(f"*** WARNING: The replica {replica.address} is not checked. {replica.unreachable_reason}")

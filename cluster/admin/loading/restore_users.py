@@ -53,7 +53,7 @@ def plan_users(loader: KeyLoader, manifest: Manifest, lines: Sequence[bytes], *,
             continue
         shared = plan.rules.keys() & present.keys()
         shares_users |= bool(shared - {b"default"})
-        plan.differing |= {name for name in shared if _essence(present[name]) != _essence(plan.rules[name])}
+        plan.differing |= {name for name in shared if _normalized(present[name]) != _normalized(plan.rules[name])}
         if names := [name for name in plan.rules if name not in present]:
             plan.lacking[address] = names
     if not is_forced and _was_in_use(loader, manifest, shares_users):
@@ -118,6 +118,6 @@ def _rules_by_user(lines: Sequence[bytes]) -> dict[bytes, list[bytes]]:
     return {words[1]: words[2:] for words in rows if len(words) > 1 and words[0] == b"user"}
 
 
-def _essence(rules: Sequence[bytes]) -> set[bytes]:
+def _normalized(rules: Sequence[bytes]) -> set[bytes]:
     """Return the rules without those that only some versions list."""
     return set(rules) - {b"sanitize-payload", b"resetchannels"}

@@ -76,7 +76,7 @@ class StaleMasterCheck:
         self._linked[master] = min(self._linked[master], len(self._replicas[master]))
         return has_successor
 
-    def doubt(self, master: Address, info: Mapping[str, str], online: int) -> str:
+    def reason_to_wait(self, master: Address, info: Mapping[str, str], online: int) -> str:
         """Return the reason to wait for a master with ``online`` replicas, or nothing. Raises Refused."""
         router, replicas, listed = self._router, self._replicas[master], followers(info)
         for address in sorted(replicas, key=str) if online < len(replicas) else ():
@@ -89,7 +89,7 @@ class StaleMasterCheck:
             names = ", ".join(sorted(map(str, replicas.difference(listed))))
             return f"A replica has left {master}, may lack keys, and may replace its master: {names}"
         if not (online or router.is_cluster or has_plain_port(router.contact_info)):
-            self._require_word_of_sentinels()
+            self._require_sentinel_confirmation()
         return ""
 
     def _has_stepped_down(self, master: Address) -> bool:
@@ -116,7 +116,7 @@ class StaleMasterCheck:
             return False
         return info.get("role") == "master" and info.get("master_replid2", "") == master_info.get("master_replid")
 
-    def _require_word_of_sentinels(self) -> None:
+    def _require_sentinel_confirmation(self) -> None:
         """Raise Refused if Sentinels watch the target, and do not name it as their master."""
         router, now_ms = self._router, self._router.context.now_ms
         if self._hello_ms is not None and now_ms() - self._hello_ms < _HELLO_VALID_MS:

@@ -21,7 +21,7 @@ from cluster.admin.inspection.copy_config import copy_command, copy_config
 from cluster.admin.membership.create import connect_empty_node, to_place, wait_for_state_ok
 from cluster.admin.membership.data_checks import (
     require_fit,
-    require_no_rivals,
+    require_no_slot_conflicts,
     require_no_sole_writes,
     require_other_copy,
 )
@@ -54,7 +54,7 @@ def meet(context: Context, contact: Address, newcomers: Sequence[Address]) -> bo
         link = context.connect(address)
         require_cluster_mode(link)
         nodes.append(read_myself(link))
-    require_no_rivals(context, view, nodes)
+    require_no_slot_conflicts(context, view, nodes)
     console.info(">>> Sending CLUSTER MEET messages to join the cluster")
     introduce(view.contact, nodes)
     # Clusters with overlapping slots resolve that by config epoch. The command does not wait for it.
@@ -81,7 +81,7 @@ def replicate(context: Context, replica: Address, master_name: str) -> bool:
         require_other_copy(view, node)
     configure_replica(context, node, master)
     if not _wait_for_sync(context, node):
-        if failure := _why_no_copy(node, master):
+        if failure := _why_no_sync(node, master):
             raise Refused(f"[ERR] {node.address} {failure}.", hint="Its log says more.")
         context.console.warn(
             f"*** {node.address} is still copying the data of {master.address}. Follow it with:\n"
@@ -112,7 +112,7 @@ def _wait_for_sync(context: Context, node: ClusterNode) -> bool:
         return context.wait_until(in_sync, _SYNC_SHOWN_MS, _POLL_MS, lambda _waited_ms: bar.show(0))
 
 
-def _why_no_copy(node: ClusterNode, master: ClusterNode) -> str:
+def _why_no_sync(node: ClusterNode, master: ClusterNode) -> str:
     """Return a sentence ending that explains why a replica gets no data; nothing if its full sync is merely slow."""
     info = read_info(node.link, "replication")
     # A replica that is online is another one: the nodes of several machines often have the same port.
@@ -162,7 +162,7 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
 def _needs_replica_for_repair(view: ClusterView, master_name: str | None) -> bool:
     """Return whether the named master is alone in a durable shard, which ``fix`` cannot repair without a replica.
 
-    A master with a rival gets none: a shard that has served stops a former member with more data.
+    This is False if another master claims its slots: once the shard serves, it fences a former member with more data.
     """
     master = view.find(master_name) if master_name else None
     if master is None or not is_only_member(master):

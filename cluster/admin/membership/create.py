@@ -60,7 +60,7 @@ def create_cluster(
     context: Context, texts: Sequence[str], replicas_per_master: int, accept: bool, rng: random.Random
 ) -> bool:
     """Run the command ``create``. ``texts`` are the addresses as typed."""
-    nodes = survey(context, texts)
+    nodes = connect_empty_nodes(context, texts)
     if master_count(len(nodes), replicas_per_master) == 1:
         for one, other in permutations(nodes, 2):  # Each node can become the master.
             require_can_follow(one, other)
@@ -78,7 +78,7 @@ def create_cluster(
     sizes = Counter((plan.master_of(new_node) or new_node).node_id for new_node in plan.nodes)
     masters = [node for node in nodes if node.node_id in sizes]
     try:
-        carry_out(context, plan, nodes)
+        execute(context, plan, nodes)
         if needs_durability:
             durable_shards.turn_on(context, masters)
         has_members = durable_shards.wait_for_members(context, [(node, sizes[node.node_id]) for node in masters])
@@ -100,7 +100,7 @@ def to_place(node: ClusterNode) -> NewNode:
     return NewNode(node.node_id, node.address.host, node.zone)
 
 
-def survey(context: Context, texts: Sequence[str]) -> list[ClusterNode]:
+def connect_empty_nodes(context: Context, texts: Sequence[str]) -> list[ClusterNode]:
     """Connect to the nodes. Raises AdminError if one cannot be part of a new cluster."""
     nodes: list[ClusterNode] = []
     for text in texts:
@@ -191,7 +191,7 @@ def _describe_planned(plan: CreationPlan, new_node: NewNode, node: ClusterNode) 
     return f"M: {new_node.node_id} {node.address}\n   slots:{slots_text(slots)} ({len(slots)} slots) {flags}"
 
 
-def carry_out(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]) -> None:
+def execute(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]) -> None:
     """Execute the plan: assign slots and epochs while every node is alone, then join the nodes, then make replicas."""
     console = context.console
     node_of = {node.node_id: node for node in nodes}

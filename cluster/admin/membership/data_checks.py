@@ -71,7 +71,7 @@ def require_no_import(view: ClusterView, node_id: str) -> None:
         )
 
 
-def require_no_rivals(context: Context, view: ClusterView, newcomers: Sequence[ClusterNode]) -> None:
+def require_no_slot_conflicts(context: Context, view: ClusterView, newcomers: Sequence[ClusterNode]) -> None:
     """Refuse outside nodes that claim slots with keys, because a master deletes the keys of slots that it loses.
 
     A joining node also brings in all the nodes that it knows.

@@ -32,8 +32,8 @@ from cluster.admin.membership.hand_over_plan import (
     Newcomer,
     Replacement,
     ShardHandOver,
+    compatibility_warnings,
     needs_bridge,
-    objections,
     pair_nodes,
     plan_shards,
 )
@@ -72,13 +72,13 @@ def hand_over(
     """Replace nodes of the cluster. ``words`` are new nodes for all of its nodes, or pairs ``old=new``."""
     console = context.console
     _require_complete(view)
-    view = _without_strangers(context, view, words)
+    view = _without_half_joined(context, view, words)
     if not check_cluster(context, view).is_healthy:
         raise UsageError(
             "*** Please fix your cluster problems before the hand-over",
             hint=f"Try: redis-cluster-cli fix {view.contact.address}",
         )
-    work = _survey(context, view, words)
+    work = _prepare(context, view, words)
     console.info(">>> Nodes and their replacements")
     asked: set[tuple[str, str, bool, str]] = set()  # A master's keys are scanned once for each kind of new node.
     for one in work.replacements:
@@ -97,12 +97,12 @@ def hand_over(
         master = work.node(old.master_id or old.node_id)
         durable_shards.require_eligible(master, new)
         modules = ",".join(sorted(module_names(new.link, new_info)))
-        question = (master.node_id, version_text(new_info), is_hashslot(new_info), modules)
-        if master is not new and question not in asked:
-            asked.add(question)
+        check_key = (master.node_id, version_text(new_info), is_hashslot(new_info), modules)
+        if master is not new and check_key not in asked:
+            asked.add(check_key)
             require_known_types(master, new, master.slots)
-        for objection in objections(old_info, new_info):
-            console.warn(f"   [WARNING] {new.address}: {objection}")
+        for warning in compatibility_warnings(old_info, new_info):
+            console.warn(f"   [WARNING] {new.address}: {warning}")
         if has_plain_port(old_info) and not has_plain_port(new_info):
             console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so plain clients cannot use it")
     pairs = [(work.node(one.old_id), work.node(one.new_id)) for one in work.replacements]
@@ -110,13 +110,13 @@ def hand_over(
     if not accept and not console.confirm("Can I replace these nodes?"):
         raise Aborted("*** Not accepted. Nothing was changed.")
     try:
-        work.carry_out()
+        work.execute()
     except AdminError as error:
         undoes = isinstance(error, CannotSync) or not (work.has_requested_failover or isinstance(error, Aborted))
-        error.hint = "\n".join(filter(None, (error.hint, work.undo() if undoes else work.how_to_go_on())))
+        error.hint = "\n".join(filter(None, (error.hint, work.undo() if undoes else work.resume_hint())))
         raise
     except KeyboardInterrupt:
-        raise Aborted("*** Interrupted.", hint=work.how_to_go_on()) from None
+        raise Aborted("*** Interrupted.", hint=work.resume_hint()) from None
     is_healthy = check_cluster(context, load_view(context, work.remaining[0].address), quiet=True).is_healthy
     console.ok(f"[OK] {len(work.replacements)} nodes replaced.")
     console.line("The old nodes still run, and redirect clients to the new ones. Subscribers get no messages there.")
@@ -138,7 +138,7 @@ def _require_complete(view: ClusterView) -> None:
             )
 
 
-def _without_strangers(context: Context, view: ClusterView, words: Sequence[str]) -> ClusterView:
+def _without_half_joined(context: Context, view: ClusterView, words: Sequence[str]) -> ClusterView:
     """Leave out the new nodes that the cluster knows, but that know no other node. They meet the cluster again.
 
     An undo that was cut short can leave such nodes.
@@ -151,7 +151,7 @@ def _without_strangers(context: Context, view: ClusterView, words: Sequence[str]
     return attrs.evolve(view, nodes=[node for node in view.nodes if node not in strangers])
 
 
-def _survey(context: Context, view: ClusterView, words: Sequence[str]) -> HandOver:
+def _prepare(context: Context, view: ClusterView, words: Sequence[str]) -> HandOver:
     """Connect to the new nodes, and choose the old node that each of them replaces."""
     are_pairs = ["=" in word for word in words]
     if any(are_pairs) and not all(are_pairs):
@@ -231,7 +231,7 @@ class HandOver:
     def node(self, node_id: str) -> ClusterNode:
         return next(node for node in self.nodes if node.node_id == node_id)
 
-    def carry_out(self) -> None:
+    def execute(self) -> None:
         """Execute all steps. The first Ctrl-C stops the work between two shards."""
         console = self.context.console
         if self.newcomers:
@@ -257,7 +257,7 @@ class HandOver:
         is_undone = bool(self.unused) and withdraw(self.context, self.unused, staying)
         if is_undone and len(self.unused) == len(self.replacements) and not self.has_requested_failover:
             return "The cluster is as it was, and the new nodes are empty."
-        return self.how_to_go_on()
+        return self.resume_hint()
 
     def _new_replicas(self, shard: ShardHandOver) -> list[ClusterNode]:
         return [self.node(one.new_id) for one in shard.replacements if one.new_id != shard.master_id]
@@ -403,7 +403,7 @@ class HandOver:
             if read_myself(node.link).is_master:
                 durable_shards.wait_for_change(self.context, node, set(), {one.old_id for one in self.replacements})
 
-    def how_to_go_on(self) -> str:
+    def resume_hint(self) -> str:
         """Return the advice after an interruption, with the command that continues."""
         pairs = " ".join(
             f"{self.node(one.old_id).address}={self.node(one.new_id).address}" for one in self.replacements

@@ -82,7 +82,7 @@ def plan_shards(members: Sequence[Member], replacements: Sequence[Replacement]) 
     return shards
 
 
-def objections(old_info: dict[str, str], new_info: dict[str, str]) -> list[str]:
+def compatibility_warnings(old_info: dict[str, str], new_info: dict[str, str]) -> list[str]:
     """Return reasons why the new node may be unable to hold the old one's data, from the INFO of both."""
     found: list[str] = []
     limit_bytes, used_bytes = int(new_info.get("maxmemory", 0)), int(old_info.get("used_memory", 0))

@@ -22,7 +22,7 @@ from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
-from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots, share_out
+from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots, share_out
 from cluster.admin.slots.transfers import describe_job
 
 
@@ -68,7 +68,9 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     elif all(outcomes):
         console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
         call(node.link, "CLUSTER", "RESET", "SOFT")
-    _report_untold(context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members])
+    _report_unreachable(
+        context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members]
+    )
     return all(outcomes)
 
 
@@ -79,7 +81,7 @@ def _spare_sole_writes(view: ClusterView, node_id: str) -> None:
             require_no_sole_writes(view, node)
 
 
-def _report_untold(context: Context, rows: list[NodeRow]) -> None:
+def _report_unreachable(context: Context, rows: list[NodeRow]) -> None:
     """Report the unresponsive nodes. One already marked as failed is not an error: it may be removed next."""
     reason = "it does not answer, and still knows the removed node. Repeat this command when it is back"
     given_up = []
@@ -109,7 +111,7 @@ def _empty(context: Context, view: ClusterView, name: str, options: MigrationOpt
     if not sizes:
         raise Refused(f"[ERR] No other master can take the slots of {node.address}.")
     transfers = share_out({node.node_id: len(node.slots)}, sizes)
-    carry_out(context, view, lowest_slots({node.node_id: node.slots}, transfers), options)
+    execute(context, view, lowest_slots({node.node_id: node.slots}, transfers), options)
 
 
 def _id_of(name: str, members: dict[str, ClusterNode], rows: list[NodeRow]) -> str:

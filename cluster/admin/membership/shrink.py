@@ -26,18 +26,18 @@ from cluster.admin.membership.additions import configure_replica
 from cluster.admin.membership.data_checks import require_fit, require_no_sole_writes, require_other_copy
 from cluster.admin.membership.hand_over import HandOver
 from cluster.admin.membership.removal import delete_node
-from cluster.admin.membership.shrink_capacity import require_room
+from cluster.admin.membership.shrink_capacity import require_capacity
 from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list
-from cluster.admin.membership.shrink_plan import Seat, ShrinkPlan, plan_shrink
+from cluster.admin.membership.shrink_plan import NodeAssignment, ShrinkPlan, plan_shrink
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
 from cluster.admin.slots.key_migration import MigrationOptions
-from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots
+from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots
 from cluster.admin.slots.transfers import Transfers
 
-_PATIENCE_MS: Final = 60_000
+_WAIT_TIMEOUT_MS: Final = 60_000
 _POLL_MS: Final = 100
 _AGAIN: Final = "Keep all nodes running, and run the command again to continue."
 
@@ -61,7 +61,7 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
         view = after_open_jobs(context, view, moving)
     entries = read_entries(view)
     leaving = list(dict.fromkeys(filter(None, (node_named(context, view, entries, name) for name in request.names))))
-    halfway = [node for node in leaving if _is_alone(node)]
+    halfway = [node for node in leaving if _knows_no_peers(node)]
     names = {node.node_id: str(node.address) for node in view.nodes}
     names |= {node.node_id: entry for entry, node in entries.items() if node is not None}
     named = {entry_named(name, entries) for name in request.names}
@@ -71,14 +71,14 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
         view = attrs.evolve(view, nodes=[node for node in view.nodes if node not in halfway])
         plan = _checked_plan(context, view, leaving, request.replicas, moving)
         if not request.ignores_maxmemory:
-            require_room(view, plan)
+            require_capacity(view, plan)
         _show(context, plan, names, leaving)
         if request.simulate:
             return True
         if not request.accept and not console.confirm("Can I remove these nodes?"):
             raise Aborted("*** Not accepted. Nothing was changed.")
         try:
-            _Shrinking(context, view, plan, leaving).carry_out(halfway, moving)
+            _Shrinking(context, view, plan, leaving).execute(halfway, moving)
         except AdminError as error:
             error.hint = error.hint if "again" in error.hint else f"{error.hint}\n{_AGAIN}".lstrip()
             raise
@@ -93,7 +93,7 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
     return True
 
 
-def _is_alone(node: ClusterNode) -> bool:
+def _knows_no_peers(node: ClusterNode) -> bool:
     return not node.slots and len(read_nodes(node.link)) == 1
 
 
@@ -104,9 +104,9 @@ def _complete_view(context: Context, contact: Address) -> ClusterView:
     contact may also be the name of a load balancer, so the view must have each node's own address.
     """
     view = load_view(context, contact)
-    if _is_alone(view.contact):
+    if _knows_no_peers(view.contact):
         raise Refused(f"[ERR] {contact} is in no cluster.", hint="Give the address of a member that stays.")
-    if others := [node for node in view.nodes[1:] if not _is_alone(node)]:
+    if others := [node for node in view.nodes[1:] if not _knows_no_peers(node)]:
         view = load_view(context, others[0].address)
     best = max(view.nodes, key=lambda node: len(read_nodes(node.link)))
     view = view if best is view.contact else load_view(context, best.address)
@@ -132,8 +132,8 @@ def _checked_plan(
         raise Refused(
             "*** Please fix your cluster problems before shrinking", hint=f"Try: {PROGRAM} fix {view.contact.address}"
         )
-    seats = [_seat(node, leaves=node in leaving) for node in view.nodes]
-    plan = plan_shrink(seats, replicas, evens_zones=read_setting(link, "cluster-even-zones") != "no")
+    assignments = [_assignment_of(node, leaves=node in leaving) for node in view.nodes]
+    plan = plan_shrink(assignments, replicas, evens_zones=read_setting(link, "cluster-even-zones") != "no")
     nodes = {node.node_id: node for node in view.nodes}
     for node in view.nodes:
         require_no_sole_writes(view, node)
@@ -146,10 +146,10 @@ def _checked_plan(
     return plan
 
 
-def _seat(node: ClusterNode, *, leaves: bool) -> Seat:
+def _assignment_of(node: ClusterNode, *, leaves: bool) -> NodeAssignment:
     zone = read_info(node.link, "server").get(ZONE_FIELD, "")
     shard_id, is_durable = node.master_id or node.node_id, durable_shards.rules_of(node).is_durable
-    return Seat(node.node_id, shard_id, len(node.slots), leaves, zone, node.address.host, is_durable)
+    return NodeAssignment(node.node_id, shard_id, len(node.slots), leaves, zone, node.address.host, is_durable)
 
 
 def _slots_to_move(view: ClusterView, plan: ShrinkPlan) -> dict[tuple[str, str], list[int]]:
@@ -181,13 +181,13 @@ class _Shrinking:
         self._staying = [node for node in view.nodes if node not in leaving]
         self._hand_over = HandOver(context, list(view.nodes), [], [], [])
 
-    def carry_out(self, halfway: Sequence[ClusterNode], moving: MigrationOptions) -> None:
+    def execute(self, halfway: Sequence[ClusterNode], moving: MigrationOptions) -> None:
         """Execute all steps. ``halfway`` are the nodes that an earlier run has reset."""
         plan = self._plan
         for node in halfway:
             self._forget(node)
         if plan.transfers:
-            carry_out(self._context, self._view, _slots_to_move(self._view, plan), moving)
+            execute(self._context, self._view, _slots_to_move(self._view, plan), moving)
         # The replicas of a dissolved shard go first, or they would lose their master when it joins another shard.
         for node in [node for node in self._leaving if node.is_replica and node.master_id not in plan.shards]:
             self._remove(node)
@@ -195,7 +195,7 @@ class _Shrinking:
             self._move(self._nodes[node_id], self._master_of(shard_id))
         for shard_id, master_id in plan.masters.items():
             if (master := self._master_of(shard_id)).node_id != master_id:
-                self._wait_for_copies(master, plan.shards[shard_id])
+                self._wait_for_replicas(master, plan.shards[shard_id])
                 self._hand_over.promote(self._nodes[master_id], master)
         for node in sorted(self._leaving, key=lambda node: read_myself(node.link).is_master):
             self._remove(node)
@@ -204,14 +204,14 @@ class _Shrinking:
         """Return the present master of a node's shard."""
         return self._nodes[read_myself(self._nodes[node_id].link).master_id or node_id]
 
-    def _wait_for_copies(self, master: ClusterNode, node_ids: Sequence[str]) -> None:
+    def _wait_for_replicas(self, master: ClusterNode, node_ids: Sequence[str]) -> None:
         """Wait until these nodes have the data of ``master``, and are members if its shard is durable."""
         replicas = [self._nodes[node_id] for node_id in node_ids if node_id != master.node_id]
 
         def strays() -> list[ClusterNode]:
             return [node for node in replicas if self._master_of(node.node_id) is not master]
 
-        self._context.wait_until(lambda: not strays(), _PATIENCE_MS, _POLL_MS)
+        self._context.wait_until(lambda: not strays(), _WAIT_TIMEOUT_MS, _POLL_MS)
         if found := strays():
             raise Refused(f"[ERR] {found[0].address} is no replica of {master.address}, against the plan.")
         self._hand_over.wait_for_sync(master, replicas)
@@ -219,7 +219,9 @@ class _Shrinking:
 
     def _require_spare(self, node: ClusterNode) -> None:
         """Raise Refused unless a node's data can be deleted now."""
-        self._context.wait_until(lambda: not _has_own_keys(node), _PATIENCE_MS, _POLL_MS)  # It deletes the moved keys.
+        self._context.wait_until(
+            lambda: not _has_own_keys(node), _WAIT_TIMEOUT_MS, _POLL_MS
+        )  # It deletes the moved keys.
         now = read_myself(node.link)
         if now.slots or now.importing or _has_own_keys(node):
             raise Refused(f"[ERR] {node.address} is a master with slots or keys, against the plan. It keeps them.")
@@ -233,7 +235,7 @@ class _Shrinking:
             self._require_spare(node)
             configure_replica(self._context, node, master)
             self._wait_for_departure(node, former)
-        self._wait_for_copies(master, [node.node_id])
+        self._wait_for_replicas(master, [node.node_id])
 
     def _wait_for_departure(self, node: ClusterNode, master: ClusterNode) -> None:
         """Wait until a durable shard with slots has dropped a member. It changes its members one at a time."""
@@ -243,7 +245,7 @@ class _Shrinking:
     def _remove(self, node: ClusterNode) -> None:
         master = self._master_of(node.node_id)
         if master is not node and (node.master_id or node.node_id) in self._plan.shards:
-            self._wait_for_copies(master, self._plan.shards[node.master_id or node.node_id])
+            self._wait_for_replicas(master, self._plan.shards[node.master_id or node.node_id])
         self._require_spare(node)
         call(node.link, "CLUSTER", "RESET", "SOFT")
         self._leaving.remove(node)
@@ -258,7 +260,7 @@ class _Shrinking:
         """
         if read_info(node.link, "persistence").get("aof_enabled") == "1":
             return
-        self._context.wait_until(lambda: not _is_saving(node), _PATIENCE_MS, _POLL_MS)
+        self._context.wait_until(lambda: not _is_saving(node), _WAIT_TIMEOUT_MS, _POLL_MS)
         try:
             call(node.link, "SAVE")
         except AdminError as error:

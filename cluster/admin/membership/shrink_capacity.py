@@ -14,7 +14,7 @@ from cluster.admin.membership.shrink_plan import ShrinkPlan
 from cluster.admin.nodes.view import ClusterView
 
 
-def require_room(view: ClusterView, plan: ShrinkPlan) -> None:
+def require_capacity(view: ClusterView, plan: ShrinkPlan) -> None:
     """Raise Refused if a shard gets slots, and would exceed the ``maxmemory`` of one of its future nodes."""
     nodes = {node.node_id: node for node in view.nodes}
     infos = {node.node_id: read_info(node.link, "memory") for node in view.nodes}

@@ -19,7 +19,7 @@ from cluster.placement import MINIMUM_MASTERS, NewNode, choose_master
 
 
 @attrs.frozen
-class Seat:
+class NodeAssignment:
     """A node with its current assignment in the cluster."""
 
     node_id: str
@@ -48,15 +48,17 @@ class ShrinkPlan:
     """The future nodes of each remaining shard."""
 
 
-_Shards: TypeAlias = dict[str, list[Seat]]
+_Shards: TypeAlias = dict[str, list[NodeAssignment]]
 
 
-def plan_shrink(seats: Sequence[Seat], replicas: int, *, evens_zones: bool = True) -> ShrinkPlan:
+def plan_shrink(assignments: Sequence[NodeAssignment], replicas: int, *, evens_zones: bool = True) -> ShrinkPlan:
     """Plan the cluster of the nodes that stay, with at least so many replicas in each shard. Raises Refused."""
-    size = max(replicas + 1, 2 if any(seat.is_durable for seat in seats) else 1)  # A durable master needs a replica.
-    staying = [seat for seat in seats if not seat.leaves]
-    kept = _remaining_masters(seats, len(staying) // size)
-    ending = [seat for seat in seats if seat.slot_count and seat not in kept]
+    size = max(
+        replicas + 1, 2 if any(assignment.is_durable for assignment in assignments) else 1
+    )  # A durable master needs a replica.
+    staying = [assignment for assignment in assignments if not assignment.leaves]
+    kept = _remaining_masters(assignments, len(staying) // size)
+    ending = [assignment for assignment in assignments if assignment.slot_count and assignment not in kept]
     if not kept:
         raise Refused(f"[ERR] {len(staying)} nodes would stay, and one shard needs {size}. Nothing was changed.")
     if ending and len(kept) < MINIMUM_MASTERS and not all(master.is_durable for master in kept):
@@ -66,62 +68,76 @@ def plan_shrink(seats: Sequence[Seat], replicas: int, *, evens_zones: bool = Tru
             hint="Remove fewer members, or lower the number of replicas with --replicas.",
         )
     shards = _fill(kept, staying, size)
-    _spread(shards, seats, size)
-    moves = _moves_in_order(shards, seats, size)
+    _spread(shards, assignments, size)
+    moves = _moves_in_order(shards, assignments, size)
     assert moves is not None, "_fill takes only spare nodes, and _spread keeps an order possible"
     return ShrinkPlan(
-        share_out({seat.node_id: seat.slot_count for seat in ending}, {seat.node_id: seat.slot_count for seat in kept}),
+        share_out(
+            {assignment.node_id: assignment.slot_count for assignment in ending},
+            {assignment.node_id: assignment.slot_count for assignment in kept},
+        ),
         moves,
         _choose_masters(kept, shards, evens_zones=evens_zones),
-        {shard_id: [seat.node_id for seat in shard] for shard_id, shard in shards.items()},
+        {shard_id: [assignment.node_id for assignment in shard] for shard_id, shard in shards.items()},
     )
 
 
-def _remaining_masters(seats: Sequence[Seat], count: int) -> list[Seat]:
+def _remaining_masters(assignments: Sequence[NodeAssignment], count: int) -> list[NodeAssignment]:
     """Choose the shards that remain: those with slots, and of these the ones that lose the fewest nodes."""
-    staying = Counter(seat.shard_id for seat in seats if not seat.leaves)
+    staying = Counter(assignment.shard_id for assignment in assignments if not assignment.leaves)
     # A shard without slots holds no failover, so it ends with its master.
-    masters = [seat for seat in seats if seat.is_master and (seat.slot_count or not seat.leaves)]
+    masters = [
+        assignment
+        for assignment in assignments
+        if assignment.is_master and (assignment.slot_count or not assignment.leaves)
+    ]
     masters.sort(key=lambda one: (not one.slot_count, -staying[one.node_id], one.leaves, -one.slot_count, one.node_id))
     return masters[:count]
 
 
-def _fill(kept: Sequence[Seat], staying: Sequence[Seat], size: int) -> _Shards:
+def _fill(kept: Sequence[NodeAssignment], staying: Sequence[NodeAssignment], size: int) -> _Shards:
     """Distribute the nodes of dissolved shards. Then move replicas from large shards to those that lack one."""
-    shards = {master.node_id: [seat for seat in staying if seat.shard_id == master.node_id] for master in kept}
+    shards = {
+        master.node_id: [assignment for assignment in staying if assignment.shard_id == master.node_id]
+        for master in kept
+    }
     lists = list(shards.values())
 
-    def add(seat: Seat) -> None:
+    def add(assignment: NodeAssignment) -> None:
         places = [[NewNode(one.node_id, one.host, one.zone) for one in shard] for shard in lists]
-        index = places.index([]) if [] in places else choose_master(NewNode(seat.node_id, seat.host, seat.zone), places)
-        lists[index].append(seat)
+        index = (
+            places.index([])
+            if [] in places
+            else choose_master(NewNode(assignment.node_id, assignment.host, assignment.zone), places)
+        )
+        lists[index].append(assignment)
 
-    for seat in staying:
-        if seat.shard_id not in shards:
-            add(seat)
+    for assignment in staying:
+        if assignment.shard_id not in shards:
+            add(assignment)
     while min(map(len, lists)) < size:
         largest = max(lists, key=len)
-        spare = next(seat for seat in reversed(largest) if seat.node_id not in shards)
+        spare = next(assignment for assignment in reversed(largest) if assignment.node_id not in shards)
         largest.remove(spare)
         add(spare)
     return shards
 
 
-def _crowding(*shards: Sequence[Seat]) -> tuple[int, int]:
+def _crowding(*shards: Sequence[NodeAssignment]) -> tuple[int, int]:
     """Count the pairs of nodes in one shard that share a zone, and those that share a host."""
     pairs = [pair for shard in shards for pair in itertools.combinations(shard, 2)]
     return sum(one.zone == other.zone for one, other in pairs), sum(one.host == other.host for one, other in pairs)
 
 
-def _spread(shards: _Shards, seats: Sequence[Seat], size: int) -> None:
+def _spread(shards: _Shards, assignments: Sequence[NodeAssignment], size: int) -> None:
     """Exchange replicas between shards for as long as that spreads them, and their moves have a safe order."""
 
-    def exchange(one: list[Seat], other: list[Seat]) -> bool:
+    def exchange(one: list[NodeAssignment], other: list[NodeAssignment]) -> bool:
         before = _crowding(one, other)
         for here, there in itertools.product(range(len(one)), range(len(other))):
             if one[here].node_id not in shards and other[there].node_id not in shards:
                 one[here], other[there] = other[there], one[here]
-                if _crowding(one, other) < before and _moves_in_order(shards, seats, size) is not None:
+                if _crowding(one, other) < before and _moves_in_order(shards, assignments, size) is not None:
                     return True
                 one[here], other[there] = other[there], one[here]
         return False
@@ -130,10 +146,15 @@ def _spread(shards: _Shards, seats: Sequence[Seat], size: int) -> None:
         pass
 
 
-def _moves_in_order(shards: _Shards, seats: Sequence[Seat], size: int) -> list[tuple[str, str]] | None:
+def _moves_in_order(shards: _Shards, assignments: Sequence[NodeAssignment], size: int) -> list[tuple[str, str]] | None:
     """Order the moves so that a remaining shard only gives up a spare replica. Return None if that is impossible."""
-    copies = Counter(seat.shard_id for seat in seats)
-    waiting = [(seat, shard_id) for shard_id, shard in shards.items() for seat in shard if seat.shard_id != shard_id]
+    copies = Counter(assignment.shard_id for assignment in assignments)
+    waiting = [
+        (assignment, shard_id)
+        for shard_id, shard in shards.items()
+        for assignment in shard
+        if assignment.shard_id != shard_id
+    ]
     waiting.sort(key=lambda move: move[0].is_master)  # The master of a dissolved shard goes after its replicas.
     moves = []
     while waiting:
@@ -141,23 +162,25 @@ def _moves_in_order(shards: _Shards, seats: Sequence[Seat], size: int) -> list[t
         if (move := next(free, None)) is None:
             return None
         waiting.remove(move)
-        seat, shard_id = move
-        copies[seat.shard_id] -= 1
+        assignment, shard_id = move
+        copies[assignment.shard_id] -= 1
         copies[shard_id] += 1
-        moves.append((seat.node_id, shard_id))
+        moves.append((assignment.node_id, shard_id))
     return moves
 
 
-def _choose_masters(kept: Sequence[Seat], shards: _Shards, *, evens_zones: bool) -> dict[str, str]:
+def _choose_masters(kept: Sequence[NodeAssignment], shards: _Shards, *, evens_zones: bool) -> dict[str, str]:
     """Replace the masters that leave. With ``evens_zones``, also replace those whose zone has too many masters."""
     chosen = {master.node_id: master for master in kept if master.slot_count}
 
-    def others_in(seat: Seat, shard_id: str) -> int:
-        return sum(one.zone == seat.zone and not one.leaves for key, one in chosen.items() if key != shard_id)
+    def others_in(assignment: NodeAssignment, shard_id: str) -> int:
+        return sum(one.zone == assignment.zone and not one.leaves for key, one in chosen.items() if key != shard_id)
 
     def improve(shard_id: str) -> bool:
         master = chosen[shard_id]
-        best = min(shards[shard_id], key=lambda seat: (others_in(seat, shard_id), seat.shard_id != shard_id))
+        best = min(
+            shards[shard_id], key=lambda assignment: (others_in(assignment, shard_id), assignment.shard_id != shard_id)
+        )
         may_change = evens_zones or master.node_id != shard_id
         is_better = master.leaves or (may_change and others_in(best, shard_id) < others_in(master, shard_id))
         chosen[shard_id] = best if is_better else master

@@ -22,10 +22,10 @@ from cluster.admin.errors import Aborted, AdminError, CannotConnect, ConnectionL
 from cluster.admin.interrupt import interrupted_by_signals
 from cluster.admin.membership.shutdown_plan import (
     FILE_SETTINGS,
-    Obstacle,
+    Blocker,
     Report,
+    blockers,
     cautions,
-    obstacles,
     roles,
     unsaved_changes,
 )
@@ -33,19 +33,19 @@ from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.durable_shards import rules_in
 from cluster.admin.nodes.node_config import read_setting, redis_cli
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
-from cluster.admin.slots.open_migrations import moves_of, slots_in
+from cluster.admin.slots.open_migrations import migrations_of, slots_in
 from cluster.causes import CLUSTER_STOPPER
 
 _POLL_MS: Final = 50
-_OBSTACLE_POLL_MS: Final = 250
+_BLOCKER_POLL_MS: Final = 250
 _PAUSE_MS: Final = 30_000
 _CATCH_UP_MS: Final = 20_000
-_LATE_OBSTACLE_MS: Final = 5000
-"""The longest wait for an obstacle while writes are paused. With _CATCH_UP_MS, it must end before the pause does."""
+_LATE_BLOCKER_MS: Final = 5000
+"""The longest wait for a blocker while writes are paused. With _CATCH_UP_MS, it must end before the pause does."""
 _EXIT_MS: Final = 10_000
 _SAVE_MS: Final = 24 * 3600 * 1000
 _STOPS_WRITES: Final = "stop-writes-on-bgsave-error"
-_QUESTIONS: Final = (("INFO",), ("INFO", "unsaved"), ("CLUSTER", "INFO"))
+_STATUS_COMMANDS: Final = (("INFO",), ("INFO", "unsaved"), ("CLUSTER", "INFO"))
 _UNTOUCHED: Final = "No node was stopped."
 
 
@@ -61,7 +61,7 @@ class _Stop:
 
 
 def shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, allow_unsaved: bool = False) -> bool:
-    """Run the command ``shutdown``. ``wait_ms`` limits each wait for a transient obstacle."""
+    """Run the command ``shutdown``. ``wait_ms`` limits each wait for a transient blocker."""
     with interrupted_by_signals():
         return _shut_down(context, view, accept, wait_ms, allow_unsaved)
 
@@ -83,15 +83,15 @@ def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, 
     try:
         if not accept and not console.confirm("Stop all these nodes?"):
             raise Aborted(f"*** {_UNTOUCHED}")
-        _introduce(stops)
+        _announce_shutdown(stops)
         _try_saving(context, nodes)
         for stop, report in zip(stops, _wait_until_ready(context, view, nodes, wait_ms), strict=True):
             stop.report = report
         _bring_in_sync(context, stops)
         reports = _reports_in_pause(context, view, nodes)
         if roles(reports) != roles([stop.report for stop in stops]):
-            raise _refusal([Obstacle("roles or slots have just changed", "Run the command again.")])
-        if found := obstacles(reports):
+            raise _refusal([Blocker("roles or slots have just changed", "Run the command again.")])
+        if found := blockers(reports):
             raise _refusal(found)
         _stop_all(context, stops)
     finally:
@@ -117,10 +117,10 @@ def _report(view: ClusterView, node: ClusterNode) -> Report:
     return Report(
         node.address,
         tuple(read_nodes(link)),
-        info_fields("\n".join(call_text(link, *words) for words in _QUESTIONS)),
+        info_fields("\n".join(call_text(link, *words) for words in _STATUS_COMMANDS)),
         tuple(read_setting(link, name) for name in FILE_SETTINGS),
         refusal="" if "syntax error" in answer else answer,
-        moving=slots_in(moves_of(view, node)) if node.is_master else frozenset(),
+        moving=slots_in(migrations_of(view, node)) if node.is_master else frozenset(),
         save_points=read_setting(link, "save"),
     )
 
@@ -128,22 +128,22 @@ def _report(view: ClusterView, node: ClusterNode) -> Report:
 def _wait_until_ready(context: Context, view: ClusterView, nodes: Sequence[ClusterNode], wait_ms: int) -> list[Report]:
     """Return the reports of all nodes as soon as nothing is in the way. Raises Refused."""
     deadline_ms = context.now_ms() + wait_ms
-    told: set[Obstacle] = set()
-    while found := obstacles(reports := [_report(view, node) for node in nodes]):
-        if lasting := [obstacle for obstacle in found if not obstacle.may_pass]:
-            raise _refusal(lasting)
+    reported: set[Blocker] = set()
+    while found := blockers(reports := [_report(view, node) for node in nodes]):
+        if permanent := [blocker for blocker in found if not blocker.is_transient]:
+            raise _refusal(permanent)
         if context.now_ms() >= deadline_ms:
-            raise _refusal([*found, Obstacle(f"that has not ended within {wait_ms // 1000} seconds (--wait)")])
-        for obstacle in found:
-            if obstacle not in told:
-                context.console.line(f"Waiting: {obstacle.text}")
-        told.update(found)
-        context.sleep_s(_OBSTACLE_POLL_MS / 1000)
+            raise _refusal([*found, Blocker(f"that has not ended within {wait_ms // 1000} seconds (--wait)")])
+        for blocker in found:
+            if blocker not in reported:
+                context.console.line(f"Waiting: {blocker.text}")
+        reported.update(found)
+        context.sleep_s(_BLOCKER_POLL_MS / 1000)
     return reports
 
 
 def _reports_in_pause(context: Context, view: ClusterView, nodes: Sequence[ClusterNode]) -> list[Report]:
-    """Return the reports after a short wait for transient obstacles.
+    """Return the reports after a short wait for transient blockers.
 
     The last writes may have started an AOF rewrite.
     """
@@ -151,19 +151,19 @@ def _reports_in_pause(context: Context, view: ClusterView, nodes: Sequence[Clust
 
     def is_decided() -> bool:
         reports[:] = [_report(view, node) for node in nodes]
-        found = obstacles(reports)
-        return not (found and all(obstacle.may_pass for obstacle in found))
+        found = blockers(reports)
+        return not (found and all(blocker.is_transient for blocker in found))
 
-    context.wait_until(is_decided, _LATE_OBSTACLE_MS, _POLL_MS)
+    context.wait_until(is_decided, _LATE_BLOCKER_MS, _POLL_MS)
     return reports
 
 
-def _refusal(found: Sequence[Obstacle]) -> Refused:
-    remedies = dict.fromkeys(obstacle.remedy for obstacle in found if obstacle.remedy)
+def _refusal(found: Sequence[Blocker]) -> Refused:
+    remedies = dict.fromkeys(blocker.remedy for blocker in found if blocker.remedy)
     return Refused(f"[ERR] {_UNTOUCHED[:-1]}: {'; '.join(each.text for each in found)}.", hint="\n".join(remedies))
 
 
-def _introduce(stops: Sequence[_Stop]) -> None:
+def _announce_shutdown(stops: Sequence[_Stop]) -> None:
     """Tell the nodes of Hashslot, by the name of the connection, that the whole cluster stops.
 
     After the start, a durable replica leaves the election to its master, and any replica can replace a master that
@@ -233,11 +233,11 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
                 failures |= dict.fromkeys([*waiting, *saving], "its snapshot does not end")
     finally:
         for node in relaxed:
-            if node in failures or not _tell(context, node, "CONFIG", "SET", _STOPS_WRITES, "yes"):
+            if node in failures or not _try_undo(context, node, "CONFIG", "SET", _STOPS_WRITES, "yes"):
                 command = console.suggestion(redis_cli(node.address, "CONFIG", "SET", _STOPS_WRITES, "yes"))
                 console.warn(f"*** {node.address} now accepts writes even if it cannot save. When it can: {command}")
     if failures:
-        raise _refusal([Obstacle(f"{node.address} cannot save ({reason})") for node, reason in failures.items()])
+        raise _refusal([Blocker(f"{node.address} cannot save ({reason})") for node, reason in failures.items()])
 
 
 def _stops_writes(node: ClusterNode) -> bool:
@@ -245,7 +245,7 @@ def _stops_writes(node: ClusterNode) -> bool:
     return bool(read_setting(node.link, "save")) and read_setting(node.link, _STOPS_WRITES) == "yes"
 
 
-def _tell(context: Context, node: ClusterNode, *command: str) -> bool:
+def _try_undo(context: Context, node: ClusterNode, *command: str) -> bool:
     """Send a command that undoes a step, and return whether it has worked. The old connection can be in any state."""
     try:
         with contextlib.closing(context.open_link(node.address, context.credentials)) as link:
@@ -268,7 +268,7 @@ def _bring_in_sync(context: Context, stops: Sequence[_Stop]) -> None:
                 call(stop.node.link, "CLIENT", "PAUSE", _PAUSE_MS, "WRITE")
             except ReplyError as error:
                 stop.is_paused = False
-                raise _refusal([Obstacle(f"{stop.node.address} refuses CLIENT PAUSE: {error.text}")]) from None
+                raise _refusal([Blocker(f"{stop.node.address} refuses CLIENT PAUSE: {error.text}")]) from None
     ends = {stop.node.node_id: _offset(stop.node, "master_repl_offset") for stop in stops if stop.is_paused}
     behind = [stop for stop in stops if stop.report.myself.master_id in ends]
 
@@ -281,7 +281,7 @@ def _bring_in_sync(context: Context, stops: Sequence[_Stop]) -> None:
         return not behind
 
     if not context.wait_until(are_in_sync, _CATCH_UP_MS, _POLL_MS):
-        raise _refusal([Obstacle(f"{stop.node.address} does not catch up with its master") for stop in behind])
+        raise _refusal([Blocker(f"{stop.node.address} does not catch up with its master") for stop in behind])
 
 
 def _offset(node: ClusterNode, field: str) -> int:
@@ -332,7 +332,7 @@ def _end_pauses(context: Context, stops: Sequence[_Stop]) -> None:
     """End the pause of each node that goes on. The writes of a node that is still saving would not be in its file."""
     for stop in stops:
         if stop.is_paused and stop.state != "down":
-            if stop.state == "unknown" or not _tell(context, stop.node, "CLIENT", "UNPAUSE"):
+            if stop.state == "unknown" or not _try_undo(context, stop.node, "CLIENT", "UNPAUSE"):
                 seconds = _PAUSE_MS // 1000
                 context.console.warn(f"*** If {stop.node.address} goes on, its pause ends within {seconds} seconds.")
 

@@ -24,7 +24,7 @@ _BUSY: Final = (
     ("aof_rewrite_in_progress", "1", "rewrites its append-only file"),
     ("aof_rewrite_scheduled", "1", "is about to rewrite its append-only file"),
 )
-"""Fields of INFO, each with a value that usually passes, and its meaning."""
+"""Fields of INFO, each with a value that marks a transient state, and its meaning."""
 
 
 @attrs.frozen
@@ -59,33 +59,33 @@ class Report:
 
 
 @attrs.frozen
-class Obstacle:
+class Blocker:
     """A reason not to stop the cluster now."""
 
     text: str
     remedy: str = ""
-    may_pass: bool = False  # It usually ends by itself.
+    is_transient: bool = False  # It usually ends by itself.
 
 
-def obstacles(reports: Sequence[Report]) -> list[Obstacle]:
+def blockers(reports: Sequence[Report]) -> list[Blocker]:
     """Return all reasons why a start after a stop might not bring back the same cluster."""
     checks = (_absent_nodes, _refusals, _files, _moves, _busy_nodes, _opinions)
-    return list(dict.fromkeys(obstacle for check in checks for obstacle in check(reports)))
+    return list(dict.fromkeys(blocker for check in checks for blocker in check(reports)))
 
 
-def unsaved_changes(reports: Sequence[Report]) -> Iterator[Obstacle]:
+def unsaved_changes(reports: Sequence[Report]) -> Iterator[Blocker]:
     """Find the nodes whose start would load other files or other users than the present ones."""
     call = f"{PROGRAM} call {reports[0].address}"
     for report in reports:
         if names := sorted(report.unsaved & _CHOOSE_FILES):
-            yield Obstacle(
+            yield Blocker(
                 f"a start of {report.address} uses another value of {' and '.join(names)}, and can load old data",
                 "Give such directives their configured values with CONFIG SET. Or save the present values, unless the "
                 "command line sets them:\n"
                 f"  {call} CONFIG REWRITE\nOr change the configuration yourself, and add --allow-unsaved.",
             )
         if report.fields.get("unsaved_users") == "1":
-            yield Obstacle(
+            yield Blocker(
                 f"a start of {report.address} undoes changes of its users",
                 "Save the users, with ACL SAVE if they have an aclfile, or add --allow-unsaved:\n"
                 f"  {call} CONFIG REWRITE",
@@ -118,31 +118,31 @@ def roles(reports: Sequence[Report]) -> list[tuple[object, ...]]:
     return [(report.myself.master_id, report.myself.slot_ranges) for report in reports]
 
 
-def _absent_nodes(reports: Sequence[Report]) -> Iterator[Obstacle]:
+def _absent_nodes(reports: Sequence[Report]) -> Iterator[Blocker]:
     present = {report.myself.node_id for report in reports}
     absent = {row.node_id: row for report in reports for row in report.rows if row.node_id not in present}
     for row in absent.values():
         name = f"{row.host}:{row.port}" if row.host else row.node_id
         if row.is_in_handshake:
-            yield Obstacle(f"{name} is joining the cluster", may_pass=True)
+            yield Blocker(f"{name} is joining the cluster", is_transient=True)
         else:
             remedy = f"Start {name}, or remove it: {PROGRAM} del-node {reports[0].address} {row.node_id}"
-            yield Obstacle(f"{name} does not answer", remedy)
+            yield Blocker(f"{name} does not answer", remedy)
 
 
-def _refusals(reports: Sequence[Report]) -> Iterator[Obstacle]:
+def _refusals(reports: Sequence[Report]) -> Iterator[Blocker]:
     for report in reports:
         if report.refusal:
-            yield Obstacle(f"{report.address} refuses SHUTDOWN: {report.refusal}")
+            yield Blocker(f"{report.address} refuses SHUTDOWN: {report.refusal}")
 
 
-def _files(reports: Sequence[Report]) -> Iterator[Obstacle]:
+def _files(reports: Sequence[Report]) -> Iterator[Blocker]:
     for report in reports:
         if report.fields.get("aof_enabled") == "1" and report.fields.get("aof_last_write_status", "ok") != "ok":
-            yield Obstacle(f"{report.address} cannot write its append-only file", "Its log says why.")
+            yield Blocker(f"{report.address} cannot write its append-only file", "Its log says why.")
     for one, other in combinations(reports, 2):
         if _share_snapshot(one, other):
-            yield Obstacle(
+            yield Blocker(
                 f"{one.address} and {other.address} would overwrite each other's {one.files[0]}/{one.files[1]}",
                 "Give each node its own dir or dbfilename.",
             )
@@ -164,30 +164,30 @@ def _share_snapshot(one: Report, other: Report) -> bool:
     )
 
 
-def _moves(reports: Sequence[Report]) -> Iterator[Obstacle]:
+def _moves(reports: Sequence[Report]) -> Iterator[Blocker]:
     masters = [report.myself for report in reports if not report.myself.is_replica]
     if open_slots := {slot for row in masters for slot in (*row.migrating, *row.importing)}:
         remedy = f"Wait for the end of the resharding. If none runs: {PROGRAM} fix {reports[0].address}"
-        yield Obstacle(f"slots are open: {slots_text(open_slots)}", remedy)
+        yield Blocker(f"slots are open: {slots_text(open_slots)}", remedy)
     if moving := {slot for report in reports for slot in report.moving}:
-        yield Obstacle(f"slots are moving as a whole: {slots_text(moving)}", may_pass=True)
+        yield Blocker(f"slots are moving as a whole: {slots_text(moving)}", is_transient=True)
 
 
-def _busy_nodes(reports: Sequence[Report]) -> Iterator[Obstacle]:
+def _busy_nodes(reports: Sequence[Report]) -> Iterator[Blocker]:
     in_use = {report.myself.node_id for report in reports if report.myself.slot_ranges}
     for report in reports:
         for field, value, meaning in _BUSY:
             if report.fields.get(field) == value:
-                yield Obstacle(f"{report.address} {meaning}", may_pass=True)
+                yield Blocker(f"{report.address} {meaning}", is_transient=True)
         if lacks_majority(report.fields) and (report.myself.master_id or report.myself.node_id) in in_use:
-            yield Obstacle(f"{report.address} is in a durable shard that does not serve", may_pass=True)
+            yield Blocker(f"{report.address} is in a durable shard that does not serve", is_transient=True)
 
 
-def _opinions(reports: Sequence[Report]) -> Iterator[Obstacle]:
+def _opinions(reports: Sequence[Report]) -> Iterator[Blocker]:
     """Find entries of nodes.conf that could cause a failover after the start."""
     if len({ownership(report.rows) for report in reports}) > 1:
-        yield Obstacle("the nodes name different owners for some slots", may_pass=True)
+        yield Blocker("the nodes name different owners for some slots", is_transient=True)
     suspected = {row.node_id for report in reports for row in report.rows if {"fail", "fail?"} & set(row.flags)}
     for report in reports:
         if report.myself.node_id in suspected:
-            yield Obstacle(f"{report.address} is suspected or marked as failed", may_pass=True)
+            yield Blocker(f"{report.address} is suspected or marked as failed", is_transient=True)

@@ -69,7 +69,7 @@ _STOPS = {
     "ahead": _Stop("has more data than the node that has taken over", _AHEAD_ADVICE, _AHEAD_ADVICE),
 }
 _SPARED = ("superseded", "ahead")
-"""The values of ``durable_stopped`` on a node that keeps writes which the takeover's initiator lacks."""
+"""The values of ``durable_stopped`` on a node that keeps writes which the initiator of a takeover lacks."""
 _SERVING = ("ok", "disk-error")
 """The values of ``durable_state`` on a master that has a majority."""
 _POWER_FAILURES = {

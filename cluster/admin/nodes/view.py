@@ -25,7 +25,7 @@ ZONE_FIELD = "availability_zone"
 # The length from which the beginning of a node id is accepted for the id.
 SHORTEST_ID_PREFIX = 4
 # It is short, because users inspect a cluster when nodes are stopped or unreachable, and each of them adds this time.
-_LOOK_TIMEOUT_S = 5.0
+_QUERY_TIMEOUT_S = 5.0
 
 
 @attrs.define(eq=False)
@@ -117,7 +117,7 @@ class ClusterView:
         return min(self.masters, key=lambda node: node.replica_count)
 
 
-def read_nodes(link: Link, timeout_s: float = _LOOK_TIMEOUT_S, only: Container[str] | None = None) -> list[NodeRow]:
+def read_nodes(link: Link, timeout_s: float = _QUERY_TIMEOUT_S, only: Container[str] | None = None) -> list[NodeRow]:
     """Ask a node for its view of the cluster. With ``only``, return the rows of these ids and its own."""
     text = call_text(link, "CLUSTER", "NODES", timeout_s=timeout_s)
     try:
@@ -134,7 +134,7 @@ def read_myself(link: Link) -> ClusterNode:
 def require_cluster_mode(link: Link) -> str:
     """Return the node's INFO. Raises Refused if it is not in cluster mode, or refuses the command."""
     try:
-        info = call_text(link, "INFO", timeout_s=_LOOK_TIMEOUT_S)
+        info = call_text(link, "INFO", timeout_s=_QUERY_TIMEOUT_S)
     except ReplyError as error:
         raise Refused(f"[ERR] Node {link.address} {error.text}") from None
     if info_field(info, "cluster_enabled") != "1":

@@ -17,7 +17,7 @@ from cluster.slots.hashing import key_slot
 
 CHANGED: Final = "a key has changed since"
 _UNKNOWN: Final = "the new master could not say whether a key has changed"
-_DOUBTS_BY_STATE: Final = {
+_SKIP_REASONS: Final = {
     "unchanged": "",
     "changed": CHANGED,
     "dropped": "a key or field has expired or was evicted at the former master",
@@ -34,7 +34,7 @@ class Group:
 
     keys: set[Key] = attrs.field(factory=set)
     commands: list[Command] = attrs.field(factory=list)
-    doubt: str = ""
+    skip_reason: str = ""
     """The reason for which the group is left out; empty if none is known."""
 
     def first_deadline_ms(self) -> int | None:
@@ -53,7 +53,7 @@ def _deadline_ms(command: Command) -> int:
     return min((int(time) for time in times if time.isdigit()), default=0)
 
 
-def doubt_about_file(content: LostWritesFile) -> str:
+def file_skip_reason(content: LostWritesFile) -> str:
     """Return the reason for which no write of a file may be written back; empty without one."""
     if any(remark.startswith(INCOMPLETE) for remark in content.remarks):
         return "the file is not complete"
@@ -81,7 +81,7 @@ def group_writes(content: LostWritesFile, names: Sequence[list[bytes]], *, has_s
             unit.commands.append(command)
             reads_by_pattern = command[0].upper() == b"SORT" and any(b"*" in word for word in command[2:])
             if not its_names or reads_by_pattern:
-                unit.doubt = "the master cannot name all keys that a command touches"
+                unit.skip_reason = "the master cannot name all keys that a command touches"
         if not is_transaction and unit.commands:
             if unit.keys:
                 _join(unit, by_key)
@@ -90,7 +90,7 @@ def group_writes(content: LostWritesFile, names: Sequence[list[bytes]], *, has_s
             unit = Group()
     groups = list(dict.fromkeys(by_key.values()))
     for group in groups:
-        group.doubt = group.doubt or _doubt_about_keys(group.keys, states, replaced, has_slots)
+        group.skip_reason = group.skip_reason or _keys_skip_reason(group.keys, states, replaced, has_slots)
     return groups + keyless
 
 
@@ -102,15 +102,15 @@ def _join(unit: Group, by_key: dict[Key, Group]) -> None:
         if part is not joined:
             joined.keys |= part.keys
             joined.commands += part.commands
-            joined.doubt = joined.doubt or part.doubt
+            joined.skip_reason = joined.skip_reason or part.skip_reason
             by_key.update(dict.fromkeys(sorted(part.keys), joined))
 
 
-def _doubt_about_keys(keys: set[Key], states: dict[Key, str], replaced: ReplacedDatabases, has_slots: bool) -> str:
+def _keys_skip_reason(keys: set[Key], states: dict[Key, str], replaced: ReplacedDatabases, has_slots: bool) -> str:
     if any(database in replaced for database, _ in keys):
         return "the former master has flushed or swapped the database"
     if len({database for database, _ in keys}) > 1:
         return "the writes reach into several databases"
     if has_slots and len({key_slot(name) for _, name in keys}) > 1:
         return "the writes reach into several slots"
-    return max(_DOUBTS_BY_STATE.get(states.get(key, ""), _UNKNOWN) for key in keys)
+    return max(_SKIP_REASONS.get(states.get(key, ""), _UNKNOWN) for key in keys)

@@ -27,7 +27,7 @@ from cluster.admin.errors import AdminError, Refused, ReplyError
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import load_view, report_absent
 from cluster.admin.printable import printable_name
-from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
+from cluster.admin.recovery.lost_write_groups import CHANGED, Group, file_skip_reason, group_writes
 from cluster.admin.recovery.safety_snapshot_review import SafetySnapshotReview
 from cluster.admin.recovery.safety_snapshot_search import has_keys, list_safety_snapshots
 from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
@@ -66,7 +66,7 @@ class Review:
     """The present state of each key, in the words of the file."""
     groups: list[Group]
     writable: dict[Group, Successor] = attrs.field(factory=dict)
-    """The groups without a doubt, and their masters."""
+    """The groups that are safe to write back, and their masters."""
     has_failed: bool = False
     """True if a master has refused a command or was lost."""
 
@@ -115,7 +115,7 @@ def _list_text_files(
             is_settled = write_back and _write_back(console, path, review)
         if not is_settled:
             is_complete = is_complete and not review.has_failed
-            _show_doubts(console, path, review, write_back=write_back)
+            _show_skip_reasons(console, path, review, write_back=write_back)
         if review.writable and not write_back:
             console.hint("\nTo write back what has not changed, add --write-back.")
     return is_complete
@@ -207,19 +207,19 @@ def _text_files_in(directory: str) -> list[str]:
 def _review(context: Context, servers: Servers, content: LostWritesFile, streams: contextlib.ExitStack) -> Review:
     """Find each key's state, and any reason not to write a group back. ``streams`` closes the masters' streams."""
     review = Review(content, _states(servers, content.keys), [])
-    if doubt := doubt_about_file(content):
+    if skip_reason := file_skip_reason(content):
         writes = [command for _, command in content.commands if command[0].upper() not in (b"MULTI", b"EXEC")]
-        review.groups = [Group(commands=writes, doubt=doubt)]
+        review.groups = [Group(commands=writes, skip_reason=skip_reason)]
         return review
     assert content.history is not None
     names = names_of_keys(servers.links[0], [command for _, command in content.commands])
     review.groups = group_writes(content, names, has_slots=bool(servers.masters))
     by_master: dict[int, tuple[Link, list[Group]]] = {}
     for group in review.groups:
-        if not group.doubt:
+        if not group.skip_reason:
             link = servers.master_of(next(iter(group.keys))[1])
             if link is None:
-                group.doubt = "no master that answers serves the slot"
+                group.skip_reason = "no master that answers serves the slot"
             else:
                 by_master.setdefault(id(link), (link, []))[1].append(group)
     for link, groups in by_master.values():
@@ -230,10 +230,10 @@ def _review(context: Context, servers: Servers, content: LostWritesFile, streams
         except AdminError as error:
             review.has_failed = review.has_failed or not isinstance(error, Unproven)
             for group in groups:
-                group.doubt = _reason(error)
+                group.skip_reason = _reason(error)
                 review.states.update({key: "unknown" for key in group.keys if review.states[key] == "unchanged"})
         else:
-            review.writable.update({group: successor for group in groups if not group.doubt})
+            review.writable.update({group: successor for group in groups if not group.skip_reason})
     return review
 
 
@@ -262,11 +262,11 @@ def _compare(review: Review, groups: list[Group], successor: Successor) -> None:
         review.states.update({key: "changed" for key in group.keys if successor.has_changed(key)})
         states = {review.states[key] for key in group.keys}
         if "changed" in states:
-            group.doubt = CHANGED
+            group.skip_reason = CHANGED
         elif "unknown" in states:
-            group.doubt = "the master does not show a key: its slot is moving, or DUMP is refused"
+            group.skip_reason = "the master does not show a key: its slot is moving, or DUMP is refused"
         else:
-            group.doubt = successor.doubt_about_expiry(group)
+            group.skip_reason = successor.expiry_skip_reason(group)
 
 
 def _reason(error: AdminError) -> str:
@@ -281,26 +281,26 @@ def _show(console: Console, path: str, review: Review) -> None:
     for remark in review.content.remarks:
         if not remark.startswith("For each key"):
             console.line(remark)
-    doubts = {key: group.doubt for group in review.groups for key in group.keys}
+    skip_reasons = {key: group.skip_reason for group in review.groups for key in group.keys}
     keys = review.content.keys
     listed = keys[:_LISTED_KEYS] if console.is_terminal else keys
     for key in listed:
-        state, doubt = review.states[key.database, key.name], doubts.get((key.database, key.name))
+        state, skip_reason = review.states[key.database, key.name], skip_reasons.get((key.database, key.name))
         place = f" in database {key.database}" if key.database else ""
-        remark = f"; left out: {doubt}" if doubt and state == "unchanged" else ""
+        remark = f"; left out: {skip_reason}" if skip_reason and state == "unchanged" else ""
         console.line(f"  {quote(key.name).decode()}: {_counted(key.writes)}{place}, {state}{remark}")
     if len(keys) > len(listed):
         console.line(f"  and {len(keys) - len(listed)} more keys")
 
 
-def _show_doubts(console: Console, path: str, review: Review, *, write_back: bool) -> None:
+def _show_skip_reasons(console: Console, path: str, review: Review, *, write_back: bool) -> None:
     """Name the reasons against writing back. With ``write_back``, the writes count as left out."""
     counts = Counter[str]()
     for group in review.groups:
-        if group.doubt:
-            counts[group.doubt] += len(group.commands)
-    for doubt, count in counts.items():
-        text = f"{_counted(count)} cannot be written back: {doubt}"
+        if group.skip_reason:
+            counts[group.skip_reason] += len(group.commands)
+    for skip_reason, count in counts.items():
+        text = f"{_counted(count)} cannot be written back: {skip_reason}"
         if write_back:
             console.left_out("file", path, text)
         else:
@@ -323,13 +323,13 @@ def _write_back(console: Console, path: str, review: Review) -> bool:
     ended: dict[Successor, str] = {}
     for group, successor in review.writable.items():
         try:
-            group.doubt = ended.get(successor) or successor.write(group, digests)
+            group.skip_reason = ended.get(successor) or successor.write(group, digests)
         except AdminError as error:
             console.error(f"[ERR] {_reason(error)}")
-            group.doubt, review.has_failed = _reason(error), True
+            group.skip_reason, review.has_failed = _reason(error), True
             if not isinstance(error, ReplyError):
-                ended[successor] = group.doubt
-    written = sum(len(group.commands) for group in review.groups if not group.doubt)
+                ended[successor] = group.skip_reason
+    written = sum(len(group.commands) for group in review.groups if not group.skip_reason)
     left_out = sum(len(group.commands) for group in review.groups) - written
     if left_out and left_out == _written_before(review.content):  # These writes have changed their keys themselves.
         console.line(f"{_counted(left_out)} went back in an earlier run.")
@@ -345,5 +345,5 @@ def _write_back(console: Console, path: str, review: Review) -> bool:
 
 def _written_before(content: LostWritesFile) -> int:
     """Return the number of writes that earlier runs have noted in an intact file. No write goes back twice."""
-    notes = () if doubt_about_file(content) else map(_WRITTEN_BACK.match, content.remarks)
+    notes = () if file_skip_reason(content) else map(_WRITTEN_BACK.match, content.remarks)
     return sum(int(note[1]) for note in notes if note)

@@ -1,7 +1,7 @@
 """Compares safety snapshots with the current masters, and prints the commands that would restore their keys.
 
 Nothing is written, because a client may have changed or deleted a key on purpose. Only one batch of keys is in memory
-at a time. A file that its node marks as quiet never makes the search fail.
+at a time. Skipping a file for which its node raises no alarm (``State.QUIET``) does not make the command fail.
 """
 
 from __future__ import annotations
@@ -206,7 +206,7 @@ def _compare_file(console: Console, files: Files, loader: KeyLoader) -> Comparis
 
 def _batches(console: Console, files: Files) -> Iterator[list[Entry]]:
     with console.progress("Comparing (KB)", files.total_bytes // _KB) as bar:
-        for portion in files.survey(lambda done: bar.show(done // _KB)):
+        for portion in files.scan_files(lambda done: bar.show(done // _KB)):
             entries = [entry for _, entry in portion]
             yield from bounded(entries, [entry.size + len(entry.key) for entry in entries])
 

@@ -93,8 +93,8 @@ class Successor:
         self.catch_up()
         if any(map(self.has_changed, keys)) or present != [digests[key] for key in keys]:
             return CHANGED
-        if doubt := self.doubt_about_expiry(group):
-            return doubt
+        if skip_reason := self.expiry_skip_reason(group):
+            return skip_reason
         call(link, "MULTI")  # If it is refused, the writes must not run one by one.
         *queued, results = _ask(link, [*group.commands, ("EXEC",)])
         if results is None:
@@ -103,7 +103,7 @@ class Successor:
             raise_error(link, reply)
         return ""
 
-    def doubt_about_expiry(self, group: Group) -> str:
+    def expiry_skip_reason(self, group: Group) -> str:
         """Return a reason if the writes set an expiry that has passed. Later writes would create the key without it."""
         deadline_ms = group.first_deadline_ms()
         if deadline_ms is None:

@@ -4,6 +4,8 @@ A job belongs to two shards, and the CLI looks for their present masters. It sta
 master has the slots and lists no open job for them.
 
 A failover of either side ends Valkey's job. The CLI then starts another one.
+
+The *grant* (job state ``failover-granted``) is the point at which the source lets the target claim the slots.
 """
 
 from __future__ import annotations
@@ -25,13 +27,13 @@ from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read
 from cluster.admin.slots.migration_jobs import Job, read_jobs
 from cluster.slots.migration_errors import MigrationError
 
-PATIENCE_MS = 90_000
+RETRY_TIMEOUT_MS = 90_000
 """The time for which a shard may have no master. With the default node timeout, a failover takes a quarter of it."""
 _AGREEMENT_MS = 30_000
 _POLL_MS = 100
 _FIRST_POLL_MS = 5
 _POLL_SHARE = 0.03
-"""The pause between two looks grows by this share of the time so far, so that a short move ends without delay."""
+"""The pause between two polls grows by this share of the time so far, so that a short move ends without delay."""
 _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
 _SAVE_MS = 2000
@@ -39,21 +41,21 @@ _SAVE_MS = 2000
 _OWNERS_STATUS = "cluster_config_save_status"
 
 
-class Obstacle(Refused):
+class Blocker(Refused):
     """A cause that prevents an atomic slot migration, but not a key-by-key migration.
 
     The text is a part of a sentence.
     """
 
 
-def stray_keys(target: ClusterNode) -> Obstacle:
-    """Return the obstacle for a target that has keys in the slots."""
+def stray_keys(target: ClusterNode) -> Blocker:
+    """Return the blocker for a target that has keys in the slots."""
     remedy = f"Run: redis-cluster-cli fix --search-multiple-owners {target.address}"
-    return Obstacle(f"{target.address} has keys in these slots already", remedy)
+    return Blocker(f"{target.address} has keys in these slots already", remedy)
 
 
-def _module_obstacle(node: ClusterNode) -> Obstacle:
-    return Obstacle(f"a module of {node.address} does not support them", "Upgrade or unload that module.")
+def _module_blocker(node: ClusterNode) -> Blocker:
+    return Blocker(f"a module of {node.address} does not support them", "Upgrade or unload that module.")
 
 
 def _failed_saves(node: ClusterNode) -> list[str]:
@@ -114,11 +116,11 @@ class AtomicMigration:
             lacking[:] = [shard for shard in (self.target, self.source) if not self._find_master(shard)]
             return not lacking
 
-        if not self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS):
+        if not self.context.wait_until(are_found, RETRY_TIMEOUT_MS, _POLL_MS):
             text = f"The shard of {lacking[0].master.address} has no master."
-            raise Refused(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {text}")
+            raise Refused(f"[ERR] Gave up after {RETRY_TIMEOUT_MS // 1000} seconds. {text}")
 
-    def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
+    def execute(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
         """Start the job unless it is open, and wait for its end. Ctrl-C cancels the job."""
         context = self.context
         began_ms = well_ms = context.now_ms()
@@ -140,8 +142,8 @@ class AtomicMigration:
                 if not self._is_waiting:
                     context.console.complain(f"{error}\n*** Waiting for the shards, to go on with the move.")
                 self._is_waiting = True
-                if context.now_ms() - well_ms > PATIENCE_MS:
-                    raise OutcomeUnknown(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
+                if context.now_ms() - well_ms > RETRY_TIMEOUT_MS:
+                    raise OutcomeUnknown(f"[ERR] Gave up after {RETRY_TIMEOUT_MS // 1000} seconds. {error}") from None
             context.sleep_s(min(_FIRST_POLL_MS + (context.now_ms() - began_ms) * _POLL_SHARE, _POLL_MS) / 1000)
         for node in self.view.nodes:
             node.slots -= self.slots
@@ -208,18 +210,18 @@ class AtomicMigration:
         if job.state == "cancelled":
             raise Refused(f"[ERR] The move {pair} was cancelled.")
         if MigrationError.NO_PERMISSION.matches(job.message):
-            raise Obstacle(
+            raise Blocker(
                 f"the masteruser of {source} lacks permissions at {target} ({job.message})",
                 "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LIST, FUNCTION LOAD and writes to all keys, "
                 "with ACL SETUSER.",
             )
         if MigrationError.LOGIN_FAILED.matches(job.message):
-            raise Obstacle(
+            raise Blocker(
                 f"{source} cannot log in at {target} ({job.message})",
                 "Set masterauth, and masteruser if needed, on all nodes.",
             )
         if MigrationError.MODULE_FORBIDS.matches(job.message):
-            raise _module_obstacle(self.target.master)
+            raise _module_blocker(self.target.master)
         if MigrationError.STRAY_KEYS.matches(job.message):
             raise stray_keys(self.target.master)
         if MigrationError.NO_ROOM.matches(job.message):
@@ -245,9 +247,9 @@ class AtomicMigration:
         except ReplyError as error:
             self._starts -= 1
             if MigrationError.SOURCE_FORBIDS.matches(error.text):
-                raise Obstacle(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
+                raise Blocker(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
             if MigrationError.MODULE_FORBIDS.matches(error.text):
-                raise _module_obstacle(source) from None
+                raise _module_blocker(source) from None
             if MigrationError.SOURCE_NOT_READY.matches(error.text):
                 raise
             raise Refused(str(error)) from None

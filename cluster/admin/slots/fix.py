@@ -29,14 +29,14 @@ from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.fix_evidence import has_changed, read_evidence
-from cluster.admin.slots.fix_plan import Node, Obstacle, Repair, plan_repairs
+from cluster.admin.slots.fix_plan import Blocker, Node, Repair, plan_repairs
 from cluster.admin.slots.key_migration import NOT_A_MASTER, KeyMigrator, MigrationOptions, set_slot
 from cluster.admin.slots.open_migrations import read_open_migrations, slots_in
 
 _SETTLE_TIMEOUT_MS = 5_000
 _SETTLE_POLL_MS = 100
 _CLAIM_POLL_MS = 5
-_QUESTIONS = (
+_PROMPTS = (
     ("no keys across the cluster", "covering with a random node"),
     ("keys in just one node", "covering with those nodes"),
     ("keys in multiple nodes", "moving keys into a single node"),
@@ -74,7 +74,7 @@ def _checked_repairs(
     slots = {*findings.open_slots, *findings.uncovered, *findings.multiple_owners} - findings.moving
     if not slots:
         return []
-    _require_place(view.contact)
+    _require_assignment(view.contact)
     if view.unreachable_masters and findings.uncovered and not options.with_unreachable_masters:
         raise Refused(
             f"*** Fixing {'open slots' if findings.open_slots else 'slots coverage'} with {view.unreachable_masters} "
@@ -86,8 +86,8 @@ def _checked_repairs(
     require_majorities(view)
     nodes = read_evidence(view, slots)
     plan = plan_repairs(nodes, slots, rng, gives_up=options.with_unreachable_masters)
-    if plan.obstacles:
-        raise _refusal(plan.obstacles)
+    if plan.blockers:
+        raise _refusal(plan.blockers)
     unowned = [repair for repair in plan.repairs if _is_uncovered(repair, findings)]
     declined = _declined_slots(context, unowned)
     if has_changed(view, nodes, slots) or slots & slots_in(read_open_migrations(view)):
@@ -98,7 +98,7 @@ def _checked_repairs(
     return [repair for repair in plan.repairs if repair.slot not in declined]
 
 
-def _require_place(node: ClusterNode) -> None:
+def _require_assignment(node: ClusterNode) -> None:
     """Raise Refused for an empty node that awaits its bootstrap assignment. With slots, it would never join."""
     fields = info_fields(call_text(node.link, "CLUSTER", "INFO"))
     if fields.get("cluster_members_state") == "empty":
@@ -113,12 +113,12 @@ def _is_uncovered(repair: Repair, findings: Findings) -> bool:
     return not repair.owner.claims(repair.slot) and not repair.opened and repair.slot in findings.uncovered
 
 
-def _refusal(obstacles: Sequence[Obstacle]) -> Refused:
+def _refusal(blockers: Sequence[Blocker]) -> Refused:
     slots: dict[str, list[int]] = {}
-    for obstacle in obstacles:
-        slots.setdefault(obstacle.cause, []).append(obstacle.slot)
+    for blocker in blockers:
+        slots.setdefault(blocker.cause, []).append(blocker.slot)
     lines = [f"[ERR] Cannot fix {slots_text(group)}: {cause}." for cause, group in slots.items()]
-    remedies = dict.fromkeys(obstacle.remedy for obstacle in obstacles)
+    remedies = dict.fromkeys(blocker.remedy for blocker in blockers)
     return Refused("\n".join([*lines, "Nothing was changed."]), hint=" ".join(remedies))
 
 
@@ -136,7 +136,7 @@ def _declined_slots(context: Context, uncovered: Sequence[Repair]) -> set[int]:
         kinds.setdefault(min(holders, 2), []).append(repair.slot)
     declined: set[int] = set()
     for kind, slots in sorted(kinds.items()):
-        keys, remedy = _QUESTIONS[kind]
+        keys, remedy = _PROMPTS[kind]
         console.line(f"The following uncovered slots have {keys}:\n{slots_text(slots)}")
         if not console.confirm(f"Fix these slots by {remedy}?"):
             declined.update(slots)

@@ -77,7 +77,7 @@ class Repair:
 
 
 @attrs.frozen
-class Obstacle:
+class Blocker:
     """The reason why a slot cannot be repaired now, and the user's remedy."""
 
     slot: int
@@ -87,10 +87,10 @@ class Obstacle:
 
 @attrs.frozen
 class Plan:
-    """The repairs of all slots. With any obstacle, none of them may run."""
+    """The repairs of all slots. With any blocker, none of them may run."""
 
     repairs: tuple[Repair, ...]
-    obstacles: tuple[Obstacle, ...]
+    blockers: tuple[Blocker, ...]
 
 
 def plan_repairs(nodes: Sequence[Node], slots: Iterable[int], rng: random.Random, *, gives_up: bool = False) -> Plan:
@@ -99,7 +99,7 @@ def plan_repairs(nodes: Sequence[Node], slots: Iterable[int], rng: random.Random
     results = [planner.plan(slot) for slot in sorted(slots)]
     return Plan(
         tuple(result for result in results if isinstance(result, Repair)),
-        tuple(result for result in results if isinstance(result, Obstacle)),
+        tuple(result for result in results if isinstance(result, Blocker)),
     )
 
 
@@ -116,19 +116,19 @@ class _Planner:
                 self._credited.setdefault(owner_id, set()).add(slot)
         self._successors = {node: successor for node in nodes if (successor := self._successor(node))}
 
-    def plan(self, slot: int) -> Repair | Obstacle:
+    def plan(self, slot: int) -> Repair | Blocker:
         claimants = [node for node in self._masters if node.claims(slot)]
         involved = [node for node in self._masters if node.claims(slot) or node.has_open(slot) or slot in node.keys]
         for node in involved:
             if successor := self._successors.get(node):
-                return Obstacle(
+                return Blocker(
                     slot, f"{node.address} has not heard that {successor.address} has replaced it", _TRY_AGAIN
                 )
         owner = self._best_claimant(slot, claimants) if claimants else self._new_owner(slot, involved)
         target = self._target(slot, owner, involved)
         for away in (self._absent_owner(slot, owner), target):
-            if away and not away.answers and (obstacle := self._absence(slot, away, is_target=away is target)):
-                return obstacle
+            if away and not away.answers and (blocker := self._absence(slot, away, is_target=away is target)):
+                return blocker
         given_up = target if target and not target.answers else None
         if target is owner or (target and slot not in target.importing and slot not in target.keys):
             target = None
@@ -151,7 +151,7 @@ class _Planner:
             opened=tuple(node for node in involved if node.has_open(slot)),
             given_up=given_up,
         )
-        return _stranger(repair) or _missing_database(repair) or _durable_end(repair) or repair
+        return _unknown_peer(repair) or _missing_database(repair) or _durable_end(repair) or repair
 
     # Shards
 
@@ -220,7 +220,7 @@ class _Planner:
         successors = [node for node in involved if node is not owner and node.was_replica and node.epoch > target.epoch]
         return successors[0] if len(successors) == 1 else target
 
-    def _absence(self, slot: int, away: Node, *, is_target: bool) -> Obstacle | None:
+    def _absence(self, slot: int, away: Node, *, is_target: bool) -> Blocker | None:
         replicas = self._replicas_of(away)
         # A durable shard keeps its slots while any member lives.
         if self._gives_up and not any(is_target or node.rules.is_durable for node in replicas):
@@ -229,7 +229,7 @@ class _Planner:
         remedy = f"Start {away.address} again"
         if replicas:
             remedy += f", or let its replica {replicas[0].address} take over (CLUSTER FAILOVER TAKEOVER)"
-        return Obstacle(slot, f"{away.address}, {role}, does not answer and may have keys", f"{remedy}. Then run fix.")
+        return Blocker(slot, f"{away.address}, {role}, does not answer and may have keys", f"{remedy}. Then run fix.")
 
 
 def _transfers(repair: Repair) -> list[tuple[Node, Node]]:
@@ -238,19 +238,19 @@ def _transfers(repair: Repair) -> list[tuple[Node, Node]]:
     return migration + [(node, repair.final_owner) for node in repair.holders]
 
 
-def _stranger(repair: Repair) -> Obstacle | None:
+def _unknown_peer(repair: Repair) -> Blocker | None:
     """Find a node that would refuse CLUSTER SETSLOT, because it does not know the other end as a master."""
     pairs = _transfers(repair) + [(node, repair.owner) for node in (*repair.misinformed, repair.target) if node]
     for node, other in pairs:
         if other.master_id is not None or other.node_id not in node.known_masters:
-            return Obstacle(repair.slot, f"{node.address} does not know {other.address} as a master", _TRY_AGAIN)
+            return Blocker(repair.slot, f"{node.address} does not know {other.address} as a master", _TRY_AGAIN)
     return None
 
 
-def _missing_database(repair: Repair) -> Obstacle | None:
+def _missing_database(repair: Repair) -> Blocker | None:
     for sender, receiver in _transfers(repair):
         if missing := set(sender.keys.get(repair.slot, ())) - receiver.databases:
-            return Obstacle(
+            return Blocker(
                 repair.slot,
                 f"{sender.address} has keys in database {max(missing)}, which {receiver.address} does not have",
                 f"{receiver.address} needs 'cluster-databases {max(missing) + 1}'. Redis has only database 0.",
@@ -258,7 +258,7 @@ def _missing_database(repair: Repair) -> Obstacle | None:
     return None
 
 
-def _durable_end(repair: Repair) -> Obstacle | None:
+def _durable_end(repair: Repair) -> Blocker | None:
     """Find a migration that would have to be opened anew, which a durable shard refuses."""
     owner, target = repair.owner, repair.target
     if (
@@ -266,5 +266,5 @@ def _durable_end(repair: Repair) -> Obstacle | None:
         and (owner.rules.is_durable or target.rules.is_durable)
         and owner.migrating[repair.slot] != target.node_id
     ):
-        return Obstacle(repair.slot, f"{owner.address} has not heard that {target.address} is the target", _TRY_AGAIN)
+        return Blocker(repair.slot, f"{owner.address} has not heard that {target.address} is the target", _TRY_AGAIN)
     return None

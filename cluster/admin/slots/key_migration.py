@@ -49,9 +49,9 @@ MIGRATE_PIPELINE = 10
 NOT_A_MASTER = "ERR Please use SETSLOT only with masters."
 _CLUSTER_IS_DOWN = "CLUSTERDOWN The cluster is down"
 # A failover takes less than this with the default node timeout of 15 seconds.
-_DOWN_PATIENCE_MS = 30_000
+_DOWN_TIMEOUT_MS = 30_000
 _DOWN_POLL_MS = 100
-_DOWN_TOLD_AFTER_MS = 1_000
+_DOWN_WARNING_MS = 1_000
 _SLOTS_TOGETHER = 60
 """With more open slots, nodes.conf would need more than one block, and writing it would take much longer."""
 _KEYS_TOGETHER = 1000
@@ -253,7 +253,7 @@ class KeyMigrator:
         """Send keys to their owner, and return those that stay."""
         differing: list[bytes] = []
         for _ in range(_FRUITLESS_ROUNDS_MAX):
-            reply = self._migrate_patiently(holder, owner, keys)
+            reply = self._migrate_with_retry(holder, owner, keys)
             if not isinstance(reply, ErrorReply) or "BUSYKEY" not in str(reply):
                 raise_error(holder.link, reply)
                 return differing
@@ -315,7 +315,7 @@ class KeyMigrator:
 
     def tell_other_masters(self, slot: int | str, source: ClusterNode, target: ClusterNode) -> None:
         """Tell the other masters the new owner. A failure is not serious, because gossip tells them too."""
-        told: list[ClusterNode] = []
+        notified: list[ClusterNode] = []
         for node in self.view.masters:
             if node in (source, target) or node.node_id in self._unresponsive_masters:
                 continue
@@ -324,8 +324,8 @@ class KeyMigrator:
             except NodeError as error:
                 self._give_up_on(node, error)
             else:
-                told.append(node)
-        for node in told:
+                notified.append(node)
+        for node in notified:
             try:
                 raise_error(node.link, node.link.receive())
             except NodeError as error:
@@ -343,7 +343,7 @@ class KeyMigrator:
 
     def _migrate_batch(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
         """Send MIGRATE for ``keys``, and repeat it after an error that the options allow to resolve."""
-        reply = self._migrate_patiently(source, target, keys)
+        reply = self._migrate_with_retry(source, target, keys)
         if not isinstance(reply, ErrorReply):
             return reply
         if "BUSYKEY" not in str(reply):
@@ -356,7 +356,7 @@ class KeyMigrator:
         console.warn("*** Replacing target keys...")
         return raise_error(source.link, self._migrate(source, target, keys, replace=True))
 
-    def _migrate_patiently(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
+    def _migrate_with_retry(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
         """Send MIGRATE, and repeat it while a node answers CLUSTERDOWN.
 
         That happens during a failover of another master, and while the target is starting.
@@ -372,15 +372,15 @@ class KeyMigrator:
         return reply
 
     def _wait_while_down(self, is_up: Callable[[], bool]) -> bool:
-        is_told = False
+        has_warned = False
 
         def on_wait(waited_ms: int) -> None:
-            nonlocal is_told
-            if waited_ms >= _DOWN_TOLD_AFTER_MS and not is_told:
-                is_told = True
+            nonlocal has_warned
+            if waited_ms >= _DOWN_WARNING_MS and not has_warned:
+                has_warned = True
                 self.context.console.complain("*** The cluster is down for the moment: waiting for it to come back.")
 
-        return self.context.wait_until(is_up, _DOWN_PATIENCE_MS, _DOWN_POLL_MS, on_wait)
+        return self.context.wait_until(is_up, _DOWN_TIMEOUT_MS, _DOWN_POLL_MS, on_wait)
 
     def _migrate(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes], replace: bool) -> Reply:
         self._send_migrate(source, target, keys, replace)

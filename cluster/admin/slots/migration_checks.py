@@ -32,7 +32,7 @@ _EXPIRING_HASHES = re.compile(r"(?:subexpiry|keys_with_volatile_items)=(\d{1,20}
 _SCAN_COUNT = 500
 
 
-def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], *, is_whole: bool) -> None:
+def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], *, is_atomic: bool) -> None:
     """Raise Refused if ``target`` cannot take the keys of these slots."""
     require_databases(source, target)
     donor, recipient = (read_info(node.link) for node in (source, target))
@@ -42,7 +42,7 @@ def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], 
     refusal = _refusal(source, donor, target, recipient)
     # An atomic slot migration sends commands, and MIGRATE sends payloads in the source's format.
     if (
-        not is_whole
+        not is_atomic
         and not _reads_format(source, donor, target, recipient)
         and any(keys_by_slot(source, slots).values())
     ):

@@ -32,7 +32,7 @@ class OpenMigration:
 
 def read_open_migrations(view: ClusterView) -> list[OpenMigration]:
     """Ask all masters for their open migrations. If both ends report one, only the source's report is listed."""
-    moves = [move for node in view.masters for move in moves_of(view, node)]
+    moves = [move for node in view.masters for move in migrations_of(view, node)]
     exported = slots_in([move for move in moves if move.is_export])
     return [move for move in moves if move.is_export or not move.slots <= exported]
 
@@ -42,7 +42,7 @@ def slots_in(moves: list[OpenMigration]) -> frozenset[int]:
     return frozenset(slot for move in moves for slot in move.slots)
 
 
-def moves_of(view: ClusterView, node: ClusterNode) -> list[OpenMigration]:
+def migrations_of(view: ClusterView, node: ClusterNode) -> list[OpenMigration]:
     """Ask one node for its open migrations."""
     node.link.send("CLUSTER", "GETSLOTMIGRATIONS")
     reply = node.link.receive()

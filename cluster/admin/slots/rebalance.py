@@ -148,7 +148,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
         return True
     console.info(f">>> Rebalancing across {len(slots_of)} nodes. Total weight = {total_weight:.2f}")
     _show_balances(context, view, slots_of, plan)
-    carry_out(context, view, plan, move_options, simulate=options.simulate)
+    execute(context, view, plan, move_options, simulate=options.simulate)
     return True
 
 
@@ -205,7 +205,7 @@ def _show_costs(
         console.line(line)
 
 
-def carry_out(
+def execute(
     context: Context, view: ClusterView, plan: Plan, options: MigrationOptions, *, simulate: bool = False
 ) -> None:
     """Check all transfers of a plan, and then make one after the other."""

@@ -105,7 +105,7 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     routes = [transfers.route(source_id, plan.target_id, slots) for source_id, slots in plan.by_source().items()]
     if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
         raise Aborted("*** Not accepted. Nothing was changed.")
-    return carry_out(transfers, plan, routes)
+    return execute(transfers, plan, routes)
 
 
 def _plan_by_count(
@@ -287,7 +287,7 @@ def show_plan(
             console.line(f"    Moving slots {first:>5} - {last:>5} ({last - first + 1} slots) from {source.node_id}")
 
 
-def carry_out(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) -> bool:
+def execute(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) -> bool:
     """Move the slots.
 
     The first Ctrl-C cancels an atomic slot migration, or stops between two slots, so that none is left open.
@@ -326,23 +326,23 @@ class _Work:
         view, plan = self.transfers.view, self.plan
         try:
             self.transfers.begin(route)
-            counts = keys_by_slot(route.source.master, route.slots) if route.is_whole else {}
+            counts = keys_by_slot(route.source.master, route.slots) if route.is_atomic else {}
             if not self.transfers.migrate_atomically(route, self.bar, self.done, self.stop):
                 return False
         except Cancelled:
             plan = attrs.evolve(plan, target_id=route.target.master.node_id)
             raise _stopped_early(view, plan, self.done) from None
         except KeyboardInterrupt:
-            raise Aborted("*** Interrupted.", hint=self._how_to_go_on(route, is_open=True)) from None
+            raise Aborted("*** Interrupted.", hint=self._resume_hint(route, is_open=True)) from None
         except AdminError as error:
-            advice = self._how_to_go_on(route, is_open=isinstance(error, OutcomeUnknown))
+            advice = self._resume_hint(route, is_open=isinstance(error, OutcomeUnknown))
             error.hint = "\n".join(filter(None, (error.hint, advice)))
             raise
         self._report(route, counts)
         self.done += len(route.slots)
         return True
 
-    def _how_to_go_on(self, route: Route, *, is_open: bool) -> str:
+    def _resume_hint(self, route: Route, *, is_open: bool) -> str:
         left = {move.slot for move in self.plan.moves[self.done :]}
         state = f"The nodes may go on with {len(route.slots)} more." if is_open else "None is left open."
         command = _ranges_command(self.transfers.view, route.target.master.node_id, left)

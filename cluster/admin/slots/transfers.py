@@ -20,7 +20,7 @@ from cluster.admin.nodes.plain_shards import require_port_unused
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
 from cluster.admin.printable import printable_name
-from cluster.admin.slots.atomic_migration import AtomicMigration, Obstacle, Shard, stray_keys, wait_for_agreement
+from cluster.admin.slots.atomic_migration import AtomicMigration, Blocker, Shard, stray_keys, wait_for_agreement
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_checks import require_readable
 from cluster.admin.slots.migration_jobs import Job, progress_text, read_jobs
@@ -36,7 +36,7 @@ class Route:
     source: Shard
     target: Shard
     slots: Sequence[int]
-    is_whole: bool = True
+    is_atomic: bool = True
 
 
 @attrs.define
@@ -65,18 +65,18 @@ class Transfers:
         elif self.options.key_by_key:
             self._go_key_by_key(route, "--key-by-key forbids them", [], "Leave out that option.")
         elif _has_stray_keys(route):
-            self._give_way(route, stray_keys(target))
-        for node in (*route.source.members, *route.target.members) if route.is_whole else ():
+            self._fall_back(route, stray_keys(target))
+        for node in (*route.source.members, *route.target.members) if route.is_atomic else ():
             if node.is_replica and read_jobs(node.link) is None:
                 self._warn(f"*** {node.address} has no whole moves. It cannot finish one as master.")
-        require_readable(source, target, set(slots), is_whole=route.is_whole)
+        require_readable(source, target, set(slots), is_atomic=route.is_atomic)
         if target.node_id not in self._named and rules_of(source).is_durable and not rules_of(target).is_durable:
             self._named.add(target.node_id)
             self.context.console.complain(
                 f"*** The shard of {target.address} is not durable, unlike that of {source.address}. "
                 "A failover there can lose writes."
             )
-        if route.is_whole and _loses_writes(source):
+        if route.is_atomic and _loses_writes(source):
             self._warn(
                 f"*** {source.address} runs Valkey, which loses the writes of MSETEX to slots that move as a whole. "
                 "If clients use MSETEX, stop them for the move, or add --key-by-key (not for durable shards)."
@@ -93,11 +93,11 @@ class Transfers:
     def _go_key_by_key(self, route: Route, cause: str, lacking: Sequence[ClusterNode], remedy: str) -> None:
         for node in (route.source.master, route.target.master):
             check_key_by_key(self.context, node, cause, remedy, has_atomic_migrations=node not in lacking)
-        route.is_whole = False
+        route.is_atomic = False
 
-    def _give_way(self, route: Route, obstacle: Obstacle) -> None:
-        self._go_key_by_key(route, str(obstacle), [], obstacle.hint)
-        self.context.console.complain(f"*** Moving key by key instead of whole slots, because {obstacle}.")
+    def _fall_back(self, route: Route, blocker: Blocker) -> None:
+        self._go_key_by_key(route, str(blocker), [], blocker.hint)
+        self.context.console.complain(f"*** Moving key by key instead of whole slots, because {blocker}.")
 
     def _shard(self, node_id: str) -> Shard:
         shard = next((shard for shard in self._shards if shard.has(node_id)), None)
@@ -109,12 +109,12 @@ class Transfers:
 
     def begin(self, route: Route) -> None:
         """Find the present masters for an atomic slot migration. Wait until both shards know of the earlier moves."""
-        if route.is_whole:
+        if route.is_atomic:
             self._move(route).find_masters()  # It also replaces broken connections, which the wait would skip.
         if any(move.source is route.target for move in self._moved):
             self.settle()  # Its next epoch must not cover the slots that it has given away.
         wait_for_agreement(self.context, [*route.source.members, *route.target.members], self._moved)
-        if route.is_whole:
+        if route.is_atomic:
             self._move(route).find_masters()  # A master may have failed during the wait.
 
     def _move(self, route: Route) -> AtomicMigration:
@@ -126,26 +126,26 @@ class Transfers:
         Return False if they must go key by key. The progress bar counts slots, of which ``done`` have moved earlier.
         """
         self._bring_functions(route.source.master, route.target.master)
-        if not route.is_whole:
+        if not route.is_atomic:
             return False
         try:
-            self._carry_out(route, bar, done, stop)
-        except Obstacle as obstacle:
-            self._give_way(route, obstacle)
-        return route.is_whole
+            self._execute(route, bar, done, stop)
+        except Blocker as blocker:
+            self._fall_back(route, blocker)
+        return route.is_atomic
 
-    def _carry_out(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> None:
-        told = {""}
+    def _execute(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> None:
+        reported = {""}
 
         def show(job: Job) -> None:
-            if job.message not in told:
-                told.add(job.message)
+            if job.message not in reported:
+                reported.add(job.message)
                 self.context.console.complain(f"*** The source tries again: {job.message}")
             bar.show(done + min(int(job.share_done * len(route.slots)), len(route.slots) - 1), progress_text(job))
 
         self.context.console.flush()
         with stop.announcing(_CANCELLING):
-            (move := self._move(route)).carry_out(stop, show)
+            (move := self._move(route)).execute(stop, show)
         self._moved.append(move)
 
     def settle(self) -> None:
@@ -162,7 +162,7 @@ class Transfers:
             console.complain(f"*** {describe_job(self.view, job)}. Waiting for its end.")
             route = Route(self._shard(job.source_id), self._shard(job.target_id), sorted(job.slots))
             with console.progress("Moving slots", len(route.slots)) as bar, StopAtNextStep(console) as stop:
-                self._carry_out(route, bar, 0, stop)
+                self._execute(route, bar, 0, stop)
                 self.settle()
 
     def _compare_functions(self, source: ClusterNode, target: ClusterNode) -> dict[bytes, bytes]:

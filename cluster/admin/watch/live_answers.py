@@ -1,4 +1,4 @@
-"""The replies of a server to the questions of ``watch``, as values."""
+"""The replies of a server to the polling requests of ``watch``, as values."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class Answer:
         return next(row for row in self.rows if row.is_myself)
 
     @property
-    def question_count(self) -> int:
+    def poll_request_count(self) -> int:
         """The number of requests that a master or replica has counted for this answer."""
         return 3 + (self.jobs is not None) + (self.event_report is not None) if self.rows else 1
 

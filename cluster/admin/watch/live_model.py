@@ -115,7 +115,7 @@ class Totals:
 
 
 @attrs.frozen
-class Picture:
+class ClusterSnapshot:
     """The state of the whole cluster or Sentinel set at one moment."""
 
     nodes: Mapping[str, NodeState]
@@ -170,14 +170,14 @@ class Picture:
         ]
 
 
-EMPTY = Picture({}, (None,) * SLOT_COUNT, frozenset(), False)
+EMPTY = ClusterSnapshot({}, (None,) * SLOT_COUNT, frozenset(), False)
 
 
 @attrs.frozen
 class Report:
     """The contents of a screen. Events and history begin with the oldest."""
 
-    picture: Picture
+    picture: ClusterSnapshot
     events: tuple[Event, ...]
     history: tuple[Totals, ...]
 
@@ -187,7 +187,7 @@ class LiveModel:
     """The latest picture of the cluster, and the events so far."""
 
     contact: Address
-    picture: Picture = EMPTY
+    picture: ClusterSnapshot = EMPTY
     events: deque[Event] = attrs.field(factory=lambda: deque(maxlen=EVENTS_KEPT))
     _history: deque[Totals] = attrs.field(factory=lambda: deque(maxlen=ROUNDS_KEPT))
     _earlier: Mapping[Address, Answer] = attrs.field(factory=dict)  # The answers of the round before.
@@ -204,7 +204,7 @@ class LiveModel:
         """Return the nodes to ask in the next round."""
         return list(dict.fromkeys(self._addresses.values())) or [self.contact]
 
-    def update(self, answers: Mapping[Address, Answer], now_ms: int) -> Picture:
+    def update(self, answers: Mapping[Address, Answer], now_ms: int) -> ClusterSnapshot:
         """Process the answers of a round, and return the new picture. Nodes missing in ``answers`` did not answer."""
         before = self.picture
         self.picture = self._merge(answers)
@@ -232,7 +232,7 @@ class LiveModel:
 
     # Merging
 
-    def _merge(self, answers: Mapping[Address, Answer]) -> Picture:
+    def _merge(self, answers: Mapping[Address, Answer]) -> ClusterSnapshot:
         answers = {address: answer for address, answer in answers.items() if answer.rows}
         if not answers:
             unresponsive = {
@@ -282,7 +282,7 @@ class LiveModel:
             if job.is_open and node_id in nodes
         )
         open_slots = frozenset(slot for row in rows.values() for slot in (*row.migrating, *row.importing))
-        return Picture(
+        return ClusterSnapshot(
             nodes,
             owners,
             open_slots.union(*(job.slots for job in moves)),
@@ -350,13 +350,13 @@ class LiveModel:
         if earlier is None or not earlier.info or answer.at_ms <= earlier.at_ms:
             return 0
         field = "total_commands_processed"
-        count = answer.number(field) - earlier.number(field) - answer.question_count
+        count = answer.number(field) - earlier.number(field) - answer.poll_request_count
         return max(round(count * 1000 / (answer.at_ms - earlier.at_ms)), 0)
 
     # Events
 
     def _differences(
-        self, before: Picture, after: Picture, answers: Mapping[Address, Answer], now_ms: int
+        self, before: ClusterSnapshot, after: ClusterSnapshot, answers: Mapping[Address, Answer], now_ms: int
     ) -> Iterator[Event]:
         events = [
             *self._membership(before, after),
@@ -377,7 +377,7 @@ class LiveModel:
         if after.owners is not before.owners:
             yield from self._moved_slots(before, after, now_ms)
 
-    def _membership(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+    def _membership(self, before: ClusterSnapshot, after: ClusterSnapshot) -> Iterator[tuple[Severity, str]]:
         if self._event_reports:
             return
         if len(before.nodes) == 1 < len(after.nodes):
@@ -387,7 +387,7 @@ class LiveModel:
         for node_id in before.nodes.keys() - after.nodes.keys():
             yield Severity.NOTE, f"{before.nodes[node_id].address} left"
 
-    def _health(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+    def _health(self, before: ClusterSnapshot, after: ClusterSnapshot) -> Iterator[tuple[Severity, str]]:
         for node_id, now in after.nodes.items():
             then = before.nodes.get(node_id)
             if then is None:
@@ -412,7 +412,7 @@ class LiveModel:
                 if now.is_link_up and not then.is_link_up:
                     yield Severity.GOOD, f"{now.address} has its master's data"
 
-    def _roles(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+    def _roles(self, before: ClusterSnapshot, after: ClusterSnapshot) -> Iterator[tuple[Severity, str]]:
         for node_id, now in after.nodes.items():
             then = before.nodes.get(node_id)
             if then is None or then.master_id == now.master_id:
@@ -427,7 +427,7 @@ class LiveModel:
                 yield Severity.NOTE, f"{now.address} is a replica of {after.nodes[now.master_id].address}"
 
     def _atomic_migrations(
-        self, before: Picture, after: Picture, answers: Mapping[Address, Answer]
+        self, before: ClusterSnapshot, after: ClusterSnapshot, answers: Mapping[Address, Answer]
     ) -> Iterator[tuple[Severity, str]]:
         """Yield the beginnings and the failures of atomic slot migrations. A success appears as moved slots."""
         were_open = {job.name for job in before.moves}
@@ -450,7 +450,7 @@ class LiveModel:
                         else (Severity.NOTE, f"{move} was cancelled")
                     )
 
-    def _moved_slots(self, before: Picture, after: Picture, now_ms: int) -> Iterator[Event]:
+    def _moved_slots(self, before: ClusterSnapshot, after: ClusterSnapshot, now_ms: int) -> Iterator[Event]:
         moves = Counter(
             (old, new) for old, new in zip(before.owners, after.owners, strict=True) if old != new and old and new
         )
@@ -471,7 +471,7 @@ class LiveModel:
             source, target = (self._name(node_id, before, after) for node_id in (old, new))
             yield Event(now_ms, Severity.NOTE, f"{_slots(total)} moved from {source} to {target}")
 
-    def _name(self, node_id: str, *pictures: Picture) -> str:
+    def _name(self, node_id: str, *pictures: ClusterSnapshot) -> str:
         return next((str(picture.nodes[node_id].address) for picture in pictures if node_id in picture.nodes), node_id)
 
 
@@ -484,7 +484,7 @@ def _timeline_event(event: noted.Event) -> Event:
     return Event(event.at_ms, severity, printable_name(wording.brief(event)))
 
 
-def _follows_takeover(then: NodeState, now: NodeState, before: Picture) -> bool:
+def _follows_takeover(then: NodeState, now: NodeState, before: ClusterSnapshot) -> bool:
     """Return whether a replica only follows the new master of its own shard."""
     new_master = before.nodes.get(now.master_id or "")
     return then.master_id is not None and new_master is not None and new_master.master_id == then.master_id

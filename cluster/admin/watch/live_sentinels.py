@@ -13,7 +13,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.watch.live_answers import Answer, Instance, Monitored
-from cluster.admin.watch.live_model import EMPTY, Group, LiveModel, NodeState, Picture, Severity
+from cluster.admin.watch.live_model import EMPTY, ClusterSnapshot, Group, LiveModel, NodeState, Severity
 
 _CLUSTER_FLAGS = {"s_down": "fail?", "o_down": "fail"}
 
@@ -29,7 +29,7 @@ class SentinelModel(LiveModel):
         sentinels = [address for addresses in self._sentinels.values() for address in addresses]
         return list(dict.fromkeys([*sentinels, *self._addresses.values()])) or [self.contact]
 
-    def _merge(self, answers: Mapping[Address, Answer]) -> Picture:
+    def _merge(self, answers: Mapping[Address, Answer]) -> ClusterSnapshot:
         self._read_sentinels(answers)
         flags: dict[Address, Counter[str]] = defaultdict(Counter)
         for answer in answers.values():
@@ -71,7 +71,7 @@ class SentinelModel(LiveModel):
             by_id = {sentinel.run_id: sentinel.address for sentinel in (*listed, *by_sentinel)}
             self._sentinels[name] = sorted(set(by_id.values()))
 
-    def _health(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+    def _health(self, before: ClusterSnapshot, after: ClusterSnapshot) -> Iterator[tuple[Severity, str]]:
         yield from super()._health(before, after)
         earlier = before.sentinels()
         for address, is_answering in after.sentinels().items():

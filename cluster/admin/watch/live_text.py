@@ -13,7 +13,7 @@ import attrs
 
 from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.slots.migration_jobs import Job, progress_text
-from cluster.admin.watch.live_model import Event, NodeState, Picture, Severity, Shard
+from cluster.admin.watch.live_model import ClusterSnapshot, Event, NodeState, Severity, Shard
 from cluster.slots.hashing import SLOT_COUNT
 
 Line: TypeAlias = list[tuple[str, str]]
@@ -49,7 +49,7 @@ def _counted(count: int, noun: str) -> str:
 # The headline
 
 
-def verdict(picture: Picture) -> tuple[str, str]:
+def verdict(picture: ClusterSnapshot) -> tuple[str, str]:
     """Return the worst that is true of the servers, with its style: red for an outage, yellow for a risk."""
     if picture.groups == ():
         return "no master is monitored", YELLOW_BAR
@@ -75,7 +75,7 @@ def verdict(picture: Picture) -> tuple[str, str]:
     return "serving", GOOD
 
 
-def headline(picture: Picture, width: int) -> Line:
+def headline(picture: ClusterSnapshot, width: int) -> Line:
     """Return the state and the totals. If there is no room, the last totals are left out."""
     state, style = verdict(picture)
     totals = picture.totals()
@@ -101,7 +101,7 @@ def headline(picture: Picture, width: int) -> Line:
 # The Sentinels
 
 
-def sentinel_list(picture: Picture, width: int) -> list[Line]:
+def sentinel_list(picture: ClusterSnapshot, width: int) -> list[Line]:
     """Return each master's name and address, followed by its Sentinels."""
     lines: list[Line] = []
     for group in picture.groups or ():
@@ -138,7 +138,7 @@ def curve(values: Sequence[int], width: int, rows: int, label: Callable[[int], s
 # The slot map
 
 
-def slot_map(picture: Picture, width: int, rows: int) -> list[Line]:
+def slot_map(picture: ClusterSnapshot, width: int, rows: int) -> list[Line]:
     """Draw all slots from left to right, row by row, each cell in the colour of its owner.
 
     A range of slots shows the name of its owner once, in the row that has most of the range.
@@ -193,7 +193,7 @@ _HEADINGS = ("node", "slots", "keys", "memory", "maxmemory", "clients", "req/s")
 _LEFT_OUT_FIRST = ("slots", "keys", "memory", "clients", "req/s", "maxmemory")
 
 
-def node_table(picture: Picture, width: int, height: int) -> list[Line]:
+def node_table(picture: ClusterSnapshot, width: int, height: int) -> list[Line]:
     """Return a line for each atomic slot migration, and one for each node. If these do not fit, each shard gets one."""
     shards = picture.shards()
     labels = _labels(picture.nodes.values())
@@ -222,7 +222,7 @@ def node_table(picture: Picture, width: int, height: int) -> list[Line]:
     return [_cut(line, width) for line in (*moves, *lines)]
 
 
-def _move_line(picture: Picture, job: Job, labels: dict[str, str], width: int) -> Line:
+def _move_line(picture: ClusterSnapshot, job: Job, labels: dict[str, str], width: int) -> Line:
     source, target = (labels.get(node_id, node_id[:8]) for node_id in (job.source_id, job.target_id))
     has_gauge = job.keys_total >= 0 and width >= _NARROW_COLUMNS
     gauge = ("━" * int(job.share_done * 10)).ljust(10, "·") + " " if has_gauge else ""
@@ -237,11 +237,11 @@ def _line(row: _Row, widths: dict[str, int], style: str) -> Line:
 
 def _shard_state(shard: Shard, labels: dict[str, str]) -> Line:
     state: Line = []
-    if _is_in_trouble(shard.master):
+    if _is_unhealthy(shard.master):
         state = [*_state(shard.master), ("  ", "")]
     for node in shard.replicas:
         [(text, style)] = _state(node)
-        is_well = not _is_in_trouble(node) and text == "in sync"
+        is_well = not _is_unhealthy(node) and text == "in sync"
         state += [
             ("● " if is_well else "▲ ", style),
             (labels[node.node_id], ""),
@@ -272,7 +272,7 @@ def _memory_percent(node: NodeState) -> int:
     return 100 * node.memory_bytes // node.memory_limit_bytes if node.memory_limit_bytes else 0
 
 
-def _is_in_trouble(node: NodeState) -> bool:
+def _is_unhealthy(node: NodeState) -> bool:
     return node.is_failed or node.suspected_by > 0 or not node.is_answering
 
 

@@ -307,7 +307,7 @@ def test_a_restore_fails_if_the_target_evicts(servers: Servers, file: Path) -> N
 
 
 def test_a_target_that_stays_away_is_named(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_router, "PATIENCE_MS", 0)
+    monkeypatch.setattr(key_router, "RETRY_TIMEOUT_MS", 0)
     with OurNode() as target, pytest.raises(Refused, match=f"Could not connect to Redis at {target.address}"):
         tool("restore", target.address, file, before=Before(b"RESTORE", b"REPLACE", target.kill9))
 

@@ -435,7 +435,7 @@ def test_a_replica_that_does_not_confirm_is_named(
 
     def stall() -> None:
         replica.pause()
-        monkeypatch.setattr(key_router, "PATIENCE_MS", 0)
+        monkeypatch.setattr(key_router, "RETRY_TIMEOUT_MS", 0)
 
     try:
         with pytest.raises(Refused, match=f"does not confirm the keys that were written: {replica.address}"):

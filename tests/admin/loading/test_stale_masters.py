@@ -40,7 +40,7 @@ class FakeLink:
         pass
 
 
-def doubt(named: str, clients: Reply = CLIENTS, **announced: bytes) -> str:
+def reason_to_wait(named: str, clients: Reply = CLIENTS, **announced: bytes) -> str:
     """Return the doubt about a target whose Sentinels name ``host,port``."""
     replies: dict[str, list[Reply]] = {
         "INFO": [b"run_id:1\r\ntcp_port:6379"],
@@ -59,17 +59,17 @@ def doubt(named: str, clients: Reply = CLIENTS, **announced: bytes) -> str:
     out = io.StringIO()
     context = Context(Console(out, out, io.StringIO(), False, has_colours=False, progress_stream=None))
     context.open_link = open_link
-    return KeyRouter(context, FORWARD, Credentials()).succession.doubt(FORWARD, {}, 0)
+    return KeyRouter(context, FORWARD, Credentials()).stale_check.reason_to_wait(FORWARD, {}, 0)
 
 
 @pytest.mark.parametrize("named", ["10.0.0.1,6379", "fd00::1,6379"])
 def test_the_target_is_known_by_the_address_at_which_its_sentinels_are_connected(named: str) -> None:
-    assert doubt(named) == ""
+    assert reason_to_wait(named) == ""
 
 
 def test_the_target_is_known_by_the_address_that_it_announces() -> None:
-    assert doubt("pod.invalid,6379", ip=b"pod.invalid", port=b"0") == ""
-    assert doubt("pod.invalid,7000", ip=b"pod.invalid", port=b"7000") == ""
+    assert reason_to_wait("pod.invalid,6379", ip=b"pod.invalid", port=b"0") == ""
+    assert reason_to_wait("pod.invalid,7000", ip=b"pod.invalid", port=b"7000") == ""
 
 
 @pytest.mark.parametrize(
@@ -78,9 +78,9 @@ def test_the_target_is_known_by_the_address_that_it_announces() -> None:
 )
 def test_an_unknown_address_that_does_not_answer_proves_no_failover(named: str, clients: Reply) -> None:
     with pytest.raises(Refused, match=r"cannot tell whether that is the target.*No route to host"):
-        doubt(named, clients)
+        reason_to_wait(named, clients)
 
 
 def test_another_server_at_the_named_address_has_replaced_the_target() -> None:
     with pytest.raises(Refused, match="That server may lack the keys"):
-        doubt("other.invalid,6379")
+        reason_to_wait("other.invalid,6379")

@@ -9,7 +9,14 @@ import pytest
 from cluster.admin.errors import AdminError, Refused, UsageError
 from cluster.admin.inspection.check import run_check
 from cluster.admin.membership.hand_over import SyncWatch, hand_over
-from cluster.admin.membership.hand_over_plan import Member, Newcomer, Replacement, objections, pair_nodes, plan_shards
+from cluster.admin.membership.hand_over_plan import (
+    Member,
+    Newcomer,
+    Replacement,
+    compatibility_warnings,
+    pair_nodes,
+    plan_shards,
+)
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import FakeUser, person_at
@@ -289,8 +296,8 @@ def test_a_shard_has_a_successor_only_if_its_master_goes() -> None:
 def test_objections() -> None:
     old = {"used_memory": str(300 << 20), "redis_version": "7.2.4"}
 
-    assert objections(old, {"maxmemory": "0", "redis_version": "7.10.0"}) == []
-    assert objections(old, {"maxmemory": str(200 << 20), "redis_version": "7.0.15"}) == [
+    assert compatibility_warnings(old, {"maxmemory": "0", "redis_version": "7.10.0"}) == []
+    assert compatibility_warnings(old, {"maxmemory": str(200 << 20), "redis_version": "7.0.15"}) == [
         "its maxmemory is 200 MB, and 300 MB are in use",
         "it runs version 7.0.15, which may be unable to read the data of version 7.2.4",
     ]

@@ -20,8 +20,8 @@ def test_each_future_node_needs_room_for_its_share(monkeypatch: pytest.MonkeyPat
     plan = ShrinkPlan([Transfer("source", "target", 1)], [], {"target": "target"}, {"target": ["target", "replica"]})
 
     infos[limited]["maxmemory"] = "1100"
-    shrink_capacity.require_room(view, plan)
+    shrink_capacity.require_capacity(view, plan)
 
     infos[limited]["maxmemory"] = "1099"
     with pytest.raises(Refused, match=f"{limited} would need about 1100 bytes"):
-        shrink_capacity.require_room(view, plan)
+        shrink_capacity.require_capacity(view, plan)

@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from cluster.admin.recovery.lost_write_groups import Group, doubt_about_file, group_writes
+from cluster.admin.recovery.lost_write_groups import Group, file_skip_reason, group_writes
 from cluster.recovery.lost_writes_file import end_line, parse
 
 HISTORY = b"# history aaaa 101 bbbb 0\n"
@@ -29,10 +29,10 @@ def sealed(content: bytes) -> bytes:
         (WRITES, "no checksum"),
     ],
 )
-def test_only_a_whole_file_is_written_back(content: bytes, doubt: str) -> None:
+def test_only_a_whole_file_is_written_back(content: bytes, skip_reason: str) -> None:
     parsed = parse(content)
     assert [key.name for key in parsed.keys] == [b"a"] and parsed.commands
-    assert doubt in doubt_about_file(parsed) and bool(doubt) == bool(doubt_about_file(parsed))
+    assert skip_reason in file_skip_reason(parsed) and bool(skip_reason) == bool(file_skip_reason(parsed))
 
 
 def groups_of(script: str, *, has_slots: bool = False) -> list[Group]:
@@ -64,13 +64,13 @@ def groups_of(script: str, *, has_slots: bool = False) -> list[Group]:
     ],
 )
 def test_groups_without_a_doubt(script: str, written: list[str]) -> None:
-    groups = [group for group in groups_of(script) if not group.doubt]
+    groups = [group for group in groups_of(script) if not group.skip_reason]
     assert [b"; ".join(map(b" ".join, group.commands)).decode() for group in groups] == written
 
 
 def test_a_transaction_in_several_slots_is_left_out() -> None:
     (group,) = groups_of("MULTI; INCR a; INCR b; EXEC", has_slots=True)
-    assert "several slots" in group.doubt
+    assert "several slots" in group.skip_reason
 
 
 @pytest.mark.parametrize(

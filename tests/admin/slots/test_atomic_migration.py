@@ -424,7 +424,7 @@ def test_a_source_that_loses_msetex_is_named(version: bytes, key_by_key: bool, w
     [b"rdb_last_bgsave_status:err", b"aof_enabled:1\r\naof_last_write_status:err", b"cluster_config_save_status:err"],
 )
 def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.RETRY_TIMEOUT_MS", 3000)
     scene = Scene.make()
     source, target = scene.nodes[:2]
     setattr(target, "cluster_fields" if status.startswith(b"cluster") else "version", status + b"\r\n")
@@ -443,7 +443,7 @@ def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pyt
 def test_a_source_that_cannot_save_ends_the_wait_only_if_it_takes_the_slots_back(
     takes_back: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.RETRY_TIMEOUT_MS", 3000)
     scene = Scene.make()
     source, target = scene.nodes[:2]
     source.cluster_fields = b"cluster_config_save_status:err\r\n"
@@ -471,7 +471,7 @@ def _require_end(source: MovingNode) -> None:
 
 @pytest.mark.parametrize("side", [0, 1], ids=["source", "target"])
 def test_a_durable_shard_without_a_majority_ends_the_wait(side: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.RETRY_TIMEOUT_MS", 3000)
     scene, usual = Scene.make(), MovingNode.do_cluster_info
     source, stuck = scene.nodes[0], scene.nodes[side]
 
@@ -489,7 +489,7 @@ def test_a_durable_shard_without_a_majority_ends_the_wait(side: int, monkeypatch
 
 
 def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.RETRY_TIMEOUT_MS", 3000)
     scene = Scene.make()
     context = scene.person.context
     view = load_view(context, scene.nodes[2].address)
@@ -502,7 +502,7 @@ def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: p
 
 def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
     """The search repeats ten times a second, so it would use up the descriptors of the CLI."""
-    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.RETRY_TIMEOUT_MS", 3000)
     scene, usual, closed = Scene.make(), MovingNode.do_cluster_nodes, []
     context = scene.person.context
     view = load_view(context, scene.nodes[2].address)

@@ -9,7 +9,7 @@ from typing import Any
 import attrs
 import pytest
 
-from cluster.admin.slots.fix_plan import Node, Obstacle, Repair, plan_repairs
+from cluster.admin.slots.fix_plan import Blocker, Node, Repair, plan_repairs
 from cluster.shard_rules import DURABLE, ORDINARY
 
 SLOT, OTHER = 7, 8
@@ -34,9 +34,9 @@ def away(name: str, **facts: Any) -> Node:
     return Node(name, name, answers=False, **facts)
 
 
-def outcome(nodes: list[Node], gives_up: bool = False) -> Repair | Obstacle:
+def outcome(nodes: list[Node], gives_up: bool = False) -> Repair | Blocker:
     plan = plan_repairs(nodes, [SLOT], random.Random(1), gives_up=gives_up)
-    results: list[Repair | Obstacle] = [*plan.repairs, *plan.obstacles]
+    results: list[Repair | Blocker] = [*plan.repairs, *plan.blockers]
     (result,) = results
     return result
 
@@ -147,22 +147,22 @@ OBSTACLES = {
 
 @pytest.mark.parametrize(("nodes", "cause", "remedy"), OBSTACLES.values(), ids=OBSTACLES)
 def test_the_obstacle(nodes: list[Node], cause: str, remedy: str) -> None:
-    obstacle = outcome(nodes)
+    blocker = outcome(nodes)
 
-    assert isinstance(obstacle, Obstacle)
-    assert cause in obstacle.cause
-    assert remedy in obstacle.remedy
-    assert "--" not in obstacle.remedy
+    assert isinstance(blocker, Blocker)
+    assert cause in blocker.cause
+    assert remedy in blocker.remedy
+    assert "--" not in blocker.remedy
 
 
 def test_the_user_can_give_up_a_target_unless_its_replica_answers() -> None:
     nodes = [node("a", to="b"), away("b")]
 
     assert summary(nodes, gives_up=True) == "a"
-    assert isinstance(outcome([*nodes, node("c", master_id="b")], gives_up=True), Obstacle)
+    assert isinstance(outcome([*nodes, node("c", master_id="b")], gives_up=True), Blocker)
 
 
-@pytest.mark.parametrize(("is_durable", "expected"), [(False, Repair), (True, Obstacle)])
+@pytest.mark.parametrize(("is_durable", "expected"), [(False, Repair), (True, Blocker)])
 def test_the_user_can_give_up_an_owner_unless_a_durable_replica_answers(is_durable: bool, expected: type) -> None:
     nodes = [away("a"), node("b"), node("c", master_id="a", rules=DURABLE if is_durable else ORDINARY)]
 
