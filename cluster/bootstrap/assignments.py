@@ -13,7 +13,7 @@ from cluster import placement
 from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import MODES, NodeInfo, Row, Stage
 from cluster.bootstrap.replacements import is_durable, row_of_replacement
-from cluster.bootstrap.scale_out import row_of_newcomer
+from cluster.bootstrap.scale_out import row_of_new_node
 from cluster.bootstrap.waiting import MustWait
 from cluster.durability.bootstrap import least_mode
 
@@ -83,7 +83,7 @@ def found(view: DiscoveryView, replicas: int, mode: str) -> Assignment:
 # -- a cluster that exists ------------------------------------------------------------------------
 
 
-def find_place(view: DiscoveryView, me: NodeInfo, replicas: int) -> Assignment:
+def find_assignment(view: DiscoveryView, me: NodeInfo, replicas: int) -> Assignment:
     """Return the assignment of this empty node in the cluster that some members are in. Raises MustWait."""
     source = newest_table(view)
     _require_sound_bootstrap(view, source, me)
@@ -98,7 +98,7 @@ def find_place(view: DiscoveryView, me: NodeInfo, replicas: int) -> Assignment:
         if mine.is_master:
             _require_no_other_replacement(view, source, mine)
     else:
-        mine = row_of_newcomer(view, source, me, replicas, replacements)
+        mine = row_of_new_node(view, source, me, replicas, replacements)
 
     former_ids = tuple(row.node_id for row in formers)
     lost_master_id = next((row.node_id for row in source.rows if row.slots & mine.slots), "")
@@ -119,8 +119,8 @@ def newest_table(view: DiscoveryView) -> NodeInfo:
         if not set(node_info.known) & set(source.known):
             raise MustWait(f"{node_info.entry} and {source.entry} are in different clusters")
     # The first pings of a new master lack the id of its shard, so a table may have a made-up one. Its own row is right.
-    told = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(view).items()}
-    rows = (row._replace(shard_id=told.get(row.shard_id, row.shard_id)) for row in source.rows)
+    announced = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(view).items()}
+    rows = (row._replace(shard_id=announced.get(row.shard_id, row.shard_id)) for row in source.rows)
     return source._replace(rows=tuple(rows))
 
 

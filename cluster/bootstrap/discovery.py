@@ -1,6 +1,6 @@
 """Discovers which node is currently behind each entry of ``cluster-members``.
 
-A discovery request (``call`` in the code) resolves the entry, opens a dedicated link to its bus port, and exchanges
+A discovery request resolves the entry, opens a dedicated link to its bus port, and exchanges
 node infos. Each entry has one request in flight, so its responses arrive in order. The message header names no sender,
 so gossip ignores it and the regular links between the two nodes are unaffected. Redis, Valkey and nodes without
 ``cluster-members`` ignore the message.
@@ -23,10 +23,10 @@ from cluster.gossip.wire.messages import Header, MessageType, Module
 from cluster.net.hosts import Member, parse_member
 
 MODULE_ID: Final = int.from_bytes(b"HashForm")
-QUESTION: Final = 0
+REQUEST: Final = 0
 ANSWER: Final = 1
 
-HURRIED_MS: Final = 200
+FAST_POLL_MS: Final = 200
 """The time between two requests to an entry while this node waits for the cluster."""
 MS_PER_MEMBER: Final = 25
 """A long list takes this time for each entry instead, so a node makes at most 40 requests in a second."""
@@ -59,7 +59,7 @@ class Contact:
     """Why it has no answer."""
     answer: Answer | None = None
     link: Link | None = None
-    called_ms: int = 0
+    requested_ms: int = 0
     looked_up_ms: int = 0
     failures: int = 0
     """The number of failed requests. It chooses among several addresses."""
@@ -76,12 +76,12 @@ class Discovery:
         """The names that the adapter must look up. It empties the list, and calls :meth:`note_addresses`."""
 
     @property
-    def hurried_ms(self) -> int:
-        return max(HURRIED_MS, MS_PER_MEMBER * len(self.contacts))
+    def fast_poll_ms(self) -> int:
+        return max(FAST_POLL_MS, MS_PER_MEMBER * len(self.contacts))
 
     def answers(self) -> dict[str, Answer]:
         """Return the recent answers, by entry."""
-        oldest_ms = self._ctx.now_ms - ANSWER_MS - self.hurried_ms
+        oldest_ms = self._ctx.now_ms - ANSWER_MS - self.fast_poll_ms
         found = ((entry, contact.answer) for entry, contact in self.contacts.items())
         return {entry: answer for entry, answer in found if answer is not None and answer.answered_ms >= oldest_ms}
 
@@ -103,15 +103,15 @@ class Discovery:
             if contact.is_name and ctx.age_ms(contact.looked_up_ms) >= least_ms:
                 contact.looked_up_ms = ctx.now_ms
                 self.lookups.append(contact.member.host)
-            if contact.link is None and contact.addresses and ctx.age_ms(contact.called_ms) >= least_ms:
-                contact.link, contact.called_ms = links.new_link(ctx, None), ctx.now_ms
+            if contact.link is None and contact.addresses and ctx.age_ms(contact.requested_ms) >= least_ms:
+                contact.link, contact.requested_ms = links.new_link(ctx, None), ctx.now_ms
                 contact.link.inbound = False
                 address = contact.addresses[contact.failures % len(contact.addresses)]
                 ctx.bus_effects.append(OpenLink(contact.link, address, contact.member.bus_port))
-                self.send(contact.link, QUESTION, node_info())
+                self.send(contact.link, REQUEST, node_info())
 
     def _check(self, contact: Contact, link: Link) -> None:
-        if link.is_open and self._ctx.age_ms(contact.called_ms) < (ANSWER_MS if link.peer_ip else CONNECT_MS):
+        if link.is_open and self._ctx.age_ms(contact.requested_ms) < (ANSWER_MS if link.peer_ip else CONNECT_MS):
             return
         if link.is_accepted:
             contact.problem = "it does not answer: it loads its data, has no list, or has another token or TLS setting"
@@ -133,7 +133,7 @@ class Discovery:
         now_ms, last = self._ctx.now_ms, contact.answer
         since_ms = last.since_ms if last is not None and last.node_info.node_id == node_info.node_id else now_ms
         address = (membership.sender_address(link, header), header.port, header.plain_port, header.bus_port)
-        contact.answer = Answer(node_info, link.peer_ip, address, contact.called_ms, now_ms, since_ms)
+        contact.answer = Answer(node_info, link.peer_ip, address, contact.requested_ms, now_ms, since_ms)
         contact.link, contact.problem = None, "its answer is due"
         links.close_link(self._ctx, link)
         return True
@@ -147,17 +147,17 @@ class Discovery:
                 contact.addresses, contact.failures = addresses, 0
                 contact.problem = "its answer is due" if addresses else "its name has no address"
 
-    def call_soon(self, entry: str) -> None:
+    def query_soon(self, entry: str) -> None:
         """Resolve and query an entry without waiting for the rest of a long interval."""
         contact = self.contacts.get(entry)
-        if contact is not None and self._ctx.age_ms(contact.called_ms) >= self.hurried_ms:
-            contact.called_ms = contact.looked_up_ms = 0
+        if contact is not None and self._ctx.age_ms(contact.requested_ms) >= self.fast_poll_ms:
+            contact.requested_ms = contact.looked_up_ms = 0
 
-    def call_all(self) -> None:
+    def query_all(self) -> None:
         """Query all entries at once, because this node's state has changed."""
         for contact in self.contacts.values():
             if contact.link is None:
-                contact.called_ms = 0
+                contact.requested_ms = 0
 
     def drop_all(self) -> None:
         """Forget all answers, also those that are on their way."""
@@ -167,7 +167,7 @@ class Discovery:
     def _drop(self, contact: Contact) -> None:
         links.close_link(self._ctx, contact.link)
         contact.link = contact.answer = None
-        contact.called_ms = 0
+        contact.requested_ms = 0
 
 
 def _new_contact(member: Member) -> Contact:

@@ -21,7 +21,7 @@ from typing import Final
 from cluster.bootstrap import assignments, rejoin, table
 from cluster.bootstrap.assignments import Assignment
 from cluster.bootstrap.cluster_identity import require_own_cluster
-from cluster.bootstrap.discovery import ANSWER, QUESTION, Discovery
+from cluster.bootstrap.discovery import ANSWER, REQUEST, Discovery
 from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import (
     GONE_MAX,
@@ -80,9 +80,9 @@ class BootstrapEngine:
         """The work of a node that is in a cluster, or has been."""
         self._round: tuple[tuple[str, ...], int] | None = None
         """On the founder: the ids of its first complete round of requests, and the end of that round."""
-        self._callers: dict[str, str] = {}
+        self._requesters: dict[str, str] = {}
         """For each entry, the id of the cluster node that has last sent a discovery request."""
-        self._needless_ms: int | None = None
+        self._spare_since_ms: int | None = None
         """On an empty node: the time since which its cluster is complete without it."""
         self._spare_until_ms = 0
         """On a spare that joins: the end of the time in which it stays ready."""
@@ -137,7 +137,7 @@ class BootstrapEngine:
         """True if this node is outside the cluster, and the cluster does not wait for it (spares.py)."""
         stage = self.stage
         if stage is Stage.EMPTY:
-            return self._needless_ms is not None and self._ctx.age_ms(self._needless_ms) >= SPARE_MS
+            return self._spare_since_ms is not None and self._ctx.age_ms(self._spare_since_ms) >= SPARE_MS
         if self._ctx.now_ms < self._spare_until_ms:
             return True  # Its shard has lost nothing, so a short join needs no break in its readiness.
         is_dropped = stage is Stage.REPLACED or self.reason == FORGOTTEN
@@ -193,7 +193,7 @@ class BootstrapEngine:
         except ValueError:
             return
         is_mine = node_info.node_id == self._ctx.state.myself.node_id
-        if body.type == QUESTION:
+        if body.type == REQUEST:
             self._answer(link, node_info, is_mine=is_mine)
         elif body.type != ANSWER or not self.discovery.note_answer(link, header, node_info):
             return
@@ -208,9 +208,9 @@ class BootstrapEngine:
         if node_info.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
             self.discovery.drop_all()  # An answer that is under way may have the table of an earlier founder.
         if asker.stage in IN_CLUSTER and asker.entry in self.discovery.contacts:
-            self._callers[asker.entry] = asker.node_id
+            self._requesters[asker.entry] = asker.node_id
         if self._is_news(asker):
-            self.discovery.call_soon(asker.entry)
+            self.discovery.query_soon(asker.entry)
         self.discovery.send(link, ANSWER, node_info)
 
     def _is_news(self, asker: NodeInfo) -> bool:
@@ -227,14 +227,14 @@ class BootstrapEngine:
         ctx = self._ctx
         self.discovery.follow_settings()
         if self._removed_ms is not None:
-            self._come_back(DiscoveryView(self.discovery, ctx.now_ms), ctx.age_ms(self._removed_ms))
+            self._rejoin(DiscoveryView(self.discovery, ctx.now_ms), ctx.age_ms(self._removed_ms))
         stage, view = self.stage, DiscoveryView(self.discovery, ctx.now_ms)
         if stage is Stage.EMPTY:
             self.reason = self._seek(view)
         elif stage in IN_CLUSTER:
             reconciler = self._reconciler or self._remember(Record())
             self.reason = reconciler.advance(view)
-            if reconciler.must_begin_anew(view):
+            if reconciler.must_restart_bootstrap(view):
                 self._begin_anew()
         elif stage is Stage.REMOVED:
             assert self._reconciler is not None  # Only a node with a record can have left a cluster.
@@ -248,51 +248,51 @@ class BootstrapEngine:
             self._refuses_replicas = stage is Stage.EMPTY
             ctx.emit(RefuseReplicas(self._refuses_replicas))
         if stage not in _OUTSIDE:
-            self._call(stage)
+            self._poll_members(stage)
         if self.reason != self._logged and ctx.age_ms(self._logged_ms) >= LOG_MS:
             self._logged, self._logged_ms = self.reason, ctx.now_ms
             if self.reason:
                 ctx.log(LogLevel.WARNING, f"Cluster members: {self.reason}.")
 
-    def _call(self, stage: Stage) -> None:
-        reconciler, hurried_ms = self._reconciler if stage is Stage.MEMBER else None, self.discovery.hurried_ms
+    def _poll_members(self, stage: Stage) -> None:
+        reconciler, fast_poll_ms = self._reconciler if stage is Stage.MEMBER else None, self.discovery.fast_poll_ms
         if reconciler is None or reconciler.has_vacancy or self.reason == FORGOTTEN:
             # This node, or a replacement node, waits for the answers.
-            self.discovery.advance(lambda _entry: hurried_ms, self._node_info)
+            self.discovery.advance(lambda _entry: fast_poll_ms, self._node_info)
         else:
             heard = reconciler.heard_entries()
             self.discovery.advance(
-                lambda entry: max(hurried_ms, REST_MS if entry in heard else SEARCH_MS), self._node_info
+                lambda entry: max(fast_poll_ms, REST_MS if entry in heard else SEARCH_MS), self._node_info
             )
 
     def _seek(self, view: DiscoveryView) -> str:
         """Create the cluster or join it. Return why this node waits."""
         try:
-            place = self._choose_place(view)
+            assignment = self._choose_assignment(view)
         except MustWait as reason:
             return str(reason)
-        self._enter(place, view)
+        self._enter(assignment, view)
         return "waiting for the other nodes to connect"
 
-    def _choose_place(self, view: DiscoveryView) -> Assignment:
+    def _choose_assignment(self, view: DiscoveryView) -> Assignment:
         """Return the assignment of this empty node. Raises MustWait."""
         me, replicas = self._node_info(), self._ctx.settings.cluster_replicas
         last_round, self._round = self._round, None  # Each other reason to wait ends the confirmation.
-        needless_ms, self._needless_ms = self._needless_ms, None
+        spare_since_ms, self._spare_since_ms = self._spare_since_ms, None
         has_cluster = any(node_info.rows for node_info in view.members())
         if has_cluster:
             source = assignments.newest_table(view)
             if not source.knows(me.node_id):
-                require_own_cluster(view, source, self._callers.values())
+                require_own_cluster(view, source, self._requesters.values())
             if is_whole_without(view, source, me):
-                self._needless_ms = needless_ms or self._ctx.now_ms
+                self._spare_since_ms = spare_since_ms or self._ctx.now_ms
         entries = view.entries_of(me.node_id)
         if len(entries) > 1:
             raise MustWait(f"{entries[0]} and {entries[1]} both lead to this node")
         if not entries:
             raise MustWait(view.gaps() or "no entry of cluster-members leads to this node")
         if has_cluster:
-            return assignments.find_place(view, me, replicas)
+            return assignments.find_assignment(view, me, replicas)
 
         assignments.require_fit_founders(view, me, replicas)
         founder = min(view.contacts)
@@ -304,22 +304,25 @@ class BootstrapEngine:
             raise MustWait("waiting for all members to confirm the founding")
         return assignments.found(view, replicas, self.own.shard.wanted_mode)
 
-    def _enter(self, place: Assignment, view: DiscoveryView) -> None:
+    def _enter(self, assignment: Assignment, view: DiscoveryView) -> None:
         ctx, myself = self._ctx, self._ctx.state.myself
-        entries = {row.node_id: row.entry for row in place.rows if row.entry}
+        entries = {row.node_id: row.entry for row in assignment.rows if row.entry}
         self._spare_until_ms = ctx.now_ms + SPARE_MS if self.is_spare else 0
-        self._round = self._needless_ms = None
-        self._remember(Record(place.stage, place.mode, entries, gone=list(place.gone)))
-        table.enter(ctx, place, view)
-        self.discovery.call_all()
+        self._round = self._spare_since_ms = None
+        self._remember(Record(assignment.stage, assignment.mode, entries, gone=list(assignment.gone)))
+        table.enter(ctx, assignment, view)
+        self.discovery.query_all()
         role = f"a replica of {myself.master.node_id}" if myself.master else f"a master with {myself.slot_count} slots"
-        formers = "".join(f", in place of {node_id}" for node_id in place.former_ids)
-        ctx.log(LogLevel.WARNING, f"Cluster members: {place.stage.value} as {self.entry}, {role}{formers}.")
-        if place.lost_master_id:
-            text = f"master {place.lost_master_id} has lost its disk, and no replica has a copy. All its keys are lost."
+        formers = "".join(f", in place of {node_id}" for node_id in assignment.former_ids)
+        ctx.log(LogLevel.WARNING, f"Cluster members: {assignment.stage.value} as {self.entry}, {role}{formers}.")
+        if assignment.lost_master_id:
+            text = (
+                f"master {assignment.lost_master_id} has lost its disk, and no replica has a copy. "
+                "All its keys are lost."
+            )
             ctx.log(LogLevel.WARNING, f"Cluster members: {text}")
 
-    def _come_back(self, view: DiscoveryView, waited_ms: int) -> None:
+    def _rejoin(self, view: DiscoveryView, waited_ms: int) -> None:
         """Turn a node that has started as a removed one into an empty one, if a list has dropped it (rejoin.py)."""
         ctx, state = self._ctx, self._ctx.state
         is_removed = self.stage is Stage.REMOVED and ctx.local_node.is_database_empty()
@@ -332,7 +335,7 @@ class BootstrapEngine:
             self.discovery.drop_all()
             ctx.todo(SAVE_UPDATE_FSYNC)
         elif is_removed and rejoin.is_undecided(view, waited_ms):
-            self.discovery.advance(lambda _entry: max(self.discovery.hurried_ms, SEARCH_MS), self._node_info)
+            self.discovery.advance(lambda _entry: max(self.discovery.fast_poll_ms, SEARCH_MS), self._node_info)
         else:
             self._removed_ms = None
 

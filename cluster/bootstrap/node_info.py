@@ -40,7 +40,7 @@ IN_CLUSTER: Final = (Stage.BOOTSTRAPPING, Stage.JOINING, Stage.MEMBER)
 
 
 class Row(NamedTuple):
-    """A node of a cluster, as another one knows it."""
+    """One row of a member's node table, comparable to a line of CLUSTER NODES."""
 
     node_id: str
     entry: str = ""

@@ -151,7 +151,7 @@ class Reconciler:
         self._learn_my_address()
         self._try_my_address_for_neighbours()
         self._set_mode()
-        reasons = (self._take_over(view), self._forget_replaced(), self._settle(view), self._misfit(view))
+        reasons = (self._take_over(view), self._forget_replaced(), self._settle(view), self._list_mismatch(view))
         return next(filter(None, reasons), "")
 
     def _note_entries(self, view: DiscoveryView) -> None:
@@ -195,7 +195,7 @@ class Reconciler:
         elif record.mode != "no" and shard.wanted_mode == "no" and self._ctx.state.myself.is_master:
             shard.want_mode(record.mode)
 
-    def _misfit(self, view: DiscoveryView) -> str:
+    def _list_mismatch(self, view: DiscoveryView) -> str:
         """Return the way in which the list does not fit this cluster, or nothing."""
         state, entries = self._ctx.state, set(view.contacts)
         for entry, answer in view.answers.items():
@@ -230,7 +230,7 @@ class Reconciler:
         ):  # A running cluster may have unresponsive nodes. At least one must connect.
             peers = [node for node in peers if table.is_heard(ctx, node)] or peers
         lacking = [node for node in peers if node.inbound_link is None]
-        copies = self._lacking_copies() if record.stage is Stage.BOOTSTRAPPING else ""
+        copies = self._pending_full_syncs() if record.stage is Stage.BOOTSTRAPPING else ""
         if lacking:
             return f"waiting for {record.entries.get(lacking[0].node_id, lacking[0].node_id)} to connect"
         if not copies:
@@ -238,7 +238,7 @@ class Reconciler:
             ctx.log(LogLevel.NOTICE, "Cluster members: this node has its place in the cluster.")
         return copies
 
-    def _lacking_copies(self) -> str:
+    def _pending_full_syncs(self) -> str:
         ctx, shard, myself = self._ctx, self._own.shard, self._ctx.state.myself
         replicas = [node for node in (myself.master or myself).replicas if node.node_id not in self.record.gone]
         if self.record.mode != "no" or shard.is_active:
@@ -257,7 +257,7 @@ class Reconciler:
         is_complete = len(self._own.voters) > len((myself.master or myself).replicas)
         return self.record.stage is Stage.BOOTSTRAPPING and not is_complete and self._ctx.local_node.is_database_empty()
 
-    def must_begin_anew(self, view: DiscoveryView) -> bool:
+    def must_restart_bootstrap(self, view: DiscoveryView) -> bool:
         """Return whether a node was lost during the bootstrap, and all others can safely bootstrap again."""
         if not self.is_void or view.gaps():
             return False

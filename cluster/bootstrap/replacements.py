@@ -53,7 +53,7 @@ def is_durable(source: NodeInfo, shard_id: str) -> bool:
 def row_of_replacement(
     view: DiscoveryView, source: NodeInfo, me: NodeInfo, former: Row, replacements: Mapping[str, str]
 ) -> Row:
-    """Return the row with which this node replaces ``former``. Raises MustWait."""
+    """Return the node-table row with which this node replaces ``former``. Raises MustWait."""
     shard = _Shard(view, source, former, replacements)
     master = shard.master
     if _has_lost_most_members(shard):

@@ -15,10 +15,10 @@ from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.waiting import MustWait
 
 
-def row_of_newcomer(
+def row_of_new_node(
     view: DiscoveryView, source: NodeInfo, me: NodeInfo, replicas: int, replacements: Mapping[str, str]
 ) -> Row:
-    """Return the row with which this node enlarges the cluster. Raises MustWait."""
+    """Return the node-table row with which this node enlarges the cluster. Raises MustWait."""
     rows = [row for row in source.rows if row.node_id not in view.gone]
     _require_that_i_am_no_replacement(view, rows, me, replacements)
     if before := _entries_before_mine(view, rows, me, replacements):

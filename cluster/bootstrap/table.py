@@ -51,12 +51,12 @@ def describe(ctx: Context, record: Record) -> tuple[Row, ...]:
     )
 
 
-def enter(ctx: Context, place: Assignment, view: DiscoveryView) -> None:
+def enter(ctx: Context, assignment: Assignment, view: DiscoveryView) -> None:
     """Give this empty node the table of its cluster. One save stores all of it, so a crash leaves no part."""
     state, myself = ctx.state, ctx.state.myself
     addresses = {answer.node_info.node_id: answer.address for answer in view.answers.values()}
     is_one_machine = all(is_loopback(address[0]) for address in addresses.values())
-    for row in place.rows:
+    for row in assignment.rows:
         node = state.find(row.node_id)
         if node is None:
             node = Node(row.node_id, NodeFlags.MASTER, created_ms=ctx.now_ms)
@@ -70,7 +70,7 @@ def enter(ctx: Context, place: Assignment, view: DiscoveryView) -> None:
             state.assign_slots(row.slots, node)
         elif node is not myself:
             state.turn_into_replica(node)
-    for row in place.rows:
+    for row in assignment.rows:
         node, master = state.nodes[row.node_id], state.find(row.master_id)
         if row.is_master or master is None or master is node:
             continue
@@ -78,8 +78,10 @@ def enter(ctx: Context, place: Assignment, view: DiscoveryView) -> None:
             slot_config.set_my_master(ctx, master)
         else:
             state.set_replica_of(node, master)
-    state.current_epoch = max(state.max_epoch(), place.epoch)
-    if place.lost_master_id:
+    state.current_epoch = max(state.max_epoch(), assignment.epoch)
+    if assignment.lost_master_id:
         trigger = Trigger(Cause.EMPTY_MASTER)
-        promotions.keep(ctx, Promotion(ctx.now_ms, trigger, place.lost_master_id, (), None, Loss.INCOMPLETE_COPY, 0))
+        promotions.keep(
+            ctx, Promotion(ctx.now_ms, trigger, assignment.lost_master_id, (), None, Loss.INCOMPLETE_COPY, 0)
+        )
     ctx.todo(SAVE_UPDATE_FSYNC)

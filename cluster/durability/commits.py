@@ -77,7 +77,7 @@ class Commits:
         self._lease_until_ms = 0
         self._is_majority_near = False
         self._stored = 0
-        self._told_committed = 0
+        self._announced_commit = 0
         self._awaited = 0
         """The index for which clients of replicas wait."""
         self._has_news = False
@@ -117,7 +117,7 @@ class Commits:
         is_partitioned = is_of_master and self.partitioned_ms > self.answered_ms
         return DROP if is_partitioned or now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
 
-    def hurry(self, now_ms: int) -> None:
+    def request_commit(self, now_ms: int) -> None:
         """Request what the pending replies need: a log marker, a renewed lease, or the master's commit index."""
         if self._shard.leads:
             if self.needed_index() > self._shard.position[1] or now_ms - self.marked_ms > LEASE_MS // 2:
@@ -137,14 +137,14 @@ class Commits:
         """
         self._shard.position = (self._shard.term, 0)
         self.progress = {}
-        self.committed = self._stored = self._told_committed = self._awaited = 0
+        self.committed = self._stored = self._announced_commit = self._awaited = 0
         self.answered_ms = self._lease_until_ms = 0
         self.partitioned_ms = 0
         self._is_majority_near = False
 
     def are_replicas_informed(self) -> bool:
         """Return whether the replicas were told that all of the stream is committed."""
-        return self._told_committed == self.needed_index()
+        return self._announced_commit == self.needed_index()
 
     def has_majority_since(self, since_ms: int) -> bool:
         """Return whether a majority has acknowledged a log marker of this time or later."""
@@ -182,7 +182,7 @@ class Commits:
             self._greetings = []
         self._feed.feed_without_database(_MARKER % (len(text), text))
         self._marked_offset = self._stream.master_repl_offset
-        self._told_committed = self.committed
+        self._announced_commit = self.committed
         self.marked_ms = now_ms
         self.is_marker_due = False
 
@@ -233,7 +233,7 @@ class Commits:
             self._is_majority_near = now_ms + LEASE_MS - lease_until_ms <= BATCH_MS
             self._lease_until_ms = lease_until_ms
         self.answered_ms = sorted([vote.received_ms for vote in votes])[-quorum]
-        if self._awaited > self._shard.position[1] or self._told_committed < min(self._awaited, self.committed):
+        if self._awaited > self._shard.position[1] or self._announced_commit < min(self._awaited, self.committed):
             self.is_marker_due = True
 
     # -- a replica ------------------------------------------------------------------------------------
@@ -251,18 +251,18 @@ class Commits:
         shard = self._shard
         if shard.leads or self._stream.replid != self._stream.required_replid:
             return
-        words = text.split(b" ")
-        term, index, committed, marked_ms = [int(word) for word in words[:4]]
+        fields = text.split(b" ")
+        term, index, committed, marked_ms = [int(word) for word in fields[:4]]
         if term < 0 or not 0 <= committed <= index:
             raise ValueError("invalid numbers")
-        if len(words) > 4:
-            shard_config = parse_shard_config(words[4].decode())
+        if len(fields) > 4:
+            shard_config = parse_shard_config(fields[4].decode())
             if shard_config.shard_id != shard.shard_config.shard_id:
                 self._stream.required_replid = ""  # The next markers are another shard's. The master's LEAD settles it.
                 return
             shard.ctx.now_ms = now_ms
             shard.adopt(shard_config)
-            if self._greeting() in words[5:]:
+            if self._greeting() in fields[5:]:
                 shard.confirm_data()
         if term == shard.term:
             shard.heard_ms = now_ms

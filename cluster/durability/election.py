@@ -32,7 +32,7 @@ from cluster.gossip.failure_detection import health, unresponsive_hosts
 from cluster.gossip.nodes import Node
 from cluster.gossip.ownership import slot_config
 
-BALLOT_MS: Final = 400
+ELECTION_TIMEOUT_MS: Final = 400
 """The minimum election timeout. It grows with each attempt, for slow networks and disks."""
 REPEAT_MS: Final = 90
 """PreVotes and vote requests are repeated with each tick."""
@@ -69,7 +69,7 @@ class Election:
         self._asked: tuple[Kind, int] | None = None
         """The kind and the term of the answers that this node collects."""
         self._asked_ms = 0
-        self._ballot_until_ms = 0
+        self._election_deadline_ms = 0
         """The time until which this node waits for the outcome of a vote."""
         self._attempts = 0
         self._complain_ms = 0
@@ -87,7 +87,7 @@ class Election:
         if self._shard.leads:
             return False
         unresponsive_ms, crash_ms = ctx.age_ms(self._shard.heard_ms), ctx.settings.cluster_crash_timeout
-        if master is not None and master.has_lost_disk and unresponsive_ms >= BALLOT_MS:
+        if master is not None and master.has_lost_disk and unresponsive_ms >= ELECTION_TIMEOUT_MS:
             return True
         if master is not None and master.refused_since_ms and 0 < crash_ms <= ctx.age_ms(master.refused_since_ms):
             return unresponsive_ms >= crash_ms
@@ -110,7 +110,7 @@ class Election:
             return
         is_manual = ctx.state.manual.can_start
         if shard.leads or shard.fence_reason or not (is_manual or self.misses_master()):
-            self._asked, self._attempts, self._complain_ms, self._ballot_until_ms = None, 0, 0, 0
+            self._asked, self._attempts, self._complain_ms, self._election_deadline_ms = None, 0, 0, 0
             self._content_ms = ctx.now_ms
         elif shard.shard_config.members == (shard.my_id,) and self._is_eligible():
             shard.enter_term(shard.term + 1)
@@ -118,10 +118,10 @@ class Election:
         elif ctx.age_ms(self._asked_ms) >= REPEAT_MS:
             self._asked_ms = ctx.now_ms
             self._complain()
-            if ctx.now_ms >= self._ballot_until_ms:
+            if ctx.now_ms >= self._election_deadline_ms:
                 self._collect(Kind.PRE_VOTE_RESPONSE)
                 # An ineligible node sends PreVotes too, to learn of a master or of a later shard configuration.
-                shard.tell(shard.peers(), Kind.PRE_VOTE, is_manual=is_manual)
+                shard.notify(shard.peers(), Kind.PRE_VOTE, is_manual=is_manual)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
 
@@ -136,7 +136,7 @@ class Election:
         in the same term.
         """
         self._shard.save()  # If that fails, the request is not sent.
-        self._shard.tell(self._shard.peers(), Kind.REQUEST, has_consent=self._has_consent())
+        self._shard.notify(self._shard.peers(), Kind.REQUEST, has_consent=self._has_consent())
 
     def _has_consent(self) -> bool:
         """Return whether the last master supports this node.
@@ -158,7 +158,7 @@ class Election:
         if self._asked != (message.kind, message.term) or message.term != shard.term or shard.leads:
             return
         is_first = sender.node_id not in self._answers
-        self._answers[sender.node_id] = message.memory
+        self._answers[sender.node_id] = message.integrity
         if not self._is_eligible():
             return
         if not self._has_enough_answers():
@@ -229,15 +229,15 @@ class Election:
         left in the shard.
         """
         shard = self._shard
-        answers = self._answers | {shard.my_id: shard.memory}
+        answers = self._answers | {shard.my_id: shard.integrity}
         return shard.is_enough([answers[node_id] for node_id in shard.shard_config.members if node_id in answers])
 
     def _await_outcome(self) -> None:
         """Start Raft's randomised election timeout, which keeps split votes from repeating."""
         ctx = self._ctx
         self._attempts += 1
-        wait_ms = min(BALLOT_MS * self._attempts, max(BALLOT_MS, ctx.node_timeout_ms))
-        self._ballot_until_ms = ctx.now_ms + wait_ms + ctx.rng.randrange(wait_ms)
+        wait_ms = min(ELECTION_TIMEOUT_MS * self._attempts, max(ELECTION_TIMEOUT_MS, ctx.node_timeout_ms))
+        self._election_deadline_ms = ctx.now_ms + wait_ms + ctx.rng.randrange(wait_ms)
 
     def _win(self, voter_ids: list[str]) -> None:
         shard, ctx, state = self._shard, self._ctx, self._ctx.state
@@ -290,7 +290,7 @@ class Election:
     def _take_over(self) -> None:
         """Create a new shard with this node as its only member. The others decide whether to join (lineage.py)."""
         shard = self._shard
-        shard_config, loss = lineage.found(shard, self.takeover.slots.settle()), self._describe_loss()
+        shard_config, loss = lineage.new_child(shard, self.takeover.slots.settle()), self._describe_loss()
         shard.log(
             f"taking over without a majority (user request). I begin the new shard {shard_config.shard_id}. {loss}"
         )
@@ -306,7 +306,7 @@ class Election:
         if has_foreign_data:
             drop_foreign_keys(self._ctx)
 
-    def on_declined_call(self, master: Node) -> None:
+    def on_declined_lead(self, master: Node) -> None:
         """Record that this node's master leads a shard with another id, into which this node does not follow."""
         self._declined = (master, self._ctx.now_ms)
 
@@ -349,13 +349,13 @@ class Election:
             shard.send([sender], ShardMessage(Kind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
         if message.is_manual:
             if not shard.leads:  # A master answers with LEAD.
-                shard.tell([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
+                shard.notify([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
             is_open = not shard.leads or commits.committed >= commits.needed_index()
         else:
-            is_open = self.misses_master() and self._ctx.now_ms >= self._ballot_until_ms
+            is_open = self.misses_master() and self._ctx.now_ms >= self._election_deadline_ms
             is_open = is_open and not self._goes_first(sender, message)
         if is_open and self._is_up_to_date(message):
-            shard.tell([sender], Kind.PRE_VOTE_RESPONSE)
+            shard.notify([sender], Kind.PRE_VOTE_RESPONSE)
 
     def on_members(self, message: ShardMessage) -> None:
         """Adopt an earlier position since which the membership is known to be unchanged."""
@@ -390,7 +390,7 @@ class Election:
         if shard.voted_for not in ("", sender.node_id) or not self._is_up_to_date(message):
             return
         if self._ctx.now_ms < shard.promised_until_ms and not message.has_consent:
-            if self._ctx.now_ms >= self._ballot_until_ms:
+            if self._ctx.now_ms >= self._election_deadline_ms:
                 self._asked = None
                 self._await_outcome()  # The candidate asks again. An election in a later term would displace it.
             return
@@ -400,7 +400,7 @@ class Election:
             self._asked = None
             self._await_outcome()
         shard.save()  # If that fails, the vote is not sent.
-        shard.tell([sender], Kind.VOTE)
+        shard.notify([sender], Kind.VOTE)
 
     def _is_up_to_date(self, message: ShardMessage) -> bool:
         """Return whether the candidate is in this term, and neither its log nor its configuration is behind.

@@ -3,7 +3,7 @@
 The adapter checks :meth:`Durability.refusal` before a command uses data. While ``is_wanted``, it ends each event-loop
 iteration with the following steps, whose order ensures that state is stored before it is acknowledged:
 
-1. ``commits.hurry`` if there are replies that need a ticket, then :meth:`Durability.before_saving`.
+1. ``commits.request_commit`` if there are replies that need a ticket, then :meth:`Durability.before_saving`.
 2. ``before_sleep`` of the cluster engine, which saves nodes.conf and returns this engine's effects too.
 3. Append the saved position (files.py) to the append-only file if it has changed, and write the file.
 4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
@@ -192,7 +192,7 @@ class Durability:
         """Count acknowledgements, and append a shard configuration or a log marker to the stream if one is due."""
         shard, stream = self.shard, self._replication.state
         self._ctx.now_ms = now_ms
-        self._follow_orders()
+        self._apply_admin_changes()
         self.is_batching = False
         if shard.leads and stream.master_host is None:
             self.commits.count(now_ms)
@@ -232,7 +232,7 @@ class Durability:
         elif ack := self.identities.with_proof(self.commits.take_ack(now_ms, is_stored=is_stored), now_ms):
             self._replication.effects.append(SendToMaster(ack))
 
-    def _follow_orders(self) -> None:
+    def _apply_admin_changes(self) -> None:
         """Apply what an operator has changed: the node's shard, ``durable-writes``, or the append-only file."""
         shard, state = self.shard, self._ctx.state
         if shard.is_active and not state.durable_members:
@@ -270,11 +270,11 @@ class Durability:
     def _tick(self) -> None:
         stream_retention.review(self.shard)
         if self.shard.has_ended:
-            self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules.is_durable], Kind.NEWS)
+            self.shard.notify([node for node in self._ctx.state.myself.replicas if node.rules.is_durable], Kind.NEWS)
         self._warn_of_ignored_mode()
         if not self.is_wanted and not self.mode_changes.are_waiting:
             return
-        self._follow_orders()
+        self._apply_admin_changes()
         self._foreign_id = self.foreign_node_id()
         if self.shard.is_active:
             self._election.advance()
@@ -297,12 +297,12 @@ class Durability:
         self._shard_configs.is_review_due = True
         step_down.stop_if_partitioned(self.shard, commits)
         if step_down.review(self.shard, commits) or self.shard.yields_to_successors:
-            self._lead(self.shard.audience())
+            self._lead(self.shard.followers())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:
             self._reminded_ms = ctx.now_ms
             self.members.warn()
             recent = {name for name, ack in commits.progress.items() if ctx.age_ms(ack.received_ms) < 2 * heartbeat_ms}
-            self._lead([node for node in self.shard.audience() if node.node_id not in recent])
+            self._lead([node for node in self.shard.followers() if node.node_id not in recent])
         is_awaited = ctx.state.manual.end_ms or not commits.are_replicas_informed()
         if (is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms) and not self.shard.is_stepping_down:
             commits.is_marker_due = True
@@ -336,9 +336,9 @@ class Durability:
 
     def _lead(self, nodes: list[Node]) -> None:
         """Announce this master's replication id. After stepping down, add a PreVote, which triggers an election."""
-        self.shard.tell(nodes, Kind.LEAD)
+        self.shard.notify(nodes, Kind.LEAD)
         if self.shard.is_stepping_down:
-            self.shard.tell(nodes, Kind.PRE_VOTE)
+            self.shard.notify(nodes, Kind.PRE_VOTE)
 
     def _on_todo(self, _todo: Todo) -> None:
         if self._ctx.state.durable_members and self._ctx.state.manual.can_start:
@@ -357,7 +357,7 @@ class Durability:
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and is_gossip and slots.is_rival(self.shard, sender, header):
-            self.shard.tell([sender], Kind.PRE_VOTE)  # Its answer shows whether a takeover relates the two shards.
+            self.shard.notify([sender], Kind.PRE_VOTE)  # Its answer shows whether a takeover relates the two shards.
 
     def _must_yield(self, sender: Node, header: Header) -> bool:
         """Return whether this node is an initiator that has never served, and another shard has a later claim to its
@@ -397,8 +397,8 @@ class Durability:
             shard_message = decode_shard_message(body.payload)
         except ValueError:
             return
-        self._follow_orders()
-        is_done = self.shard.is_halted or self.lineage.takes(link, sender, message.header, shard_message)
+        self._apply_admin_changes()
+        is_done = self.shard.is_halted or self.lineage.intercept(link, sender, message.header, shard_message)
         if not is_done and sender is not None and self._is_for_my_shard(sender, shard_message):
             self._on_shard_message(sender, shard_message, message.header)
             if shard_message.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
@@ -418,7 +418,7 @@ class Durability:
             or shard_message.shard_config.position <= shard.shard_config.position
         ):
             if shard_message.kind is not Kind.NEWS:
-                shard.tell([sender], Kind.NEWS)
+                shard.notify([sender], Kind.NEWS)
         elif shard_message.kind is Kind.LEAD:
             is_called = sender is self._ctx.state.myself.master or (
                 has_ended and shard.my_id in shard_message.shard_config.members
@@ -427,7 +427,7 @@ class Durability:
                 shard.join(shard_message.shard_config)
                 return True
             if is_called:
-                self._election.on_declined_call(sender)
+                self._election.on_declined_lead(sender)
             shard.send([sender], ShardMessage(Kind.LEFT, shard_message.term, shard_message.shard_config))
         return False
 
@@ -459,6 +459,6 @@ class Durability:
             if shard_message.kind is Kind.PRE_VOTE and shard.position[1]:
                 self._lead([sender])
             elif shard_message.kind is Kind.LEAD and shard.position[1]:
-                shard.tell([sender], Kind.NEWS)
+                shard.notify([sender], Kind.NEWS)
         elif shard_message.term < shard.term or shard_message.shard_config.position < shard.shard_config.position:
-            shard.tell([sender], Kind.NEWS)
+            shard.notify([sender], Kind.NEWS)

@@ -22,8 +22,8 @@ from cluster.durability.shard import Shard
 from cluster.replication.resume_points import ResumePoint
 
 _NUMBER: Final = r"(\d{1,18})"
-_PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
-_SAVED_POSITION: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_PLACE}:{_PLACE}:{_NUMBER})?", re.ASCII)
+_POINT: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
+_SAVED_POSITION: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_POINT}:{_POINT}:{_NUMBER})?", re.ASCII)
 _WITH_CLUSTER: Final = "all:"
 """The prefix of ``Shard.shutdown_record`` after a cluster-wide shutdown."""
 
@@ -37,7 +37,7 @@ class Files:
         self._replication = shard.replication
         self._stream = shard.replication.state
         self._saved_position = ""
-        self._bookmarked: tuple[object, ...] = ()
+        self._cache_key: tuple[object, ...] = ()
         self.spare_saved_position = ""
         """The position of a file whose load has failed a command. A start with other settings may load it whole."""
 
@@ -48,16 +48,16 @@ class Files:
         shard, stream = self._shard, self._stream
         if not shard.has_data:
             return ""
-        local_node = (
+        cache_key = (
             shard.shard_config.shard_id,
             shard.position,
-            shard.memory,
+            shard.integrity,
             shard.storage,
             stream.replid,
             stream.last_write,
         )
-        if local_node != self._bookmarked:
-            self._saved_position, self._bookmarked = self._format(shard.storage), local_node
+        if cache_key != self._cache_key:
+            self._saved_position, self._cache_key = self._format(shard.storage), cache_key
         return self._saved_position
 
     def base_saved_position(self) -> str:
@@ -77,7 +77,7 @@ class Files:
         if not shard.has_data:
             return ""
         term, index = shard.position
-        head = f"{shard.shard_config.shard_id}:{term}:{index}:{int(min(shard.memory, storage))}"
+        head = f"{shard.shard_config.shard_id}:{term}:{index}:{int(min(shard.integrity, storage))}"
         info = self._replication.full_sync.save_info()
         if info is None:
             return head
@@ -125,18 +125,18 @@ class Files:
         shard.save()
         if (found := self._parse(saved_position.partition(" ")[0])) is None:
             return
-        position, memory, resume_points = found
+        position, integrity, resume_points = found
         if (last := self._parse(last_saved_position)) is not None and position < last[0]:
             shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
             storage = LogIntegrity.LOST
         elif last is not None and last[1] is LogIntegrity.INTACT:
-            memory = storage = LogIntegrity.INTACT
+            integrity = storage = LogIntegrity.INTACT
         if has_gap:
             self.spare_saved_position = (
-                f"{shard.shard_config.shard_id}:{position[0]}:{position[1]}:{int(min(memory, storage))}"
+                f"{shard.shard_config.shard_id}:{position[0]}:{position[1]}:{int(min(integrity, storage))}"
             )
             return
-        shard.memory = min(memory, storage)
+        shard.integrity = min(integrity, storage)
         self._take_position(position)
         if resume_points is not None and is_exact:
             self._replication.role.resume(*resume_points, now_ms, as_replica=shard.ctx.state.myself.is_replica)
@@ -157,7 +157,7 @@ class Files:
             shard_config = parse_shard_config(shard_config_text)
         except ValueError:
             return
-        position, _memory, resume_points = found
+        position, _integrity, resume_points = found
         if resume_points is not None and resume_points[1][:2] == (stream.replid, stream.master_repl_offset):
             stream.resume_points.restore(resume_points[0], stream.master_repl_offset, None)
         if position < shard.position or shard_config.shard_id != shard.shard_config.shard_id:

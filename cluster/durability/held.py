@@ -33,7 +33,7 @@ class HeldQueue(Generic[Item]):
         """Let items wait until a majority has all that is in the stream now."""
         self._batches.append((self._commits.ticket(now_ms), items))
 
-    def line_up(self, item: Item) -> None:
+    def enqueue(self, item: Item) -> None:
         """Let an item wait only for the items before it."""
         self._batches.append((None, [item]))
 
@@ -105,5 +105,5 @@ class HeldMessages:
             if needs_majority:
                 self._queue.hold([message], now_ms)
             else:
-                self._queue.line_up(message)
+                self._queue.enqueue(message)
         self.new.clear()

@@ -64,7 +64,7 @@ AHEAD: Final = (
 )
 
 
-def found(shard: Shard, held: Slots) -> ShardConfig:
+def new_child(shard: Shard, held: Slots) -> ShardConfig:
     """Return the first configuration of the shard that this node creates. An unused child is not listed as a parent."""
     old = shard.shard_config
     parents = old.parents if is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
@@ -153,9 +153,9 @@ class Lineage:
         shard = self._shard
         if shard.fence_reason and shard.ctx.age_ms(self._polled_ms) >= POLL_MS:
             self._polled_ms = shard.ctx.now_ms
-            shard.tell(shard.peers(), Kind.PRE_VOTE)
+            shard.notify(shard.peers(), Kind.PRE_VOTE)
 
-    def takes(self, link: Link, sender: Node | None, header: Header, message: ShardMessage) -> bool:
+    def intercept(self, link: Link, sender: Node | None, header: Header, message: ShardMessage) -> bool:
         """Process a message, also of an unknown node. Return False if the rules inside of a shard go on with it."""
         shard, mine, theirs = self._shard, self._shard.shard_config, message.shard_config
         common_id = _common_id(mine, theirs)
@@ -176,7 +176,7 @@ class Lineage:
             return True
         if shard.fence_reason and common_id:
             self._takeover.on_shard_message(sender, message)
-            if self._is_called_back(message):
+            if self._lifts_fence(message):
                 shard.log("my shard has a master, and I take part again.")
                 shard.fence_reason = None
                 shard.save()
@@ -190,9 +190,9 @@ class Lineage:
             # A later shard configuration may have added this node again.
             return theirs.position >= self._shard.shard_config.position
         # The shard has begun anew under another id, so positions prove nothing. A master with a majority counts more.
-        return self._is_adrift()
+        return self._is_leaderless()
 
-    def _is_called_back(self, message: ShardMessage) -> bool:
+    def _lifts_fence(self, message: ShardMessage) -> bool:
         """Return whether a message of its own shard lets this fenced node go on."""
         if message.kind is Kind.LEAD:
             return message.term >= self._shard.term
@@ -223,7 +223,7 @@ class Lineage:
                 shard.reply(link, ShardMessage(Kind.NEWS, shard.term, mine))
             case Reply.CALL:
                 assert sender is not None
-                shard.tell([sender], Kind.LEAD)
+                shard.notify([sender], Kind.LEAD)
             case Reply.PROVE_MAJORITY:
                 assert sender is not None
                 self._prove_majority(sender, asking_id)
@@ -236,7 +236,7 @@ class Lineage:
         if self._child[0] != child_id:
             self._child = (child_id, ctx.now_ms)
         if self._commits.has_majority_since(max(self._child[1], ctx.now_ms - ctx.node_timeout_ms)):
-            shard.tell([sender], Kind.LIVES)
+            shard.notify([sender], Kind.LIVES)
 
     def _answer_initiator(self, link: Link, message: ShardMessage, common_id: str) -> None:
         """Tell the initiator of a takeover what data this node has, if it is fenced, or that it is not a member."""
@@ -257,7 +257,7 @@ class Lineage:
         theirs = message.shard_config
         match meaning_of(message.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
             case Meaning.PARENT_CLAIMS:
-                self._shard.tell([sender], Kind.PRE_VOTE)
+                self._shard.notify([sender], Kind.PRE_VOTE)
             case Meaning.PARENT_LIVES:
                 self._give_way_to_parent(sender, message, claimed)
             case Meaning.CALL:
@@ -290,12 +290,12 @@ class Lineage:
         """Return what this node must do about the master of a child or a sibling."""
         shard, mine, least = self._shard, self._shard.shard_config, _least_position(self._shard)
         if common_id == mine.shard_id:
-            has_own_master = not self._is_adrift() and sender is not shard.ctx.state.myself.master
+            has_own_master = not self._is_leaderless() and sender is not shard.ctx.state.myself.master
             return resolution_in_parent(max(shard.position, least), theirs, has_own_master=has_own_master)
         is_founder = shard.has_data and mine.members[0] == shard.my_id
         my_rank, has_keys = _rank(mine, common_id), least != NOWHERE
         return resolution_in_sibling(
-            my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_adrift=self._is_adrift()
+            my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_leaderless=self._is_leaderless()
         )
 
     def _join(self, master: Node, message: ShardMessage, claimed: int) -> bool:
@@ -325,7 +325,7 @@ class Lineage:
             shard.voted_for = shard.my_id  # This node may have voted in that term.
         shard.save()
 
-    def _is_adrift(self) -> bool:
+    def _is_leaderless(self) -> bool:
         """Return whether this node knows no master of its shard that has a majority."""
         shard = self._shard
         return shard.is_stepping_down if shard.leads else shard.fence_reason is not None or self._misses_master()

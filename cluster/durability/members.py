@@ -116,7 +116,7 @@ class Members:
             )
         self._reported = lost
 
-    # -- orders of an operator ------------------------------------------------------------------------
+    # -- operator commands ----------------------------------------------------------------------------
 
     def objection(self, node: Node) -> str:
         """Return the error for a command that takes ``node`` out of the shard, or nothing if the command may run."""

@@ -82,10 +82,10 @@ class ModeChanges:
         """Ask all nodes for a sign of life. Return None while the command must wait, then its refusal or nothing."""
         self._asked_ms = {asker: ms for asker, ms in self._asked_ms.items() if now_ms - ms <= 2 * ANSWER_MS_MAX}
         asked_ms = self._asked_ms.setdefault(client_id, now_ms)
-        obstacle = self._obstacle(asked_ms)
-        if not obstacle or now_ms - asked_ms >= ANSWER_MS_MAX:
+        refusal = self._refusal(asked_ms)
+        if not refusal or now_ms - asked_ms >= ANSWER_MS_MAX:
             del self._asked_ms[client_id]
-            return obstacle
+            return refusal
         if self._shard.is_active:
             self._commits.is_marker_due = True
         else:
@@ -99,9 +99,9 @@ class ModeChanges:
 
     def is_one_decided(self, now_ms: int) -> bool:
         """Return whether :meth:`ask` has an answer for a command that waits."""
-        return any(now_ms - ms >= ANSWER_MS_MAX or not self._obstacle(ms) for ms in self._asked_ms.values())
+        return any(now_ms - ms >= ANSWER_MS_MAX or not self._refusal(ms) for ms in self._asked_ms.values())
 
-    def _obstacle(self, asked_ms: int) -> str:
+    def _refusal(self, asked_ms: int) -> str:
         shard, progress = self._shard, self._commits.progress
         if not (shard.leads if shard.is_active else shard.ctx.state.health is ClusterHealth.OK):
             return NOT_SERVING
@@ -111,7 +111,7 @@ class ModeChanges:
                 return ""
             is_elsewhere = Condition.IS_DURABLE in node.condition and not node.is_suspected
             return (IN_OTHER_SHARD if is_elsewhere else NOT_IN_SYNC).format(node.node_id)
-        for node in shard.audience():
+        for node in shard.followers():
             if node.node_id not in progress or progress[node.node_id].marked_ms < asked_ms:
                 return NOT_IN_SYNC.format(node.node_id)
         return NOT_SERVING if shard.shard_config.mode == "no" else ""

@@ -109,7 +109,7 @@ class ShardMessage(NamedTuple):
     term: int
     shard_config: ShardConfig
     position: Position = NOWHERE
-    memory: LogIntegrity = LogIntegrity.LOST
+    integrity: LogIntegrity = LogIntegrity.LOST
     flag: bool = False
     """One bit, whose meaning depends on the kind. Read it through the properties below."""
     replid: str = ""
@@ -162,16 +162,22 @@ def parse_shard_config(text: str) -> ShardConfig:
 
 def encode_shard_message(message: ShardMessage) -> bytes:
     """Return the payload of a bus message."""
-    numbers = (message.kind, message.term, *message.position, message.memory, message.flag)
+    numbers = (message.kind, message.term, *message.position, message.integrity, message.flag)
     return b"%d %d %d %d %d %d " % numbers + f"{message.replid} {format_shard_config(message.shard_config)}".encode()
 
 
 def decode_shard_message(payload: bytes) -> ShardMessage:
     """Read the result of :func:`encode_shard_message`."""
     *numbers, replid, shard_config = payload.decode("ascii").split(" ", 7)
-    kind, term, data_term, index, memory, flag = map(parse_number, numbers)
+    kind, term, data_term, index, integrity, flag = map(parse_number, numbers)
     return ShardMessage(
-        Kind(kind), term, parse_shard_config(shard_config), (data_term, index), LogIntegrity(memory), bool(flag), replid
+        Kind(kind),
+        term,
+        parse_shard_config(shard_config),
+        (data_term, index),
+        LogIntegrity(integrity),
+        bool(flag),
+        replid,
     )
 
 

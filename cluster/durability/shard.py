@@ -72,7 +72,7 @@ class Shard:
         self.returned_ms = 0
         """The time of a start after a cluster-wide shutdown, until the shard has a master again; otherwise 0."""
         self.position: Position = NOWHERE
-        self.memory = LogIntegrity.LOST
+        self.integrity = LogIntegrity.LOST
         self.data_set = _NO_DATA_SET
         """The number of the data set that ``position`` describes (ReplicationState.data_set_number)."""
         self.is_confirmed_by_master = False
@@ -130,23 +130,23 @@ class Shard:
         transfer = self.replication.state.transfer
         return transfer is not None and transfer.is_received
 
-    def is_enough(self, memories: list[LogIntegrity]) -> bool:
+    def is_enough(self, integrities: list[LogIntegrity]) -> bool:
         """Return whether votes with these levels of log integrity elect this node (see election.py)."""
         shard_config = self.shard_config
-        least = LogIntegrity.WRITTEN if len(memories) == len(shard_config.members) else LogIntegrity.INTACT
-        witnesses = sum(memory >= least for memory in memories)
+        least = LogIntegrity.WRITTEN if len(integrities) == len(shard_config.members) else LogIntegrity.INTACT
+        witnesses = sum(integrity >= least for integrity in integrities)
         # Writes from before a change of members can be on fewer of the present members than a majority.
         needed = (
             len(shard_config.members) - shard_config.quorum + 1
             if self.position >= self.members_since
             else shard_config.quorum
         )
-        return len(memories) >= shard_config.quorum and witnesses >= needed
+        return len(integrities) >= shard_config.quorum and witnesses >= needed
 
     def confirm_data(self) -> None:
         """Record that the present data set has all that this node has ever acknowledged, or that a majority needs."""
         self.data_set = self.replication.state.data_set_number
-        self.memory = LogIntegrity.INTACT
+        self.integrity = LogIntegrity.INTACT
         if not self.is_confirmed_by_master and not self.leads:
             self.ctx.todo(Todo.ANNOUNCE)  # With this node's offset, other shards list it in CLUSTER SLOTS.
         self.is_confirmed_by_master = True
@@ -208,10 +208,10 @@ class Shard:
     def end(self) -> None:
         """Leave a shard that has ended, and tell its other nodes. The record keeps the end."""
         self.leave()
-        self.tell(self.audience(), Kind.NEWS)
+        self.notify(self.followers(), Kind.NEWS)
 
     def _forget_data(self) -> None:
-        self.position, self.memory, self.data_set = NOWHERE, LogIntegrity.LOST, _NO_DATA_SET
+        self.position, self.integrity, self.data_set = NOWHERE, LogIntegrity.LOST, _NO_DATA_SET
         self.leads = self.is_confirmed_by_master = self.is_new = False
         self.fence_reason = None
 
@@ -254,11 +254,11 @@ class Shard:
         nodes = [self.ctx.state.find(node_id) for node_id in self.shard_config.members]
         return [node for node in nodes if node is not None and not node.is_myself]
 
-    def audience(self) -> list[Node]:
+    def followers(self) -> list[Node]:
         """Return the nodes that must know this master: the members, and its other replicas."""
         return list(dict.fromkeys([*self.peers(), *self.ctx.state.myself.replicas]))
 
-    def tell(
+    def notify(
         self,
         nodes: Iterable[Node],
         kind: Kind,
@@ -270,7 +270,7 @@ class Shard:
         """Send a message with this node's state. Each keyword belongs to one kind; see ShardMessage."""
         is_restarted = kind is Kind.LEAD and self.replication.feed.begins_with_own_history()
         flag, replid = is_manual or has_consent or has_data or is_restarted, self.replication.state.replid
-        self.send(nodes, ShardMessage(kind, self.term, self.shard_config, self.position, self.memory, flag, replid))
+        self.send(nodes, ShardMessage(kind, self.term, self.shard_config, self.position, self.integrity, flag, replid))
 
     def send(self, nodes: Iterable[Node], message: ShardMessage) -> None:
         """Send a message to those of ``nodes`` to which a connection exists.

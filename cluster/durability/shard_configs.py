@@ -68,7 +68,7 @@ class ShardConfigs:
             self._commits.append_marker(now_ms)
         if is_first or self._announced_replid != shard.replication.state.replid:
             self._announced_replid = shard.replication.state.replid
-            shard.tell(shard.audience(), Kind.LEAD)
+            shard.notify(shard.followers(), Kind.LEAD)
 
     def _keep_stream(self) -> None:
         """Start the stream if there is none, so that its id is known before a replica asks for it."""

@@ -32,7 +32,7 @@ RECONNECT_MS: Final = 300
 
 class _Answer(NamedTuple):
     position: Position
-    memory: LogIntegrity
+    integrity: LogIntegrity
     has_data: bool
     leads: bool
 
@@ -44,7 +44,7 @@ class Takeover:
         self._shard = shard
         self._later_owners = later_owners
         self.slots = TakeoverSlots(shard)
-        self._order: ManualFailoverState | None = None
+        self._command: ManualFailoverState | None = None
         self._until_ms = 0
         self._decided_ms = 0
         self._asked_ms = 0
@@ -74,16 +74,16 @@ class Takeover:
         elif known := self._answers.get(sender.node_id):
             has_data = known.has_data
         else:
-            has_data = message.memory is not LogIntegrity.LOST
+            has_data = message.integrity is not LogIntegrity.LOST
         leads = message.kind is Kind.LEAD and message.term >= self._shard.term
-        self._answers[sender.node_id] = _Answer(message.position, message.memory, has_data, leads)
+        self._answers[sender.node_id] = _Answer(message.position, message.integrity, has_data, leads)
 
     def decide(self) -> bool:
         """Return True if this node must take over alone now. Otherwise wait, cancel, or start a manual failover."""
         shard, ctx = self._shard, self._shard.ctx
         inquiry_ms = min(INQUIRY_MS, ctx.settings.cluster_manual_failover_timeout // 2)
         self._ask(inquiry_ms)
-        mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
+        mine = _Answer(shard.position, shard.integrity, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.shard_config.members if node_id in known}
         unresponsive = [
@@ -93,23 +93,23 @@ class Takeover:
         is_second_half = self._until_ms - ctx.now_ms <= inquiry_ms // 2
         busy = [node_id for node_id in unresponsive if is_second_half and self._accepts(node_id)]
         least = mine.position if mine.has_data else (-1, 0)  # Any data is more than none, whatever the positions.
-        richer = [node_id for node_id, answer in answers.items() if answer.has_data and answer.position > least]
+        ahead = [node_id for node_id, answer in answers.items() if answer.has_data and answer.position > least]
         # A member with a later position gives no vote, even if it has dropped its data.
-        voters = [answer.memory for answer in answers.values() if answer.position <= mine.position]
+        voters = [answer.integrity for answer in answers.values() if answer.position <= mine.position]
         inquiry = Inquiry(
             has_master=len(answers) >= shard.shard_config.quorum and any(answer.leads for answer in answers.values()),
             can_be_elected=mine.has_data and shard.is_enough(voters) and not self._later_owners.objection(),
             is_stopped=shard.fence_reason is not None,
             is_loading=shard.is_loading,
             awaits_member=bool(unresponsive) and ctx.now_ms < self._until_ms,
-            has_richer_member=bool(richer),
+            has_member_ahead=bool(ahead),
             has_busy_member=bool(busy),
         )
         match verdict_of(inquiry):
             case Verdict.ASK_MASTER:
                 self._ask_master()
-            case Verdict.RICHER_MEMBER:
-                self.refuse(f"member {richer[0]} has more data than this node")
+            case Verdict.MEMBER_AHEAD:
+                self.refuse(f"member {ahead[0]} has more data than this node")
             case Verdict.BUSY_MEMBER:
                 self.refuse(f"member {busy[0]} accepts connections, but does not answer. Wait for it, or stop it")
             case Verdict.ALONE:
@@ -119,8 +119,8 @@ class Takeover:
     def _ask(self, inquiry_ms: int) -> None:
         """Begin the inquiry for a new command, or go on with it."""
         shard, ctx = self._shard, self._shard.ctx
-        if self._order is not ctx.state.manual:
-            self._order, self._answers = ctx.state.manual, {}
+        if self._command is not ctx.state.manual:
+            self._command, self._answers = ctx.state.manual, {}
             self._accepted_ms, self._outsiders = {}, set()
             self._until_ms = ctx.now_ms + inquiry_ms
             self.slots.begin()
@@ -129,7 +129,7 @@ class Takeover:
         self._decided_ms = ctx.now_ms
         if ctx.age_ms(self._asked_ms) >= ASK_MS:
             self._asked_ms = ctx.now_ms
-            shard.tell(self._asked_nodes(), Kind.PRE_VOTE, is_manual=True)
+            shard.notify(self._asked_nodes(), Kind.PRE_VOTE, is_manual=True)
         self.slots.ask()
 
     def _asked_nodes(self) -> list[Node]:

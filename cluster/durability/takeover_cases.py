@@ -21,7 +21,7 @@ class Verdict(enum.Enum):
     """A master and a majority answer. An ordinary failover loses nothing."""
     WAIT = enum.auto()
     """A member may still answer, or the end of this node's load changes its position."""
-    RICHER_MEMBER = enum.auto()
+    MEMBER_AHEAD = enum.auto()
     """A member with more data answers. A new shard would lack writes that can still be saved."""
     ELECTION = enum.auto()
     """The members that answer can elect this node, so the shard continues without losing a write."""
@@ -41,7 +41,7 @@ class Inquiry(NamedTuple):
     """True if this node is fenced. It gets no votes and no stream in its shard."""
     is_loading: bool = False
     awaits_member: bool = False
-    has_richer_member: bool = False
+    has_member_ahead: bool = False
     has_busy_member: bool = False
 
 
@@ -50,7 +50,7 @@ def verdict_of(inquiry: Inquiry) -> Verdict:
     cases = (
         (Verdict.ASK_MASTER, inquiry.has_master and not inquiry.is_stopped),
         (Verdict.WAIT, inquiry.is_loading or inquiry.awaits_member),
-        (Verdict.RICHER_MEMBER, inquiry.has_richer_member),
+        (Verdict.MEMBER_AHEAD, inquiry.has_member_ahead),
         (Verdict.ELECTION, inquiry.can_be_elected and not inquiry.is_stopped),
         (Verdict.BUSY_MEMBER, inquiry.has_busy_member),
     )
@@ -177,10 +177,12 @@ def resolution_in_parent(position: Position, child: Rank, *, has_own_master: boo
     return Resolution.SUPERSEDED if child.has_served else Resolution.AHEAD
 
 
-def resolution_in_sibling(mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: bool, is_adrift: bool) -> Resolution:
-    """Return the resolution for a node of a sibling. ``is_adrift``: it knows no master with a majority."""
+def resolution_in_sibling(
+    mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: bool, is_leaderless: bool
+) -> Resolution:
+    """Return the resolution for a node of a sibling. ``is_leaderless``: it knows no master with a majority."""
     # A node that has only joined an unused shard cannot lead it. Without its initiator, it would wait for ever.
-    if mine > theirs and (mine.has_served or is_founder or not is_adrift):
+    if mine > theirs and (mine.has_served or is_founder or not is_leaderless):
         return Resolution.STAY
     # A node that has joined has no position until it has synchronised, but may have all of its initiator's data.
     has_later_origin = (is_founder or has_keys) and mine.origin > theirs.origin

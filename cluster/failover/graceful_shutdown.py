@@ -87,14 +87,14 @@ class GracefulShutdown:
             if node.is_master and node.slot_count
         )
 
-    def order(self, replica: Node, now_ms: int) -> None:
+    def request_handover(self, replica: Node, now_ms: int) -> None:
         """Ask ``replica`` to take over."""
         ctx = self._ctx
         ctx.now_ms = now_ms
         outgoing.send(ctx, (replica.link,), outgoing.build_header(ctx, MessageType.MFSTART), EMPTY)
 
 
-def on_order(ctx: Context, master: Node) -> None:
+def on_handover_request(ctx: Context, master: Node) -> None:
     """Take over from the master, which stops, lacks data or has a failing disk.
 
     The failover request may be outdated.
@@ -127,7 +127,7 @@ def register(ctx: Context) -> None:
 
     def handle(link: Link, sender: Node | None, message: Message) -> None:
         if sender is not None and sender is ctx.state.myself.master:
-            on_order(ctx, sender)
+            on_handover_request(ctx, sender)
         else:
             on_pause_request(link, sender, message)
 

@@ -57,7 +57,7 @@ class LostDataWait:
         self._keyless: set[Node] = set()
         """The replicas that have answered a command with "no keys"."""
         self._tried: list[Node] = []
-        self._next_order_ms = 0
+        self._next_request_ms = 0
         self._refusal = RefuseReplicas(everyone=False)
         ctx.hooks.on_tick.append(self.advance)
         ctx.hooks.on_config.append(lambda _sender, _header: self.advance())
@@ -87,7 +87,7 @@ class LostDataWait:
         ctx = self._ctx
         if has_keys is False or (has_keys is None and not replica.repl_offset):
             self._keyless.add(replica)
-            self._next_order_ms = 0
+            self._next_request_ms = 0
             self.advance()
         elif has_keys is None and ctx.state.lacks_data:
             outgoing.broadcast_fail(ctx, ctx.state.myself)  # The replica then starts an election by itself.
@@ -116,7 +116,7 @@ class LostDataWait:
             self._began_ms = 0
         heard = [node for node in present if node.repl_offset_ms and node.link is not None and node.is_replica]
         if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
-            self._order(heard)
+            self._request_failover(heard)
 
     def _is_needed(self) -> bool:
         return self._ctx.state.myself.is_master and self._ctx.state.needs_master
@@ -161,10 +161,10 @@ class LostDataWait:
             self._refusal = refusal
             self._ctx.emit(refusal)
 
-    def _order(self, replicas: list[Node]) -> None:
+    def _request_failover(self, replicas: list[Node]) -> None:
         """Ask the replica with the most data to take over. After two failed attempts, ask the next one."""
         ctx = self._ctx
-        if ctx.now_ms < self._next_order_ms:
+        if ctx.now_ms < self._next_request_ms:
             return
         chosen = max(
             replicas, key=lambda node: (-(self._tried.count(node) // 2), not node.is_nofailover, node.repl_offset)
@@ -174,7 +174,7 @@ class LostDataWait:
                 text = f"This master has started without its data. Replica {chosen.node_id} takes over if it has keys."
                 ctx.log(LogLevel.WARNING, text)
             self._tried.append(chosen)
-            self._next_order_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
+            self._next_request_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
             if chosen.persistence_level == persistence_levels.UNKNOWN:
                 ctx.emit(SendFailoverCommand(chosen.node_id))
             else:

@@ -96,14 +96,14 @@ class ShutdownDelay:
             return ""
         partners = self._partners()
         if state.rules.is_durable:
-            staying = self._count_copies(partners)
+            staying = self._count_in_sync(partners)
             has_majority = sum(map(self._runs, partners)) + 1 > len(state.durable_members) // 2
             return LAST_MEMBERS if has_majority and _costs_majority(len(state.durable_members), staying) else ""
         masters = [node for node in state.nodes.values() if node.slot_count]
         if sum(map(self._runs, masters)) < state.quorum:
             return ""  # The cluster is down, with or without this node.
         if partners or ctx.settings.cluster_replicas:
-            return LAST_COPY if self._has_copy() and not self._count_copies(partners) else ""
+            return LAST_COPY if self._has_copy() and not self._count_in_sync(partners) else ""
         return LAST_MASTERS if _costs_majority(len(masters), sum(map(self._stays, masters))) else ""
 
     def _partners(self) -> Sequence[Node]:
@@ -118,7 +118,7 @@ class ShutdownDelay:
         ctx = self._ctx
         return ctx.state.myself.is_master or ctx.local_node.has_complete_data(ctx.now_ms)
 
-    def _count_copies(self, partners: Sequence[Node]) -> int:
+    def _count_in_sync(self, partners: Sequence[Node]) -> int:
         """Return the number of partners that can carry the shard after this node's stop."""
         ctx = self._ctx
         count = sum(self._stays(node) and self._is_in_sync(node) for node in partners)

@@ -36,9 +36,9 @@ from cluster.gossip.wire.pong_table import FUTURE_TOLERANCE_MS
 from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
 
-NEWS_SAVE_MS: Final = 1000
+GOSSIP_SAVE_MS: Final = 1000
 """In a large cluster, changes of other shards are saved at most this often, because a save writes all nodes."""
-MOVES_SAVE_MS: Final = 5000
+MIGRATION_SAVE_MS: Final = 5000
 """The same interval while other shards migrate slots and no node is suspected. Pings repeat the claims anyway."""
 EPOCH_LIMIT: Final = 1 << 63
 
@@ -166,7 +166,7 @@ class GossipEngine:
                 outgoing.pong_unknown_node(ctx, link)
                 self._on_gossip(link, None, message)
                 return
-            membership.meet_caller(ctx, link, header)
+            membership.meet_sender(ctx, link, header)
             membership.process_gossip(ctx, None, message.body)
         about = membership.reached_elsewhere(ctx, message.body)
         if message.body.entries and message.body.pong_times is not None:
@@ -258,8 +258,8 @@ class GossipEngine:
             ctx.todo(SAVE)
             return None
         invitations.remove_for(ctx, peer)
-        if peer.caller_id not in ("", header.sender):
-            ctx.log(LogLevel.WARNING, f"Node {peer.caller_id} is not at {peer.ip}. It needs cluster-announce-ip.")
+        if peer.expected_id not in ("", header.sender):
+            ctx.log(LogLevel.WARNING, f"Node {peer.expected_id} is not at {peer.ip}. It needs cluster-announce-ip.")
             membership.delete_node(ctx, peer)
             return None
         invitations.remove(ctx, header.sender)
@@ -363,7 +363,7 @@ class GossipEngine:
         self.refresh_myself()
         if state.has_unsaved_gossip and not outgoing.has_pong_table(state):
             ctx.todo(SAVE)
-        elif state.has_unsaved_gossip and ctx.age_ms(self._saved_ms) >= self._news_wait_ms():
+        elif state.has_unsaved_gossip and ctx.age_ms(self._saved_ms) >= self._save_interval_ms():
             ctx.todo(SAVE_FSYNC)
         health.keep_alive(ctx)
         late_ms = ctx.now_ms - state.health_clock.last_tick_ms
@@ -381,10 +381,10 @@ class GossipEngine:
         if has_new_suspect or state.health is ClusterHealth.FAIL:
             health.update_health(ctx)
 
-    def _news_wait_ms(self) -> int:
+    def _save_interval_ms(self) -> int:
         state = self.ctx.state
         is_healthy_migration = state.former_epoch and not any(node.is_suspected for node in state.watched)
-        return MOVES_SAVE_MS if is_healthy_migration else NEWS_SAVE_MS
+        return MIGRATION_SAVE_MS if is_healthy_migration else GOSSIP_SAVE_MS
 
     def next_tick_ms(self) -> int:
         """Return the time up to which ticks have nothing to do but the random ping, if no input changes that.

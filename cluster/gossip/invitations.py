@@ -55,7 +55,7 @@ def remove(ctx: Context, *names: str) -> None:
 
 def remove_for(ctx: Context, node: Node) -> None:
     """End all invitations that name ``node``."""
-    remove(ctx, node.node_id, node.caller_id, bus_address(node.ip, node.bus_port))
+    remove(ctx, node.node_id, node.expected_id, bus_address(node.ip, node.bus_port))
 
 
 def replace_failed_introducer(ctx: Context, node: Node, link: Link, header: Header) -> None:

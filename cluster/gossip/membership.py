@@ -89,12 +89,12 @@ def start_handshake(
     return node
 
 
-def meet_caller(ctx: Context, link: Link, header: Header) -> None:
+def meet_sender(ctx: Context, link: Link, header: Header) -> None:
     """Begin a handshake with the unknown sender of a MEET."""
     if ip := sender_address(link, header):
         node = start_handshake(ctx, ip, header.port, header.bus_port, with_meet=False, plain_port=header.plain_port)
         if node is not None and ctx.settings.cluster_members:
-            node.caller_id = header.sender
+            node.expected_id = header.sender
         if is_node_id(header.sender):
             invitations.add(ctx, header.sender)
         ctx.todo(SAVE)
@@ -110,7 +110,7 @@ def resume_handshake(ctx: Context, link: Link, header: Header) -> None:
     invitations.add(ctx, header.sender)
     node = start_handshake(ctx, ip, header.port, header.bus_port, with_meet=False, plain_port=header.plain_port)
     if node is not None:
-        node.caller_id = header.sender
+        node.expected_id = header.sender
         ctx.log(LogLevel.NOTICE, f"Resuming the handshake with node {header.sender} at {ip}:{header.bus_port}")
 
 
@@ -335,7 +335,7 @@ def cancel_invitation(ctx: Context, node_id: str) -> None:
     """End the invitation of a node, and the handshake that it has resumed."""
     if node_id in ctx.state.invited:
         invitations.remove(ctx, node_id)
-        for node in [node for node in ctx.state.nodes.values() if node.in_handshake and node.caller_id == node_id]:
+        for node in [node for node in ctx.state.nodes.values() if node.in_handshake and node.expected_id == node_id]:
             delete_node(ctx, node)
 
 

@@ -47,7 +47,7 @@ class Condition(enum.IntFlag):
     LACKS_DATA = 4  # A master that has started without its data (failover/lost_data_wait.py).
     HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/failback.py).
     # A master whose replicas are in sync, although some cannot report that (failure_detection/crashes.py).
-    FEEDS_ALL = 16
+    REPLICAS_IN_SYNC = 16
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
     HAS_BAD_DISK = 64  # A node that cannot write one of its files.
     SHARES_RECORDS = 128  # A node that shares users, functions or indexes (cluster/sharing).
@@ -218,7 +218,7 @@ class Node:
     """The link of the last verification of a new address for it (address_verification.py)."""
     tried_address: tuple[str, int] = ("", 0)
     """The host and the bus port of that address verification."""
-    caller_id: str = ""
+    expected_id: str = ""
     """The only node that may complete this handshake. Set if it is resumed, and with ``cluster-members``."""
     unconfirmed_meet: UnconfirmedMeet | None = field(default=None, repr=False)
     connecting_ms: int = 0

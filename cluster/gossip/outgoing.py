@@ -106,8 +106,8 @@ def _my_condition(ctx: Context) -> Condition:
     if state.failing_files:
         condition |= Condition.HAS_BAD_DISK
     if master is None:
-        if state.feeds_all and not state.myself.is_stopping:
-            condition |= Condition.FEEDS_ALL
+        if state.replicas_in_sync and not state.myself.is_stopping:
+            condition |= Condition.REPLICAS_IN_SYNC
         return condition | Condition.LACKS_DATA if state.lacks_data else condition
     if master.is_absent and state.in_sync_ms == master.crashed_ms:
         condition |= Condition.WAS_IN_SYNC
@@ -319,14 +319,14 @@ def broadcast_fail(ctx: Context, failing: Node) -> None:
     replicas that their master has reported as in sync.
     """
     is_early = ctx.has_just_crashed(failing)
-    in_sync = failing.replicas if Condition.FEEDS_ALL in failing.condition else []
-    told = [
+    in_sync = failing.replicas if Condition.REPLICAS_IN_SYNC in failing.condition else []
+    recipients = [
         node
         for node in ctx.state.nodes.values()
         if not is_early or node.persistence_level != persistence_levels.UNKNOWN or node in in_sync
     ]
-    told.sort(key=lambda node: not node.slot_count)  # A request for votes leaves with it, first to the voters.
-    links = [node.link for node in told if not _is_left_out(node)]
+    recipients.sort(key=lambda node: not node.slot_count)  # A request for votes leaves with it, first to the voters.
+    links = [node.link for node in recipients if not _is_left_out(node)]
     send(ctx, links, build_header(ctx, MessageType.FAIL), Fail(failing.node_id))
 
 

@@ -216,8 +216,8 @@ class ClusterState:
     A synchronisation clears it only with the next input, so rules ask ``Context.has_foreign_data``."""
     in_sync_ms: int = 0
     """``crashed_ms`` of this node's master, if this replica was in sync until that crash."""
-    feeds_all: bool = False
-    """True while this master reports Condition.FEEDS_ALL."""
+    replicas_in_sync: bool = False
+    """True while this master reports Condition.REPLICAS_IN_SYNC."""
     failing_files: str = ""
     """The files that this node cannot write. It reports Condition.HAS_BAD_DISK meanwhile."""
     shares_records: bool = False

@@ -42,9 +42,9 @@ from cluster.replication.unit_encoding import (
     NO_DATABASE,
     encode_requests,
     encode_unit,
-    has_large_word,
+    has_large_arg,
     joined_unless_large,
-    large_pieces,
+    large_chunks,
 )
 from cluster.replication.waits import Waits
 from cluster.settings import Settings
@@ -115,7 +115,7 @@ class ReplicationFeed:
         """
         if not self.active or not commands:
             return
-        if len(commands) == 1 and type(commands[0][1]) is list and has_large_word(commands[0][1]):
+        if len(commands) == 1 and type(commands[0][1]) is list and has_large_arg(commands[0][1]):
             self._feed_large(*commands[0])
             return
         data = encode_unit(commands, self.selected_database, self._selects_after_multi)
@@ -125,7 +125,7 @@ class ReplicationFeed:
         self.state.master_repl_offset += len(data)
 
     def _feed_large(self, database: int, argv: list[bytes]) -> None:
-        pieces = large_pieces(database, argv, self.selected_database)
+        pieces = large_chunks(database, argv, self.selected_database)
         self.selected_database = database
         self.notes.note_database(self.state.master_repl_offset + 1, database)
         self._unsettled += pieces
@@ -136,7 +136,7 @@ class ReplicationFeed:
         if not self.active:
             return
         database = requests[0][0]
-        if encoded is None and (has_large_word(requests[0][1]) or any(other != database for other, _ in requests)):
+        if encoded is None and (has_large_arg(requests[0][1]) or any(other != database for other, _ in requests)):
             for request in requests:
                 self.feed([request])
             return
@@ -213,7 +213,7 @@ class ReplicationFeed:
         """Return True if the backlog has nothing of the former history, as after a restart or a snapshot."""
         return self.backlog is not None and self.backlog.first_byte_offset == self.state.second_repl_offset
 
-    def keep_no_more(self) -> None:
+    def stop_retention(self) -> None:
         """Stop the retention that :meth:`keep_from` started."""
         self._kept_offset = None
 
@@ -429,7 +429,7 @@ class ReplicationFeed:
         """Stop storing the stream. No replica may be reading it."""
         self._unsettled.clear()
         self.backlog = None
-        self.keep_no_more()
+        self.stop_retention()
         for replica in self.replicas:
             replica.cursor = None
         self._refresh_active()

@@ -298,7 +298,7 @@ class Role:
             self.feed.disconnect_replicas()
         state.resurrect_cached_master(now_ms)
         state.has_yielded = False
-        self.feed.keep_no_more()
+        self.feed.stop_retention()
         # After a restart from a snapshot there is a history but no backlog.
         self.feed.create_backlog()
         self._effects.append(RoleChanged())

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.keyspace.effects import Housekeeping
 from cluster.replication.unit_encoding import NO_DATABASE, encode_command
 
-_FEW_NOTES: Final = 1024
+_ENTRIES_MIN: Final = 1024
 
 
 class StreamMetadata:
@@ -36,7 +36,7 @@ class StreamMetadata:
         self._housekeeping_offsets = array("q")
         self._import_starts = array("q")
         self._import_ends = array("q")
-        self._room = _FEW_NOTES
+        self._entries_until_trim = _ENTRIES_MIN
 
     def note_database(self, offset: int, database: int) -> None:
         """Note that the writes from ``offset`` on go to this database."""
@@ -44,7 +44,7 @@ class StreamMetadata:
             self.database = database
             self._change_offsets.append(offset)
             self._change_databases.append(database)
-            self._count_note()
+            self._count_entry()
 
     def note_unit(self, offset: int, commands: Sequence[tuple[int, list[bytes]]], data: bytes) -> None:
         """Note the commands of a unit. ``data`` is their encoding, which begins at ``offset``."""
@@ -64,7 +64,7 @@ class StreamMetadata:
 
     def _note_housekeeping(self, end_offset: int) -> None:
         self._housekeeping_offsets.append(end_offset)
-        self._count_note()
+        self._count_entry()
 
     def note_imported(self, offset: int, end_offset: int) -> None:
         """Note that an atomic slot migration imported the commands from ``offset`` up to ``end_offset``."""
@@ -73,11 +73,11 @@ class StreamMetadata:
         else:
             self._import_starts.append(offset)
             self._import_ends.append(end_offset)
-            self._count_note()
+            self._count_entry()
 
-    def _count_note(self) -> None:
-        self._room -= 1
-        self.is_crowded = self._room <= 0
+    def _count_entry(self) -> None:
+        self._entries_until_trim -= 1
+        self.is_crowded = self._entries_until_trim <= 0
 
     def drop_before(self, offset: int) -> None:
         """Drop the entries that only the stream before ``offset`` needs."""
@@ -89,7 +89,7 @@ class StreamMetadata:
         del self._import_starts[:old_imports]
         del self._import_ends[:old_imports]
         notes = len(self._change_offsets) + len(self._housekeeping_offsets) + len(self._import_ends)
-        self._room = max(notes, _FEW_NOTES)
+        self._entries_until_trim = max(notes, _ENTRIES_MIN)
         self.is_crowded = False
 
     def database_at(self, offset: int) -> int:

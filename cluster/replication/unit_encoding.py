@@ -29,7 +29,7 @@ def encode_select(database: int) -> bytes:
     return b"*2\r\n$6\r\nSELECT\r\n$%d\r\n%b\r\n" % (len(text), text)
 
 
-def has_large_word(argv: list[bytes]) -> bool:
+def has_large_arg(argv: list[bytes]) -> bool:
     """Return True if a word of the command has more than LARGE_BYTES."""
     for word in argv:  # noqa: SIM110 - A generator would take several times as long.
         if len(word) > LARGE_BYTES:
@@ -37,7 +37,7 @@ def has_large_word(argv: list[bytes]) -> bool:
     return False
 
 
-def large_pieces(database: int, argv: list[bytes], selected_database: int) -> list[bytes]:
+def large_chunks(database: int, argv: list[bytes], selected_database: int) -> list[bytes]:
     """Encode a command without a copy of its words. hiredis makes several."""
     parts = [b"" if database == selected_database else encode_select(database), b"*%d\r\n" % len(argv)]
     for word in argv:
@@ -86,8 +86,8 @@ def encode_unit(
     """Encode a unit of (database, command) pairs. The reader has ``selected_database`` selected."""
     database, argv = commands[0]
     if len(commands) == 1:
-        if has_large_word(argv):
-            return b"".join(large_pieces(database, argv, selected_database))
+        if has_large_arg(argv):
+            return b"".join(large_chunks(database, argv, selected_database))
         data = encode_command(tuple(argv))
         return data if database == selected_database else encode_select(database) + data
     parts = [_MULTI]

@@ -109,7 +109,7 @@ class Export(Job):
 
     def advance(self) -> None:
         """Take the next step, if it is due."""
-        if self.state in _BEFORE_GRANT and self._is_disturbed():
+        if self.state in _BEFORE_GRANT and self._handle_interruption():
             return
         _STEPS[self.state](self)
         if self.link is not None and self.link.reply:
@@ -124,7 +124,7 @@ class Export(Job):
 
     # -- before the grant -------------------------------------------------------------------------------
 
-    def _is_disturbed(self) -> bool:
+    def _handle_interruption(self) -> bool:
         """End the migration or the attempt if it cannot go on. Return whether that has happened."""
         ctx, link = self._ctx, self.link
         failure = self.failure or (link.failure if link is not None else "")

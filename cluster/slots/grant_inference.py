@@ -23,7 +23,7 @@ class GrantInference:
         self._ctx, self._slots, self._peer = ctx, entry.slots, entry.peer
         self._is_claimed = True
 
-    def look(self) -> bool:
+    def refresh(self) -> bool:
         """Note whether another master claims any of the slots. Return whether that has changed."""
         was_claimed, self._is_claimed = self._is_claimed, bool(self._ctx.owners.claimed(self._slots))
         return self._is_claimed != was_claimed

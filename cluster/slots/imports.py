@@ -125,7 +125,7 @@ class Import(Job):
     def advance(self) -> None:
         """Take the next step, if it is due."""
         if self.state in _LINKED:
-            if self._is_disturbed():
+            if self._handle_interruption():
                 return
         elif self._loss_of_link():
             self.close_link()
@@ -144,7 +144,7 @@ class Import(Job):
 
     # -- before the claim -------------------------------------------------------------------------------
 
-    def _is_disturbed(self) -> bool:
+    def _handle_interruption(self) -> bool:
         """Abort the import, or enter IN_DOUBT, if it cannot continue on its link. Return whether that happened."""
         link = self.link
         assert link is not None
@@ -206,7 +206,7 @@ class Import(Job):
             self._enter(State.IN_DOUBT)
 
     def _in_doubt(self) -> None:
-        if self._inference.look():
+        if self._inference.refresh():
             self._entered()
         if not self.entry.slots & ~self._ctx.owners.mine():
             self._enter(State.CLAIMED)

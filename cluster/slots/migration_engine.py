@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from cluster.failover.slot_owners import SlotOwners
 
 TICK_MS: Final = 100
-MOVES_MAX: Final = 256
+MIGRATIONS_MAX: Final = 256
 """The maximum number of concurrent migrations per master."""
 NOT_MASTER: Final = b"ERR Slot migration can only be used on primary nodes."
 _HIDDEN: Final = (Phase.GRANTED, Phase.RELEASED, Phase.IMPORTING, Phase.DISCARDED)
@@ -54,7 +54,7 @@ class MigrationEngine:
         self.ended_exports: Counter[Phase] = Counter()
         """The migrations that this process has ended as their source, by their last phase."""
         self.restriction = Restrict()
-        self._old_files = StaleFiles(self._ctx)
+        self._stale_files = StaleFiles(self._ctx)
         self.debug = self._ctx.debug
         owners.hooks.on_promotion.append(self._on_promotion)
 
@@ -65,13 +65,13 @@ class MigrationEngine:
     @property
     def unfilled(self) -> int:
         """The slots that the shard has claimed, and whose keys a restart has lost. Their source has the keys."""
-        return self._old_files.unfilled
+        return self._stale_files.unfilled
 
     @property
     def is_busy(self) -> bool:
         """True while :meth:`advance` has work."""
         ctx = self._ctx
-        return bool(self.jobs or ctx.ledger.open or ctx.effects or any(self.restriction) or self._old_files.has_work)
+        return bool(self.jobs or ctx.ledger.open or ctx.effects or any(self.restriction) or self._stale_files.has_work)
 
     # -- the end of an event-loop iteration ------------------------------------------------------------------
 
@@ -81,7 +81,7 @@ class MigrationEngine:
         ctx.now_ms = now_ms
         leads = self._leads()
         imports = (job.entry for job in self.jobs.values() if isinstance(job, Import) and job.has_claimed)
-        self._old_files.advance(imports, may_record=leads and ctx.data.may_write())
+        self._stale_files.advance(imports, may_record=leads and ctx.data.may_write())
         if not leads:
             self._drop_jobs()
         elif ctx.data.may_write():
@@ -119,10 +119,15 @@ class MigrationEngine:
         self._ctx.deleted = 0
 
     def _restrict(self, *, leads: bool) -> None:
+        """Recompute the slots that clients cannot use normally, and emit :class:`Restrict` if they have changed.
+
+        Keys of *hidden* slots are invisible to commands such as SCAN and DBSIZE. Writes to *paused* slots block, as do
+        all requests for *closed* slots. Keys of *obsolete* slots are being deleted.
+        """
         ctx, ledger = self._ctx, self._ctx.ledger
-        mine = ctx.owners.mine() if ledger.open or self._old_files.claims else 0
-        hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._old_files.slots
-        hidden |= self._old_files.unfilled
+        mine = ctx.owners.mine() if ledger.open or self._stale_files.claims else 0
+        hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._stale_files.slots
+        hidden |= self._stale_files.unfilled
         paused = closed = obsolete = unconfirmed = 0
         if ctx.owners.is_master():
             closed = hidden & mine
@@ -134,7 +139,7 @@ class MigrationEngine:
             unconfirmed = obsolete & ledger.released_by_failures()
         self._note_migrations()
         restriction = Restrict(
-            hidden, paused, closed, obsolete, unconfirmed, closed and closed & self._old_files.overdue
+            hidden, paused, closed, obsolete, unconfirmed, closed and closed & self._stale_files.overdue
         )
         if restriction != self.restriction:
             self.restriction = restriction
@@ -142,7 +147,7 @@ class MigrationEngine:
 
     def _note_migrations(self) -> None:
         granted, released = self.ledger.slots_in(Phase.GRANTED), self.ledger.slots_in(Phase.RELEASED)
-        self._ctx.owners.note_migrations(granted, released, self.ledger.slots_in() | self._old_files.slots)
+        self._ctx.owners.note_migrations(granted, released, self.ledger.slots_in() | self._stale_files.slots)
 
     def _on_promotion(self) -> None:
         """Give up the slots that a former master has granted, before this node claims those of its shard."""
@@ -153,12 +158,12 @@ class MigrationEngine:
 
     # -- an operator's commands -------------------------------------------------------------------------
 
-    def start(self, orders: list[tuple[int, str]], now_ms: int) -> None:
+    def start(self, requests: list[tuple[int, str]], now_ms: int) -> None:
         """Execute CLUSTER MIGRATESLOTS: for each migration its slots and the id of its target. Raises CommandError."""
         ctx, taken = self._ctx, 0
-        self.require_master(len(orders), now_ms)
-        peers, moving = [], ctx.ledger.slots_in() | self._old_files.unfilled
-        for slots, node_id in orders:
+        self.require_master(len(requests), now_ms)
+        peers, moving = [], ctx.ledger.slots_in() | self._stale_files.unfilled
+        for slots, node_id in requests:
             if slots & ~ctx.owners.mine():
                 raise CommandError(b"ERR Slots are not served by this node.")
             if busy := slots & moving:
@@ -173,7 +178,7 @@ class MigrationEngine:
                 raise CommandError(b"ERR Target node is not a primary")
             peers.append(peer)
             taken |= slots
-        for (slots, _), peer in zip(orders, peers, strict=True):
+        for (slots, _), peer in zip(requests, peers, strict=True):
             name = f"{ctx.rng.getrandbits(160):040x}"
             self.jobs[name] = Export(ctx, Entry(name, True, Phase.EXPORTING, slots, peer, ctx.data.unix_s(), name))
 
@@ -205,8 +210,8 @@ class MigrationEngine:
             raise CommandError(b"TRYAGAIN Writes are paused")
         if new_moves and (refusal := ctx.owners.open_slots_error()):
             raise CommandError(refusal)
-        if len(ctx.ledger.open) + new_moves > MOVES_MAX and new_moves:
-            raise CommandError(b"ERR A node has at most %d slot migrations at a time" % MOVES_MAX)
+        if len(ctx.ledger.open) + new_moves > MIGRATIONS_MAX and new_moves:
+            raise CommandError(b"ERR A node has at most %d slot migrations at a time" % MIGRATIONS_MAX)
 
     # -- a source's commands ----------------------------------------------------------------------------
 
@@ -224,14 +229,14 @@ class MigrationEngine:
                 if isinstance(job, Import) and job.entry.slots & slots:
                     job.failure = "The source has begun another move"
             raise CommandError(b"ERR Slot is already being imported on the target by a different migration")
-        self._require_room(greeting)
+        self._require_capacity(greeting)
         link = Link(greeting.name, slots, peer.node_id, greeting.size is not None, sent_ms=now_ms, heard_ms=now_ms)
         job = Import(ctx, Entry(greeting.name, False, Phase.IMPORTING, slots, peer, ctx.data.unix_s()), link)
         job.size = greeting.size or Size()
         self.jobs[greeting.name] = job
         return link
 
-    def _require_room(self, greeting: Greeting) -> None:
+    def _require_capacity(self, greeting: Greeting) -> None:
         ctx, size = self._ctx, greeting.size or Size()
         if ctx.data.size_of(greeting.slots).keys:
             raise CommandError(b"ERR The target has keys in these slots already. Run redis-cluster-cli fix first")
@@ -256,7 +261,7 @@ class MigrationEngine:
             entry = ctx.ledger.find(name)
             # Another attempt may have brought the slots, and some may have moved on since.
             kept = ctx.slots_with_moved_keys(is_move_known=entry is not None)
-            if name in self._old_files.claims:
+            if name in self._stale_files.claims:
                 kept = 0  # The files predate this migration, so any keys in its slots are stale.
             if entry is None or entry.phase is Phase.FAILED:
                 phase = Phase.SUCCESS if greeting.slots & kept else Phase.FAILED
@@ -285,7 +290,7 @@ class MigrationEngine:
         """
         owners, former = self._ctx.owners, self.ledger.open.get(entry.name)
         self.ledger.put(entry)
-        self._old_files.claims.pop(entry.name, None)  # The stream brings the keys that the files lack.
+        self._stale_files.claims.pop(entry.name, None)  # The stream brings the keys that the files lack.
         self._note_migrations()
         if self._ctx.data.is_loading():
             return
@@ -313,15 +318,15 @@ class MigrationEngine:
         ``is_backup``: an operator restores this shard from the files, so the keys of finished migrations stay in any
         case.
         """
-        self._old_files.files_loaded(may_delete, is_backup=is_backup)
+        self._stale_files.files_loaded(may_delete, is_backup=is_backup)
         self._note_migrations()
-        return bool(self._old_files.slots)
+        return bool(self._stale_files.slots)
 
     def data_replaced(self, entries: Iterable[Entry]) -> None:
         """Take the ledger of a snapshot that has replaced the data set. No entries: the data set was dropped."""
         self._drop_jobs()
         self._ctx.ledger = ledger = Ledger()
-        self._old_files.outdated, self._old_files.grants, self._old_files.claims = 0, [], {}
+        self._stale_files.outdated, self._stale_files.grants, self._stale_files.claims = 0, [], {}
         for entry in entries:
             ledger.put(entry)
         self._note_migrations()

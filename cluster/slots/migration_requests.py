@@ -33,7 +33,7 @@ def parse_migrate_slots(
 
     As in Valkey, the error that ``refusal_of`` returns for the slots precedes errors in the later words.
     """
-    orders, at = [], 0
+    requests, at = [], 0
     while at < len(words):
         if _keyword(words[at]) != b"slotsrange":
             raise CommandError(_SYNTAX)
@@ -44,9 +44,9 @@ def parse_migrate_slots(
             raise CommandError(_SYNTAX)
         if len(words[at + 1]) != NODE_ID_LENGTH:
             raise CommandError(b"ERR Invalid node name: " + words[at + 1][:128])
-        orders.append((slots, words[at + 1].decode("latin-1")))
+        requests.append((slots, words[at + 1].decode("latin-1")))
         at += 2
-    return orders
+    return requests
 
 
 def parse_greeting(words: list[bytes]) -> Greeting:

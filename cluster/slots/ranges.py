@@ -158,7 +158,7 @@ def parse_open_slot(text: str) -> OpenSlot:
     raise SlotRangeError(f"Invalid open slot: {text!r}")
 
 
-def parse_piece(text: str) -> SlotRange | OpenSlot:
+def parse_slot_field(text: str) -> SlotRange | OpenSlot:
     """Parse one piece of the slots in a line of CLUSTER NODES. Raises SlotRangeError."""
     return parse_open_slot(text) if text.startswith("[") else parse_range(text)
 

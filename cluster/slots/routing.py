@@ -147,7 +147,9 @@ def route(
     if owner is None:
         return Refusal.SLOT_NOT_SERVED
     myself = table.myself
-    migrating_to, is_importing = _marks(table, request, slot) if table.migrating or table.importing else (None, False)
+    migrating_to, is_importing = (
+        _migration_state(table, request, slot) if table.migrating or table.importing else (None, False)
+    )
 
     if request.is_migrate and migrating_to is not None and _leave_together(table, keys, migrating_to):
         refusal = _refusal_when_down(request, policy) if table.health else None
@@ -177,7 +179,7 @@ def route(
     return Serve.HERE if is_here else Moved(slot, owner)
 
 
-def _marks(table: SlotTable[NodeT], request: Request, slot: int) -> tuple[NodeT | None, bool]:
+def _migration_state(table: SlotTable[NodeT], request: Request, slot: int) -> tuple[NodeT | None, bool]:
     """Return the node to which the slot migrates, and whether the slot is imported."""
     # A replica has open slots if its master replicates CLUSTER SETSLOT. They matter only for the reads that it serves.
     master = table.myself.master

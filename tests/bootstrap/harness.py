@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
 
-from cluster.bootstrap.discovery import ANSWER, MODULE_ID, QUESTION, Answer, Contact, Discovery
+from cluster.bootstrap.discovery import ANSWER, MODULE_ID, REQUEST, Answer, Contact, Discovery
 from cluster.bootstrap.discovery_view import PATIENCE_MS, DiscoveryView
 from cluster.bootstrap.engine import BootstrapEngine
 from cluster.bootstrap.node_info import (
@@ -158,7 +158,7 @@ class NodeHarness(EngineHarness):
 
     def asked_by(self, node_info: NodeInfo) -> NodeInfo:
         """Return this node's answer to a question."""
-        self.receive(node_info, QUESTION)
+        self.receive(node_info, REQUEST)
         return self.sent_node_infos()[-1]
 
 

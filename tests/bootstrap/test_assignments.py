@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster.bootstrap.assignments import Assignment, find_place, found, require_fit_founders
+from cluster.bootstrap.assignments import Assignment, find_assignment, found, require_fit_founders
 from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.waiting import MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
@@ -18,7 +18,7 @@ OTHER_SHARDS = (master("x", 2), master("y", 4))
 
 def place_of(*node_infos: NodeInfo, at: str = ME, away: str = "") -> Assignment:
     me = empty(ME, at=at)
-    return find_place(view_of(me, *node_infos, away=away), me, 0)
+    return find_assignment(view_of(me, *node_infos, away=away), me, 0)
 
 
 # -- a new cluster --------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.bootstrap.discovery import ANSWER_MS, CONNECT_MS, HURRIED_MS, Discovery
+from cluster.bootstrap.discovery import ANSWER_MS, CONNECT_MS, FAST_POLL_MS, Discovery
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.wire.messages import MessageType
 from tests.bootstrap.harness import NodeHarness, empty
@@ -22,7 +22,7 @@ class Caller(NodeHarness):
         self.contact = self.all.contacts["a:1"]
         self.all.note_addresses("a", addresses)
 
-    def called(self, after_ms: int = 0, pause_ms: int = HURRIED_MS) -> list[str]:
+    def called(self, after_ms: int = 0, pause_ms: int = FAST_POLL_MS) -> list[str]:
         """Advance the calls, and return the addresses of the new ones."""
         self.wait(after_ms)
         self.all.advance(lambda _entry: pause_ms, lambda: empty("m"))
@@ -36,7 +36,7 @@ class Caller(NodeHarness):
 def test_a_name_is_looked_up_once_in_a_pause_and_called_when_it_has_an_address() -> None:
     node = Caller()
 
-    assert node.called() == node.called(HURRIED_MS - 1) == []
+    assert node.called() == node.called(FAST_POLL_MS - 1) == []
     assert node.all.lookups == ["a"]
     node.all.note_addresses("b", (SECOND,))
     assert node.called() == []
@@ -59,11 +59,11 @@ def test_an_entry_has_one_call_at_a_time_and_a_pause_after_it() -> None:
 
     assert node.called() == [FIRST]
     node.all.follow_settings()
-    assert node.called(HURRIED_MS) == []
+    assert node.called(FAST_POLL_MS) == []
     assert node.is_answered_by("a")
     assert node.called() == [FIRST]
     assert node.is_answered_by("a")
-    assert node.called(HURRIED_MS - 1) == []
+    assert node.called(FAST_POLL_MS - 1) == []
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_a_call_that_takes_too_long_gives_way_to_the_next_address(
     node.contact.link.is_accepted, node.contact.link.peer_ip = is_connected, FIRST * is_connected
 
     assert node.called(limit_ms - 1) == []
-    node.all.call_all()
+    node.all.query_all()
     assert node.called() == []
     assert node.called(1) == [SECOND]
     assert problem in node.contact.problem
@@ -92,7 +92,7 @@ def test_a_closed_call_ends_at_once_and_a_lookup_without_news_keeps_the_turn_of_
 
     node.all.note_addresses("a", (FIRST, SECOND))
 
-    assert node.called(HURRIED_MS) == [SECOND]
+    assert node.called(FAST_POLL_MS) == [SECOND]
 
 
 def test_an_answer_counts_only_on_the_link_of_its_call_and_only_for_a_while() -> None:
@@ -102,7 +102,7 @@ def test_an_answer_counts_only_on_the_link_of_its_call_and_only_for_a_while() ->
 
     node.called()
     node.is_answered_by("a")
-    node.wait(ANSWER_MS + HURRIED_MS)
+    node.wait(ANSWER_MS + FAST_POLL_MS)
     assert list(node.all.answers()) == ["a:1"]
     node.wait(1)
     assert node.all.answers() == {}
@@ -135,11 +135,11 @@ def test_news_end_a_long_pause() -> None:
     node.called()
     node.is_answered_by("a")
 
-    node.all.call_soon("unknown:1")
-    node.all.call_soon("a:1")
-    assert node.called(HURRIED_MS, pause_ms=30_000) == []
-    node.all.call_soon("a:1")
+    node.all.query_soon("unknown:1")
+    node.all.query_soon("a:1")
+    assert node.called(FAST_POLL_MS, pause_ms=30_000) == []
+    node.all.query_soon("a:1")
     assert node.called(pause_ms=30_000) == [FIRST]
     node.is_answered_by("a")
-    node.all.call_all()
+    node.all.query_all()
     assert node.called(pause_ms=30_000) == [FIRST]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.bootstrap.discovery import ANSWER, HURRIED_MS, MODULE_ID, QUESTION
+from cluster.bootstrap.discovery import ANSWER, FAST_POLL_MS, MODULE_ID, REQUEST
 from cluster.bootstrap.engine import LOG_MS, REST_MS, SEARCH_MS, BootstrapEngine
 from cluster.bootstrap.node_info import NodeInfo, Stage
 from cluster.bootstrap.spares import SPARE_MS
@@ -195,21 +195,21 @@ def test_the_confirmation_of_a_founder_makes_an_empty_node_drop_its_answers(
 def test_a_question_with_news_is_followed_by_a_call(node: NodeHarness, last: NodeInfo | None, is_news: bool) -> None:
     contact = node.start().discovery.contacts["a:1"]
     node.has_answers(*filter(None, [last]))
-    contact.called_ms = node.now_ms - HURRIED_MS
+    contact.requested_ms = node.now_ms - FAST_POLL_MS
 
     node.asked_by(member("a"))
 
-    assert (contact.called_ms == 0) == is_news
+    assert (contact.requested_ms == 0) == is_news
 
 
 @pytest.mark.parametrize(
     ("body_type", "is_called", "sender", "counts"),
     [
-        (QUESTION, False, "a", True),
+        (REQUEST, False, "a", True),
         (ANSWER, True, "a", True),
         (ANSWER, False, "a", False),
         (2, True, "a", False),
-        (QUESTION, False, ME, False),
+        (REQUEST, False, ME, False),
     ],
 )
 def test_a_member_uses_the_questions_of_others_and_the_answers_to_its_calls(
@@ -235,7 +235,7 @@ def test_a_node_that_was_reset_takes_nothing_from_node_infos(node: NodeHarness) 
 def test_a_damaged_node_info_gets_no_answer(node: NodeHarness) -> None:
     header = node.header(stranger("a"), MessageType.MODULE)
 
-    node.start().on_node_info(node.link_from("10.0.0.1"), header, Module(MODULE_ID, QUESTION, b"{"))
+    node.start().on_node_info(node.link_from("10.0.0.1"), header, Module(MODULE_ID, REQUEST, b"{"))
 
     assert node.sent_node_infos() == []
 
@@ -449,9 +449,9 @@ def test_a_node_with_keys_calls_no_entry(node: NodeHarness) -> None:
     ("stage", "node_infos", "pauses_ms"),
     [
         pytest.param(Stage.MEMBER, [], (REST_MS, SEARCH_MS), id="a member"),
-        pytest.param(Stage.BOOTSTRAPPING, [], (HURRIED_MS, HURRIED_MS), id="a new node"),
-        pytest.param(Stage.MEMBER, [empty("z", at="b")], (HURRIED_MS, HURRIED_MS), id="a vacancy"),
-        pytest.param(Stage.MEMBER, [member("a")], (HURRIED_MS, HURRIED_MS), id="a forgotten node"),
+        pytest.param(Stage.BOOTSTRAPPING, [], (FAST_POLL_MS, FAST_POLL_MS), id="a new node"),
+        pytest.param(Stage.MEMBER, [empty("z", at="b")], (FAST_POLL_MS, FAST_POLL_MS), id="a vacancy"),
+        pytest.param(Stage.MEMBER, [member("a")], (FAST_POLL_MS, FAST_POLL_MS), id="a forgotten node"),
     ],
 )
 def test_the_pauses_between_the_calls_of_a_heard_and_an_unresponsive_node(

@@ -391,11 +391,11 @@ def test_a_bootstrap_begins_anew_if_a_disk_is_lost_and_all_others_are_void(node:
     reconciler = node.reconciler("ab", Stage.BOOTSTRAPPING)
     void, new_disk = member("a", is_void=True), empty("z", at="b")
 
-    assert reconciler.must_begin_anew(view_of(void, new_disk))
-    assert not reconciler.must_begin_anew(view_of(void, away="b"))
-    assert not reconciler.must_begin_anew(view_of(void, empty("b")))
-    assert not reconciler.must_begin_anew(view_of(member("a"), new_disk))
-    assert not node.reconciler("ab").must_begin_anew(view_of(void, new_disk))
+    assert reconciler.must_restart_bootstrap(view_of(void, new_disk))
+    assert not reconciler.must_restart_bootstrap(view_of(void, away="b"))
+    assert not reconciler.must_restart_bootstrap(view_of(void, empty("b")))
+    assert not reconciler.must_restart_bootstrap(view_of(member("a"), new_disk))
+    assert not node.reconciler("ab").must_restart_bootstrap(view_of(void, new_disk))
 
 
 # -- lost disks -----------------------------------------------------------------------------------

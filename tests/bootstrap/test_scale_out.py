@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.bootstrap.node_info import NodeInfo, Row, Stage
-from cluster.bootstrap.scale_out import row_of_newcomer
+from cluster.bootstrap.scale_out import row_of_new_node
 from cluster.bootstrap.waiting import MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
 from tests.support.engines import node_id
@@ -20,7 +20,7 @@ def decide(rows: list[Row], *node_infos: NodeInfo, away: str = "", gone: str = "
     source, me = member("a", rows, epoch=7, gone=ids(gone)), empty(ME)
     view = view_of(source, me, *node_infos, away=away)
     try:
-        return row_of_newcomer(view, source, me, replicas, view.replacements(rows))
+        return row_of_new_node(view, source, me, replicas, view.replacements(rows))
     except MustWait as reason:
         return str(reason)
 

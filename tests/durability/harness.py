@@ -245,7 +245,7 @@ class ShardHarness:
     def hear(self, node: Node, sender: Node, kind: Kind, **changes: Any) -> list[ShardMessage]:
         """Give ``node`` a note with the sender's state, in which ``changes`` replace fields. Return its answers."""
         theirs = sender.shard
-        note = ShardMessage(kind, theirs.term, theirs.shard_config, theirs.position, theirs.memory)
+        note = ShardMessage(kind, theirs.term, theirs.shard_config, theirs.position, theirs.integrity)
         note = note._replace(**{"replid": sender.replication.state.replid} | changes)
         header = outgoing.build_header(sender.engine.context, MessageType.MODULE)
         before = len(self.notes_of(node))

@@ -99,14 +99,14 @@ def test_a_replica_needs_a_commit_but_no_lease() -> None:
 def test_a_write_or_an_old_lease_needs_a_marker(written: int, after_ms: int, is_due: bool) -> None:
     node = Master()
     node.stream.master_repl_offset += written
-    node.commits.hurry(START_MS + after_ms)
+    node.commits.request_commit(START_MS + after_ms)
     assert node.commits.is_marker_due == is_due
 
 
 def test_a_replica_asks_once_for_the_index_that_its_clients_await() -> None:
     node = Member()
     for expected in (["6"], []):
-        node.commits.hurry(START_MS)
+        node.commits.request_commit(START_MS)
         assert node.ack_words()[4:] == expected
     node.receive()
     assert node.ack_words()[4] == "6"

@@ -9,8 +9,8 @@ import pytest
 from cluster.causes import Cause, Loss
 from cluster.durability.commits import Commits
 from cluster.durability.election import (
-    BALLOT_MS,
     COMPLAIN_MS,
+    ELECTION_TIMEOUT_MS,
     GO_ON_WITH_THE_REST,
     OTHER_SHARD,
     PRECEDENCE_MS,
@@ -216,7 +216,11 @@ def test_the_master_has_a_head_start_after_a_cluster_wide_shutdown(timeout_ms: i
 def test_requests_are_repeated_until_the_election_times_out() -> None:
     node = Member()
     node.campaign()
-    assert [node.advance(ms) for ms in (1, REPEAT_MS, 2 * BALLOT_MS)] == [set(), {Kind.REQUEST}, {Kind.PRE_VOTE}]
+    assert [node.advance(ms) for ms in (1, REPEAT_MS, 2 * ELECTION_TIMEOUT_MS)] == [
+        set(),
+        {Kind.REQUEST},
+        {Kind.PRE_VOTE},
+    ]
     node.receive(node.b, Kind.VOTE, term=TERM + 1)
     assert not node.shard.leads
 
@@ -311,7 +315,7 @@ def test_a_stuck_election_logs_advice_at_intervals(given: str, advice: str) -> N
     assert not log_after(0)
     assert advice in log_after(COMPLAIN_MS)
     assert not log_after(REPEAT_MS)
-    node.election.on_declined_call(node.a)
+    node.election.on_declined_lead(node.a)
     assert OTHER_SHARD.format(A) in log_after(COMPLAIN_MS - 1)
     assert advice in log_after(COMPLAIN_MS)
 
@@ -407,10 +411,10 @@ def test_a_vote_is_granted(given: str, has_consent: bool) -> None:
 def test_a_voter_awaits_the_outcome_and_repeated_requests_do_not_extend_that(given: str) -> None:
     node = Member(given)
     node.receive(node.b, Kind.REQUEST)
-    assert not node.advance(BALLOT_MS - 1)
+    assert not node.advance(ELECTION_TIMEOUT_MS - 1)
     assert not node.receive(node.b, Kind.PRE_VOTE)
     node.receive(node.b, Kind.REQUEST)
-    assert node.advance(BALLOT_MS + 1) == {Kind.PRE_VOTE}
+    assert node.advance(ELECTION_TIMEOUT_MS + 1) == {Kind.PRE_VOTE}
 
 
 @pytest.mark.parametrize(("given", "master"), [("", "b"), ("leader", "a"), ("later_term", "a")])

@@ -26,7 +26,7 @@ def test_items_leave_in_order_and_each_with_its_own_marker() -> None:
     shard, queue = with_queue()
     master, replica, _ = shard.nodes
     first = master.shard.position
-    queue.line_up("b")
+    queue.enqueue("b")
     shard.run(10)
     shard.write(master, 2)
     queue.hold(["c", "d"], master.now_ms)
@@ -41,7 +41,7 @@ def test_items_leave_in_order_and_each_with_its_own_marker() -> None:
 def test_items_are_dropped_after_the_node_timeout_and_in_a_new_term() -> None:
     shard, queue = with_queue()
     master, replica, _ = shard.nodes
-    queue.line_up("b")
+    queue.enqueue("b")
     assert queue.release(master.now_ms + TIMEOUT_MS) == ([], [])
     assert queue.release(master.now_ms + TIMEOUT_MS + 1) == (["b"], ["a"])
     queue.hold(["c"], master.now_ms)
@@ -51,7 +51,7 @@ def test_items_are_dropped_after_the_node_timeout_and_in_a_new_term() -> None:
 
 def test_the_end_of_the_shard_drops_only_what_needs_a_majority() -> None:
     shard, queue = with_queue()
-    queue.line_up("b")
+    queue.enqueue("b")
     assert queue.end() == (["b"], ["a"])
     assert queue.is_empty()
     master = shard.nodes[0]

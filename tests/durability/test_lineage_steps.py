@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, found, is_unused, with_past
+from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, is_unused, new_child, with_past
 from cluster.durability.records import NOWHERE, FenceReason, Kind, Position, ShardConfig, ShardMessage, Slots
 from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import MessageType
@@ -73,7 +73,7 @@ class Harness(MemberHarness):
         """Bring a note of a node that claims the shard's slot. Return whether the lineage is done with the note."""
         sender = sender or self.e
         header = self.message(sender, MessageType.PING, slots=[1]).header
-        return self.lineage.takes(sender.link, sender if is_known else None, header, message)
+        return self.lineage.intercept(sender.link, sender if is_known else None, header, message)
 
     def replies_to_pre_vote(
         self, shard_config: ShardConfig, *, is_known: bool = True, is_manual: bool = False
@@ -120,11 +120,11 @@ def test_only_a_durable_child_that_has_never_had_a_second_member_is_unused(chang
     [("", POSITION), ("dropped", (0, 1)), ("dropped empty", NOWHERE), ("dropped foreign", NOWHERE)],
 )
 def test_a_child_names_only_the_position_whose_data_its_founder_has(local_node: str, origin: Position) -> None:
-    assert found(Harness(SHARD_CONFIG, *local_node.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
+    assert new_child(Harness(SHARD_CONFIG, *local_node.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
 
 
 def test_a_child_that_has_never_served_is_no_parent() -> None:
-    assert found(Harness(my_child(EARLIER)).shard, SLOTS).parents == ((PARENT_ID, EARLIER),)
+    assert new_child(Harness(my_child(EARLIER)).shard, SLOTS).parents == ((PARENT_ID, EARLIER),)
 
 
 @pytest.mark.parametrize(

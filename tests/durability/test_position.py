@@ -57,7 +57,7 @@ def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the
     shard.until(lambda: any(node.is_loading for node in replicas))
     master.cut_power()
     shard.until(lambda: not any(node.is_loading for node in replicas))
-    assert all(node.shard.has_data and node.shard.memory is LogIntegrity.INTACT for node in replicas)
+    assert all(node.shard.has_data and node.shard.integrity is LogIntegrity.INTACT for node in replicas)
     for node in replicas:
         node.cut_power()
         node.start()
@@ -115,7 +115,7 @@ def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
     replica.cut_power()
     replica.start()
     shard.until(lambda: replica.shard.has_data)
-    assert (replica.shard.position, replica.shard.memory) == (position, LogIntegrity.INTACT)
+    assert (replica.shard.position, replica.shard.integrity) == (position, LogIntegrity.INTACT)
 
 
 def cut_power_of_all(shard: ShardHarness) -> None:
@@ -199,7 +199,7 @@ def test_a_restored_backup_is_not_intact(has_file: bool) -> None:
     shard.cut(replica)
     replica.start()
     shard.until(lambda: replica.shard.has_data)
-    assert replica.shard.memory is LogIntegrity.LOST
+    assert replica.shard.integrity is LogIntegrity.LOST
 
 
 def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the_shard() -> None:

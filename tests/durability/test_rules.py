@@ -144,7 +144,7 @@ def test_a_winner_needs_a_voter_with_intact_memory_from_each_majority() -> None:
     shard = without_promises()
     master, candidate, other = shard.nodes
     make_candidate(shard, candidate, [other])
-    shard.hear(candidate, other, Kind.VOTE, term=candidate.shard.term, memory=LogIntegrity.LOST)
+    shard.hear(candidate, other, Kind.VOTE, term=candidate.shard.term, integrity=LogIntegrity.LOST)
     assert not candidate.shard.leads
     shard.hear(candidate, master, Kind.VOTE, term=candidate.shard.term)
     assert candidate.shard.leads

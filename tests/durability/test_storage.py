@@ -61,7 +61,7 @@ def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch:
     for _ in range(2):
         restart(shard, replica)
         shard.run(100)
-        assert replica.shard.has_data and replica.shard.memory is LogIntegrity.LOST
+        assert replica.shard.has_data and replica.shard.integrity is LogIntegrity.LOST
 
 
 def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
@@ -114,10 +114,10 @@ def test_a_truncated_file_counts_as_not_synced() -> None:
     replica = shard.nodes[1]
     shard.cut(replica)
     restart(shard, replica)
-    memories = [replica.shard.memory]
+    integrities = [replica.shard.integrity]
     replica.kill()
     edit_log(replica, lambda log: log + b"*3\r\n$6\r\nAPP")
     for _ in range(2):
         restart(shard, replica)
-        memories.append(replica.shard.memory)
-    assert memories == [LogIntegrity.INTACT, LogIntegrity.WRITTEN, LogIntegrity.WRITTEN]
+        integrities.append(replica.shard.integrity)
+    assert integrities == [LogIntegrity.INTACT, LogIntegrity.WRITTEN, LogIntegrity.WRITTEN]

@@ -26,11 +26,11 @@ from cluster.durability.takeover_cases import (
     ("local_node", "verdict"),
     [
         ("", Verdict.ALONE),
-        ("has_master awaits_member has_richer_member", Verdict.ASK_MASTER),
+        ("has_master awaits_member has_member_ahead", Verdict.ASK_MASTER),
         ("has_master is_stopped", Verdict.ALONE),
-        ("is_loading has_richer_member", Verdict.WAIT),
+        ("is_loading has_member_ahead", Verdict.WAIT),
         ("awaits_member has_busy_member", Verdict.WAIT),
-        ("has_richer_member can_be_elected", Verdict.RICHER_MEMBER),
+        ("has_member_ahead can_be_elected", Verdict.MEMBER_AHEAD),
         ("can_be_elected has_busy_member", Verdict.ELECTION),
         ("can_be_elected is_stopped", Verdict.ALONE),
         ("has_busy_member", Verdict.BUSY_MEMBER),
@@ -88,11 +88,11 @@ def test_the_resolution_of_a_node_of_the_parent(
 @pytest.mark.parametrize(
     ("mine", "theirs", "local_node", "resolution"),
     [
-        (SERVED, RICHER, "is_adrift", Resolution.STAY),
-        (RICHER, UNUSED, "is_founder is_adrift", Resolution.STAY),
+        (SERVED, RICHER, "is_leaderless", Resolution.STAY),
+        (RICHER, UNUSED, "is_founder is_leaderless", Resolution.STAY),
         (RICHER, UNUSED, "", Resolution.STAY),
-        (RICHER, UNUSED, "is_adrift", Resolution.JOIN),
-        (RICHER, UNUSED, "is_adrift has_keys", Resolution.SUPERSEDED),
+        (RICHER, UNUSED, "is_leaderless", Resolution.JOIN),
+        (RICHER, UNUSED, "is_leaderless has_keys", Resolution.SUPERSEDED),
         (RICHER, SERVED, "is_founder", Resolution.SUPERSEDED),
         (UNUSED, RICHER, "is_founder has_keys", Resolution.JOIN),
         (UNUSED, UNUSED._replace(shard_id="c"), "is_founder has_keys", Resolution.JOIN),
@@ -102,7 +102,7 @@ def test_the_resolution_of_a_node_of_the_parent(
 def test_the_resolution_of_a_node_of_a_sibling(
     mine: Rank, theirs: Rank, local_node: str, resolution: Resolution
 ) -> None:
-    named = {name: name in local_node.split() for name in ("is_founder", "has_keys", "is_adrift")}
+    named = {name: name in local_node.split() for name in ("is_founder", "has_keys", "is_leaderless")}
 
     assert resolution_in_sibling(mine, theirs, **named) is resolution
 

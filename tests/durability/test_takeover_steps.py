@@ -120,12 +120,12 @@ def test_a_refusal_leaves_an_ordinary_failover_alone() -> None:
         pytest.param([status(POSITION)], False, id="the same data"),
         pytest.param([status(LATER, has_data=False)], False, id="dropped data"),
         pytest.param(
-            [status(LATER), note(Kind.NEWS, position=LATER, memory=LogIntegrity.LOST)], True, id="data, then news"
+            [status(LATER), note(Kind.NEWS, position=LATER, integrity=LogIntegrity.LOST)], True, id="data, then news"
         ),
         pytest.param([status(LATER, has_data=False), note(Kind.NEWS, position=LATER)], False, id="none, then news"),
         pytest.param([note(Kind.NEWS, position=LATER)], True, id="an old build"),
         pytest.param(
-            [note(Kind.NEWS, position=LATER, memory=LogIntegrity.LOST)], False, id="an old build without files"
+            [note(Kind.NEWS, position=LATER, integrity=LogIntegrity.LOST)], False, id="an old build without files"
         ),
         pytest.param([note(Kind.MEMBERS, position=LATER)], False, id="the position of a charter"),
     ],

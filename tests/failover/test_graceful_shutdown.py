@@ -93,7 +93,7 @@ def test_the_request_does_not_pause_writes_yet() -> None:
     """The replica may not react to it."""
     bench, replica = given_master()
 
-    bench.engine.graceful_shutdown.order(replica, bench.now_ms)
+    bench.engine.graceful_shutdown.request_handover(replica, bench.now_ms)
     effects = bench.do([])
     assert receivers(effects, MessageType.MFSTART) == {replica}
     assert not of_kind(effects, PauseClients)

@@ -11,7 +11,7 @@ import hiredis
 
 from cluster.errors import BusError
 from cluster.gossip.nodes import NodeFlags
-from cluster.gossip.transport.token_handshake import DEMAND, MAGIC, NONCE_BYTES, Handshake, Outcome
+from cluster.gossip.transport.token_handshake import MAGIC, NONCE_BYTES, TOKEN_REQUIRED_REPLY, Handshake, Outcome
 from cluster.gossip.wire import codec
 from cluster.gossip.wire import messages as bus
 from cluster.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
@@ -222,7 +222,7 @@ def handshake_target() -> Target:
     samples = (
         caller.greeting + proofs + b"".join(map(caller.authenticator.wrap, contents)),
         to_caller + answer + b"".join(map(listener.authenticator.wrap, contents)),
-        DEMAND,
+        TOKEN_REQUIRED_REPLY,
     )
 
     def outcome(chunks: Iterable[bytes], is_caller: bool) -> tuple[Outcome, bytes]:

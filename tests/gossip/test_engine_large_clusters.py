@@ -6,7 +6,7 @@ import pytest
 
 from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.effects import Effect, OpenLink, SaveConfig, Send
-from cluster.gossip.engine import MOVES_SAVE_MS, NEWS_SAVE_MS
+from cluster.gossip.engine import GOSSIP_SAVE_MS, MIGRATION_SAVE_MS
 from cluster.gossip.failure_detection.crashes import suspect_early
 from cluster.gossip.failure_detection.failure_detector import COLLECTING_MS
 from cluster.gossip.failure_detection.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
@@ -360,7 +360,7 @@ def given_moves() -> tuple[EngineHarness, list[Node], int]:
 def test_moves_between_other_shards_share_one_save_and_pings_name_the_saved_epoch_until_then() -> None:
     bench, peers, saved_epoch = given_moves()
 
-    effects = bench.hear(peers[30], MessageType.PING) + bench.ticks(MOVES_SAVE_MS - 100, answering=peers)
+    effects = bench.hear(peers[30], MessageType.PING) + bench.ticks(MIGRATION_SAVE_MS - 100, answering=peers)
 
     assert not of_kind(effects, SaveConfig)
     assert epochs_named(effects) == {saved_epoch}
@@ -402,7 +402,7 @@ def test_a_failure_between_moves_is_saved_within_a_second() -> None:
 
     bench.engine.declare_failed([peers[40].node_id], bench.now_ms)
 
-    assert SaveConfig(fsync=True) in bench.ticks(NEWS_SAVE_MS, answering=peers[:40])
+    assert SaveConfig(fsync=True) in bench.ticks(GOSSIP_SAVE_MS, answering=peers[:40])
 
 
 def test_a_new_master_does_not_tell_all_nodes_that_it_begins_to_serve() -> None:
@@ -423,8 +423,8 @@ def test_new_replicas_of_other_shards_are_saved_once_a_second() -> None:
 
     for newcomer, master in zip(newcomers, peers, strict=False):
         effects += bench.hear(newcomer, MessageType.PONG, master_id=master.node_id)
-        effects += bench.ticks(NEWS_SAVE_MS // 10, answering=peers + newcomers)
-    effects += bench.ticks(NEWS_SAVE_MS, answering=peers + newcomers)
+        effects += bench.ticks(GOSSIP_SAVE_MS // 10, answering=peers + newcomers)
+    effects += bench.ticks(GOSSIP_SAVE_MS, answering=peers + newcomers)
 
     assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)] * 3
     assert not bench.state.has_unsaved_gossip

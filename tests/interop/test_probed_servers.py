@@ -26,7 +26,7 @@ def test_a_probe_goes_unnoticed(product: type[Server], has_tls: bool) -> None:
             received = client.info("stats")["total_connections_received"]
             try:
                 for _ in range(30):
-                    eventually(lambda: probe.look(clock.monotonic_ms()))
+                    eventually(lambda: probe.poll(clock.monotonic_ms()))
                 assert client.info("stats")["total_connections_received"] == received
                 log = server.log_text()
             finally:

@@ -153,4 +153,4 @@ def test_a_member_that_is_stopped_during_its_start_ends_in_order_and_keeps_its_p
     perform(world, "terminate node1; expect node1 not-running 1000")
     assert member.process.exit_code == 0
     perform(world, "partition node1; start node1; until node1 ready 2000")
-    assert member.shard.has_data and member.shard.memory is LogIntegrity.INTACT
+    assert member.shard.has_data and member.shard.integrity is LogIntegrity.INTACT

@@ -20,8 +20,8 @@ from cluster.slots.ranges import (
     expand,
     is_node_id,
     parse_open_slot,
-    parse_piece,
     parse_range,
+    parse_slot_field,
     ranges_to_bits,
     slots_to_bitmap,
 )
@@ -86,7 +86,7 @@ def test_what_is_no_range_is_refused(text: str) -> None:
     ],
 )
 def test_open_slots(text: str, expected: OpenSlot) -> None:
-    assert parse_piece(text) == expected
+    assert parse_slot_field(text) == expected
     assert str(expected) == text
 
 
@@ -114,10 +114,10 @@ def test_what_is_no_open_slot_is_refused(text: str) -> None:
 @given(st.text(max_size=60))
 def test_any_text_is_a_piece_or_a_slot_range_error(text: str) -> None:
     try:
-        piece = parse_piece(text)
+        piece = parse_slot_field(text)
     except SlotRangeError:
         return
-    assert parse_piece(str(piece)) == piece
+    assert parse_slot_field(str(piece)) == piece
 
 
 def test_node_ids() -> None:

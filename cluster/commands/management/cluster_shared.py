@@ -46,7 +46,7 @@ def carry_out(client: Session, operation: Callable[[], list[LocalEffect]], scope
     if bus is None or client.is_plain:
         raise CommandError(errors.CLUSTER_DISABLED)
     try:
-        effects = bus.carry_out(operation, scope)
+        effects = bus.apply_and_save(operation, scope)
     except OSError as failure:
         raise not_saved(failure) from failure
     bus.perform(effects)

@@ -105,14 +105,14 @@ def note_offset(ctx: Context, master: Node, offset: int) -> None:
 def report_for_replicas(ctx: Context) -> None:
     """Tell all nodes when replicas that cannot report it are in sync, and when that ends. Called by each tick."""
     state, replicas = ctx.state, ctx.state.myself.replicas
-    feeds_all = (
+    replicas_in_sync = (
         any(node.persistence_level == persistence_levels.UNKNOWN for node in replicas)
         and not ctx.settings.appendonly
         and ctx.local_node.replicas_heard_since(ctx.now_ms - ACKNOWLEDGED_MS) >= len(replicas)
     )
-    if feeds_all != state.feeds_all:
-        state.feeds_all = feeds_all
-        ctx.log(LogLevel.VERBOSE, f"Reporting that all my replicas are in step: {'yes' if feeds_all else 'no'}")
+    if replicas_in_sync != state.replicas_in_sync:
+        state.replicas_in_sync = replicas_in_sync
+        ctx.log(LogLevel.VERBOSE, f"Reporting that all my replicas are in step: {'yes' if replicas_in_sync else 'no'}")
         # A replaced master stays quiet. If Redis 7.0 hears it before its successor, the slots have no owner there.
         if state.myself.is_master:
             ctx.todo(Todo.ANNOUNCE)
@@ -121,7 +121,7 @@ def report_for_replicas(ctx: Context) -> None:
 def can_be_replaced(master: Node) -> bool:
     """Return whether ``master`` has slots, and a working replica that may be elected early."""
     in_sync = [replica for replica in master.replicas if Condition.WAS_IN_SYNC in replica.condition]
-    if Condition.FEEDS_ALL in master.condition:
+    if Condition.REPLICAS_IN_SYNC in master.condition:
         in_sync += [replica for replica in master.replicas if replica.persistence_level == persistence_levels.UNKNOWN]
     return master.slot_count > 0 and any(
         not replica.is_suspected and not replica.is_absent and not replica.is_nofailover for replica in in_sync

@@ -113,14 +113,14 @@ class Heartbeats:
         if outgoing.has_pong_table(state):
             next_ms = min(next_ms, (self._round + 1) * self._round_ms - state.unix_offset_ms + TICK_MS)
         for node in state.watched:
-            next_ms = min(next_ms, self._next_look_ms(node))
+            next_ms = min(next_ms, self._next_check_ms(node))
         for node in self._unresponsive_nodes(next_ms - ctx.node_timeout_ms // 2):
             if not node.ping_sent_ms:
                 allowed_ms = self._next_allowance_ms if not self._allowance and self._can_wait(node) else 0
                 next_ms = min(next_ms, max(self._last_pong_ms(node) + ctx.node_timeout_ms // 2, allowed_ms))
         return next_ms
 
-    def _next_look_ms(self, node: Node) -> int:
+    def _next_check_ms(self, node: Node) -> int:
         """Return the time at which a tick has work for a node that is not settled."""
         timeout_ms = self.ctx.node_timeout_ms
         if int.__and__(node.flags, _URGENT) or (node.is_fail and not failure_detector.is_down(self.ctx, node)):
@@ -275,8 +275,8 @@ class Heartbeats:
         if number != self._round:
             self._round = number
             ids = state.pongs.members.ids
-            places = 1 + zlib.crc32(b"%d" % number) % max(len(ids) - 1, 1)  # All others can be in a handshake.
-            node = state.nodes[ids[(state.pongs.members.positions[state.myself.node_id] + places) % len(ids)]]
+            distance = 1 + zlib.crc32(b"%d" % number) % max(len(ids) - 1, 1)  # All others can be in a handshake.
+            node = state.nodes[ids[(state.pongs.members.positions[state.myself.node_id] + distance) % len(ids)]]
             if node.link is not None and not node.ping_sent_ms:
                 outgoing.send_ping(ctx, node.link, MessageType.PING)
                 return

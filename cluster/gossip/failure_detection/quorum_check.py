@@ -136,7 +136,7 @@ class QuorumCheck:
         sent before ``all_due_ms`` starts only at that time.
         """
         ctx, clock, timeout_ms = self.ctx, self.ctx.state.health_clock, self.ctx.node_timeout_ms
-        waits_ms = {node: read_ms - max(self._owes_since_ms(node), all_due_ms) for node in self._ring}
+        waits_ms = {node: read_ms - max(self._pending_since_ms(node), all_due_ms) for node in self._ring}
         wait_ms = sorted(waits_ms.values())[self._needed - 1]
         if wait_ms <= timeout_ms // 2:
             return
@@ -149,7 +149,7 @@ class QuorumCheck:
                 ctx.todo(Todo.UPDATE_STATE)
             clock.unanswered_since_ms = read_ms - timeout_ms
 
-    def _owes_since_ms(self, node: Node) -> int:
+    def _pending_since_ms(self, node: Node) -> int:
         """Return the time at which the timeout of the pending PING started, or the current time if there is none."""
         if not node.ping_sent_ms:
             return self.ctx.now_ms

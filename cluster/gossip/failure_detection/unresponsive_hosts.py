@@ -30,7 +30,7 @@ TIMEOUT_MS_MIN: Final = 500
 """TCP retransmits a lost packet after 200 ms."""
 DOUBT_MS: Final = 250
 """A kernel that has answered within this time counts for the majority."""
-LOOK_MS_MAX: Final = 250
+STEP_MS_MAX: Final = 250
 """The time between two ticks counts up to this limit."""
 AGREEMENT_MS: Final = 1000
 """A replica withdraws its in-sync report if its unreachable master is not marked as FAIL within this time, because that
@@ -69,7 +69,7 @@ def review(ctx: Context, elapsed_ms: int) -> bool:
 
     Also choose the nodes to probe. An unreachable node stays among them for a node timeout, whatever its role becomes.
     """
-    state, step_ms = ctx.state, min(elapsed_ms, LOOK_MS_MAX)
+    state, step_ms = ctx.state, min(elapsed_ms, STEP_MS_MAX)
     if not state.probed and not timeout_ms(ctx):
         return False
     members, voters = ctx.hooks.electors() if timeout_ms(ctx) else [], _voters(ctx)

@@ -25,8 +25,8 @@ from cluster.slots.ranges import (
     SlotRangeError,
     bits_to_slots,
     is_node_id,
-    parse_piece,
     parse_range,
+    parse_slot_field,
     ranges_to_bits,
 )
 
@@ -158,7 +158,7 @@ class _Reader:
         Some mistakes make Redis assign other slots than the text names. Such a piece is skipped with a warning.
         """
         try:
-            parse_piece(piece)
+            parse_slot_field(piece)
         except SlotRangeError:
             ends = [_leading_number(end) for end in piece.split("-", 1)]
             if piece.startswith("[") or not all(0 <= slot < SLOT_COUNT for slot in ends):
@@ -233,7 +233,7 @@ class _Reader:
         return LoadedConfig(state, tuple(self.warnings))
 
     def _assign(self, state: ClusterState, node: Node, pieces: Iterable[str]) -> None:
-        for piece in map(parse_piece, pieces):
+        for piece in map(parse_slot_field, pieces):
             if isinstance(piece, OpenSlot):
                 peer = self._node(piece.node_id)
                 if piece.direction is Direction.MIGRATING:

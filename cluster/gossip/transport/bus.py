@@ -51,7 +51,7 @@ from cluster.gossip.transport.connection import READ_BYTES, Connection
 from cluster.gossip.transport.dialer import Dialer
 from cluster.gossip.transport.listener import BusListener, Encryption, PendingConnection
 from cluster.gossip.transport.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
-from cluster.gossip.transport.token_handshake import DEMANDING, MAGIC
+from cluster.gossip.transport.token_handshake import MAGIC, TOKEN_REQUIRED
 from cluster.gossip.wire.codec import MAX_SHORT_PACKET_BYTES, Discarded, encode
 from cluster.gossip.wire.messages import Message, Publish
 from cluster.housekeeping import attempt, next_beat
@@ -191,14 +191,14 @@ class ClusterBus:
         if self._to_write:
             self._flush()
 
-    def carry_out(self, order: Callable[[], _Outcome], scope: Scope | None = None) -> _Outcome:
+    def apply_and_save(self, operation: Callable[[], _Outcome], scope: Scope | None = None) -> _Outcome:
         """Execute a client's command in the engine, and save the result before any other effect.
 
         Raises OSError if it cannot be saved. The command is undone then, and also if it raises an error itself.
         """
         checkpoint = self._engine.checkpoint(scope)
         try:
-            outcome = order()
+            outcome = operation()
         except Exception:
             checkpoint.restore()  # A command for several slots may have changed some of them.
             raise
@@ -277,12 +277,12 @@ class ClusterBus:
         connection = self._connections[link.link_id] = Connection(link)
         self._nursery.start_soon(self._connect, connection, host, port)
 
-    def _send(self, order: Send) -> None:
-        packets, sizes, kind = b"", self._engine.state.bytes_sent, order.message.header.type
-        for link in order.links:
+    def _send(self, operation: Send) -> None:
+        packets, sizes, kind = b"", self._engine.state.bytes_sent, operation.message.header.type
+        for link in operation.links:
             connection = self._connections.get(link.link_id)
             if connection is not None:
-                packets = packets or encode(order.message)
+                packets = packets or encode(operation.message)
                 connection.queue(packets)
                 sizes[kind] = sizes.get(kind, 0) + len(packets)
                 self._to_write[link.link_id] = connection
@@ -451,7 +451,7 @@ class ClusterBus:
                 # The engine would ignore the message, whose rest may take a gigabyte of memory.
                 raise BusError("Received a long message from an unknown node in the Cluster bus.")
         except BusError as error:
-            if decoder.begins_with(DEMANDING):
+            if decoder.begins_with(TOKEN_REQUIRED):
                 port = None if link.inbound or link.node is None else link.node.bus_port
                 self._bus_listener.refuse(link.peer_ip, port, PEER_DEMANDS)
             elif not decoder.begins_with(MAGIC):  # A peer whose token is optional reconnects without it.
@@ -556,7 +556,7 @@ class ClusterBus:
     def _close_stalled_links(self) -> None:
         """Close the links whose bytes do not arrive. A new link works as soon as a partition ends."""
         for connection in list(self._connections.values()):
-            link, sock = connection.link, connection.sock or connection.proving
+            link, sock = connection.link, connection.sock or connection.handshake_sock
             if sock is not None and not link.inbound and MACHINE.network.is_retransmitting(sock):
                 self._end(link)
 
@@ -582,7 +582,7 @@ class ClusterBus:
                 connection.note_buffer()
         self._note_deliveries()
         now_ms = clock.monotonic_ms()
-        self._probes.look(self._engine.state.probed, self.refused_ports, now_ms)
+        self._probes.poll(self._engine.state.probed, self.refused_ports, now_ms)
         for effect in self._engine.tick(now_ms, clock.system_unix_ms()):
             attempt(self._actions.report_exception, self._actions.perform, (effect,))
         self.before_sleep()

@@ -29,8 +29,8 @@ class Connection:
         "decoder",
         "fd",
         "full_ms",
+        "handshake_sock",
         "link",
-        "proving",
         "scope",
         "shared",
         "sock",
@@ -46,7 +46,7 @@ class Connection:
         """None while connecting, and after closing."""
         self.fd = -1
         """The descriptor in the bus's poller; -1 while the socket is not read."""
-        self.proving: socket.socket | None = None
+        self.handshake_sock: socket.socket | None = None
         """The socket of an outbound link during the token handshake."""
         self.authenticator: MessageAuthenticator | None = None
         self.shared = [NO_TOKEN]

@@ -54,7 +54,7 @@ class Dialer:
 
 async def _prove(connection: Connection, sock: socket.socket, handshake: Handshake) -> bool:
     """Perform the handshake. Close the socket unless it succeeds. Raises OSError if the peer stays unresponsive."""
-    connection.proving = sock
+    connection.handshake_sock = sock
     try:
         with trio.fail_after(HANDSHAKE_SECONDS):
             send_whole(sock, handshake.greeting)
@@ -66,7 +66,7 @@ async def _prove(connection: Connection, sock: socket.socket, handshake: Handsha
     except ConnectionError:
         return False
     finally:
-        connection.proving = None
+        connection.handshake_sock = None
         if handshake.outcome is not Outcome.PROVEN:
             sock.close()
     return handshake.outcome is Outcome.PROVEN

@@ -25,7 +25,7 @@ from cluster.gossip.transport.actions import NodeActions
 from cluster.gossip.transport.connection import READ_BYTES
 from cluster.gossip.transport.probes import BUS_HEAD
 from cluster.gossip.transport.sockets import OUT_OF_DESCRIPTORS, prepare_connection
-from cluster.gossip.transport.token_handshake import DEMAND, NONCE_BYTES, Handshake, Outcome
+from cluster.gossip.transport.token_handshake import NONCE_BYTES, TOKEN_REQUIRED_REPLY, Handshake, Outcome
 from cluster.machine import MACHINE
 from cluster.settings import NO_TOKEN, Settings, bus_tokens
 
@@ -218,7 +218,7 @@ class BusListener:
         else:
             self.refuse(pending.peer_ip, None, auth_failures.PEER_HAS_NONE)
             with contextlib.suppress(OSError):
-                pending.sock.send(DEMAND)
+                pending.sock.send(TOKEN_REQUIRED_REPLY)
             self._drop(pending)
 
     def _fail(self, pending: PendingConnection, reason: str) -> None:

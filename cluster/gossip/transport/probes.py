@@ -55,7 +55,7 @@ class Probe:
         self._attempt_ms = self._answered_ms = 0
         self._can_connect = True
 
-    def look(self, now_ms: int) -> bool | None:
+    def poll(self, now_ms: int) -> bool | None:
         """Return whether the host has answered since the last call (None: inconclusive), and send the next probe."""
         has_answered = self._is_confirmed() | self._has_connected()
         if has_answered:
@@ -132,7 +132,7 @@ class Probes:
         self._settings = settings
         self._probes: dict[tuple[Node, str, int], Probe] = {}
 
-    def look(self, nodes: Collection[Node], refused_ports: Collection[int], now_ms: int) -> None:
+    def poll(self, nodes: Collection[Node], refused_ports: Collection[int], now_ms: int) -> None:
         """Probe these nodes and no others, and write the results into ``Node.kernel_answers``."""
         if not MACHINE.network.tells_confirmations:
             return
@@ -145,7 +145,7 @@ class Probes:
             node.kernel_answers = None
             probe.close()
         for (node, _ip, _port), probe in self._probes.items():
-            node.kernel_answers = probe.look(now_ms)
+            node.kernel_answers = probe.poll(now_ms)
 
     def close(self) -> None:
         while self._probes:

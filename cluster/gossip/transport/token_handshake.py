@@ -26,12 +26,12 @@ from cluster.settings import NO_TOKEN, TOKENS_MAX
 
 MAGIC: Final = b"HStok1"
 NONCE_BYTES: Final = 32
-DEMANDING: Final = MAGIC + b"!"
+TOKEN_REQUIRED: Final = MAGIC + b"!"
 """The beginning of a greeting if its sender admits no link without a token."""
-_TOLERANT: Final = MAGIC + b"?"
-DEMAND: Final = DEMANDING + bytes(NONCE_BYTES)
+_TOKEN_OPTIONAL: Final = MAGIC + b"?"
+TOKEN_REQUIRED_REPLY: Final = TOKEN_REQUIRED + bytes(NONCE_BYTES)
 """The answer to a caller that has sent a packet instead of a greeting."""
-GREETING_BYTES: Final = len(DEMAND)
+GREETING_BYTES: Final = len(TOKEN_REQUIRED_REPLY)
 PROOFS_BYTES: Final = TOKENS_MAX * MAC_BYTES
 _NO_PROOF: Final = bytes(MAC_BYTES)
 HEAD_BYTES: Final = 16
@@ -56,7 +56,7 @@ class Handshake:
         self._is_caller = is_caller
         self._greetings = b""
         self.admits_none = NO_TOKEN in tokens
-        self.greeting = (_TOLERANT if self.admits_none else DEMANDING) + nonce
+        self.greeting = (_TOKEN_OPTIONAL if self.admits_none else TOKEN_REQUIRED) + nonce
         self.outcome = Outcome.OPEN
         self.shared: list[bytes] = []
         """The tokens that both ends have, and NO_TOKEN if both admit links without a token."""
@@ -70,7 +70,7 @@ class Handshake:
         self.rest += chunk
         answer = b""
         if not self._greetings:
-            if len(self.rest) >= HEAD_BYTES and not self.rest.startswith((DEMANDING, _TOLERANT)):
+            if len(self.rest) >= HEAD_BYTES and not self.rest.startswith((TOKEN_REQUIRED, _TOKEN_OPTIONAL)):
                 self.outcome = Outcome.NO_GREETING
                 return b""
             if len(self.rest) < GREETING_BYTES:
@@ -86,7 +86,7 @@ class Handshake:
 
     def _greeted(self, theirs: bytes) -> bytes:
         self._greetings = self.greeting + theirs if self._is_caller else theirs + self.greeting
-        if self.admits_none and theirs.startswith(_TOLERANT):
+        if self.admits_none and theirs.startswith(_TOKEN_OPTIONAL):
             self.shared.append(NO_TOKEN)
         if not self._is_caller:
             return self.greeting

@@ -302,7 +302,7 @@ class DurableMode(ShardHooks):
             return
         server, messages, now_ms = self._server, self._messages, clock.monotonic_ms()
         if messages.new or self.output.is_needed_for(server.reactor.output.scheduled):
-            self.engine.commits.hurry(now_ms)
+            self.engine.commits.request_commit(now_ms)
         self.engine.before_saving(now_ms)
         if not messages.is_empty():
             self._publish(messages.release(now_ms, is_in_unit=server.scripting.is_busy), now_ms)

@@ -77,5 +77,5 @@ class FailingDisk:
         if replica.persistence_level == persistence_levels.UNKNOWN:  # Redis and Valkey take no such request on the bus.
             server.nursery.start_soon(request_handover, server, replica, server.engine.state.myself.persistence_level)
         else:
-            server.engine.graceful_shutdown.order(replica, clock.monotonic_ms())
+            server.engine.graceful_shutdown.request_handover(replica, clock.monotonic_ms())
             server.bus.before_sleep()

@@ -55,7 +55,7 @@ class Handover:
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")
         if chosen.persistence_level != persistence_levels.UNKNOWN or server.cluster.rules.is_durable:
             assert server.bus is not None
-            server.engine.graceful_shutdown.order(chosen, now_ms)
+            server.engine.graceful_shutdown.request_handover(chosen, now_ms)
             server.bus.before_sleep()
         else:
             server.nursery.start_soon(self._send_failover_command, chosen)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 class Member:
     """The state of one member when it was last inspected."""
 
-    memory: LogIntegrity = LogIntegrity.INTACT
+    integrity: LogIntegrity = LogIntegrity.INTACT
     index: int = 0
     promised_until_ms: int = 0
     """Each acknowledgement extends the member's promise to vote for no other master."""
@@ -43,7 +43,7 @@ class RecoveredState(Rule):
             member, shard = self._members[node], node.shard
             if shard.promised_until_ms > member.promised_until_ms:
                 member.acknowledged_index = member.index
-            member.memory, member.promised_until_ms = shard.memory, shard.promised_until_ms
+            member.integrity, member.promised_until_ms = shard.integrity, shard.promised_until_ms
             member.index = self.world.checker.files[node].last_index
 
     def started(self, node: Node) -> None:
@@ -52,8 +52,8 @@ class RecoveredState(Rule):
             del self._members[node]
             return
         member.promised_until_ms = node.shard.promised_until_ms
-        if node.shard.has_data and node.shard.memory > member.memory:
+        if node.shard.has_data and node.shard.integrity > member.integrity:
             self.world.fail(f"{node} trusts its data more than before its restart")
-        if node.shard.has_data and node.shard.memory is LogIntegrity.INTACT:
+        if node.shard.has_data and node.shard.integrity is LogIntegrity.INTACT:
             if state_history.find_loaded(range(member.acknowledged_index, state_history.last_index)) is None:
                 self.world.fail(f"{node} trusts a file that lacks writes which it has acknowledged")

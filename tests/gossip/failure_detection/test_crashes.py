@@ -121,19 +121,21 @@ def test_without_a_replica_that_was_in_sync_the_node_timeout_holds() -> None:
     assert cluster.until(lambda: cluster.a.is_pfail, 2 * NODE_TIMEOUT_MS) >= NODE_TIMEOUT_MS
 
 
-@pytest.mark.parametrize("feeds_all", [False, True])
-def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_reported_as_in_sync(feeds_all: bool) -> None:
+@pytest.mark.parametrize("replicas_in_sync", [False, True])
+def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_reported_as_in_sync(
+    replicas_in_sync: bool,
+) -> None:
     cluster = Cluster()
     of_redis = cluster.replicas[1]
     cluster.b.persistence_level = of_redis.persistence_level = persistence_levels.UNKNOWN
-    if feeds_all:
-        cluster.bench.hear(cluster.a, MessageType.PONG, condition=Condition.FEEDS_ALL)
-    cluster.crash(cluster.a, is_in_sync=not feeds_all)
+    if replicas_in_sync:
+        cluster.bench.hear(cluster.a, MessageType.PONG, condition=Condition.REPLICAS_IN_SYNC)
+    cluster.crash(cluster.a, is_in_sync=not replicas_in_sync)
     cluster.run(500)
 
     told = receivers(cluster.bench.report(cluster.b, cluster.a, FAILING), MessageType.FAIL)
 
-    assert told == {cluster.replicas[0], cluster.replicas[2]} | ({of_redis} if feeds_all else set())
+    assert told == {cluster.replicas[0], cluster.replicas[2]} | ({of_redis} if replicas_in_sync else set())
 
 
 @pytest.mark.parametrize("end", ["silence", "appendonly", "stop"])
@@ -141,7 +143,7 @@ def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
     cluster = Cluster()
     bench = cluster.bench
     cluster.replicas[0].persistence_level, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
-    assert Condition.FEEDS_ALL in sent(cluster.run(100), MessageType.PONG)[0].header.condition
+    assert Condition.REPLICAS_IN_SYNC in sent(cluster.run(100), MessageType.PONG)[0].header.condition
 
     bench.settings.appendonly = end == "appendonly"
     if end == "stop":

@@ -11,7 +11,7 @@ import trio
 from cluster.gossip.effects import OpenLink, Send
 from cluster.gossip.transport import listener
 from cluster.gossip.transport.probes import BUS_HEAD
-from cluster.gossip.transport.token_handshake import DEMAND, GREETING_BYTES, NONCE_BYTES, Handshake
+from cluster.gossip.transport.token_handshake import GREETING_BYTES, NONCE_BYTES, TOKEN_REQUIRED_REPLY, Handshake
 from cluster.gossip.wire.messages import MessageType, Publish
 from cluster.settings import Settings
 from tests.support.cluster_bus import HELLO, HELLO_BYTES, in_trio, is_quiet, message, receive, running, until
@@ -28,7 +28,7 @@ async def test_a_packet_without_a_proof_does_not_reach_the_engine(tmp_path: Path
     async with running(tmp_path, with_token()) as bench:
         with bench.peer() as peer:
             peer.send(HELLO_BYTES)
-            assert await receive(peer, 1000) == DEMAND
+            assert await receive(peer, 1000) == TOKEN_REQUIRED_REPLY
         assert bench.engine.inputs == [("verified",)]
         assert bench.actions.logged("from 127.0.0.1: it proves no cluster-token")
 

@@ -37,7 +37,7 @@ class Peer:
         self._times_ms = itertools.count(1000, 100)
 
     def look(self) -> bool | None:
-        return self.probe.look(next(self._times_ms))
+        return self.probe.poll(next(self._times_ms))
 
     def await_answers(self, count: int = 1) -> None:
         for _ in range(count):

@@ -86,7 +86,7 @@ MUTATIONS = [
     Mutation(
         "durable-taker-never-returns",
         "cluster/durability/lineage.py",
-        "shard.tell([sender], Kind.LIVES)",
+        "shard.notify([sender], Kind.LIVES)",
         "pass",
         "a taker stays a master beside a living majority",
         "durable-splits",

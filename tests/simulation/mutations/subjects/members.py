@@ -22,7 +22,7 @@ MUTATIONS = [
     Mutation(
         "empty-member-founds-alone",
         "cluster/bootstrap/engine.py",
-        "return assignments.find_place(view, me, replicas)",
+        "return assignments.find_assignment(view, me, replicas)",
         'return Assignment(Stage.MEMBER, (assignments.Row(me.node_id, is_master=True, slots=2**16384 - 1),), 1, "no")',
         "an empty node founds a second cluster",
         "members-healing",

@@ -33,7 +33,7 @@ MUTATIONS = [
     Mutation(
         "silence-counts-own-stall",
         "cluster/gossip/failure_detection/unresponsive_hosts.py",
-        "min(elapsed_ms, LOOK_MS_MAX)",
+        "min(elapsed_ms, STEP_MS_MAX)",
         "elapsed_ms",
         "the time in which an observer has not looked counts as silence",
         "durable-false-alarms",
