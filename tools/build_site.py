@@ -27,6 +27,10 @@ _SCRIPTS: Final = {
 }
 """The site's own copies of scripts, with package, version and path at npm: for diagrams, and for a search in files."""
 
+_SEARCH_LIBRARIES: Final = (("minisearch", "7.2.0", "dist/umd/index.js"), ("lunr", "2.3.9", "lunr.min.js"))
+_SEARCH_PROTOCOL: Final = ("postMessage({type:0,data:", "postMessage({type:2,data:", ".pagination.total", ".ranges")
+"""Fragments of the theme's script which show that it uses the messages of search_worker.js."""
+
 _PICTURES: Final = (".svg", ".png")
 _CODE_OR_LINK: Final = re.compile(r"^ *```.*?^ *```$|`[^`\n]*`|\]\((?![a-z]+:)([^)\s#]+)(#[^)\s]*)?\)", re.M | re.S)
 _UNSEARCHED: Final = "---\nsearch:\n  exclude: true\n---\n"
@@ -132,6 +136,22 @@ def script_from_npm(package: str, version: str, path: str) -> bytes:
         return member.read()
 
 
+def search_worker() -> bytes:
+    """Return search_worker.js, preceded by its libraries."""
+    libraries = [script_from_npm(*origin) for origin in _SEARCH_LIBRARIES]
+    return b"\n;\n".join([*libraries, Path(__file__).with_name("search_worker.js").read_bytes()])
+
+
+def replace_search_worker(site: Path, worker: bytes) -> None:
+    """Overwrite the theme's search worker. Exit if the theme has moved it or changed its messages."""
+    scripts = site / "assets" / "javascripts"
+    workers = list(scripts.glob("workers/search*.js"))
+    theme = "".join(path.read_text() for path in scripts.glob("bundle*.js"))
+    if len(workers) != 1 or not all(fragment in theme for fragment in _SEARCH_PROTOCOL):
+        sys.exit("Zensical's search has changed. Adapt tools/search_worker.js, or install an earlier Zensical.")
+    workers[0].write_bytes(worker)
+
+
 def main() -> int:
     source = BUILD / "site-source"
     shutil.rmtree(source, ignore_errors=True)
@@ -143,6 +163,7 @@ def main() -> int:
     command = [sys.executable, "-m", "zensical", "build", "--strict", "--clean"]
     status = subprocess.run(command, cwd=REPOSITORY, check=False).returncode
     if status == 0:
+        replace_search_worker(BUILD / "site", search_worker())
         print(f"Open {(BUILD / 'site' / 'index.html').as_uri()}")
     return status
 

@@ -1,11 +1,16 @@
-"""Tests of the site's menu, and of the gathering of its pages. ``make docs`` checks the rest."""
+"""Tests of the site's menu and search, and of the gathering of its pages. ``make docs`` checks the rest."""
 
 from __future__ import annotations
 
+import json
 import re
+import shutil
+import subprocess
 from pathlib import Path
 
-from build_site import gather
+import pytest
+
+from build_site import BUILD, gather, replace_search_worker, search_worker
 from tests.support.pages import REPOSITORY
 
 
@@ -41,3 +46,37 @@ def test_linked_files_outside_the_manual_become_pages(tmp_path: Path) -> None:
     assert copies["README.md"] == files["README.md"]
     assert "SLOTS = 16384" in copies["code/x.py.md"]
     assert "unlinked.py" in copies["code.md"]
+
+
+@pytest.mark.parametrize("worker", ["search.js", "renamed.js"])
+def test_build_fails_with_an_unknown_theme(tmp_path: Path, worker: str) -> None:
+    (workers := tmp_path / "assets/javascripts/workers").mkdir(parents=True)
+    (workers / worker).touch()
+
+    with pytest.raises(SystemExit, match="search has changed"):
+        replace_search_worker(tmp_path, b"")
+
+
+@pytest.mark.skipif(
+    not (shutil.which("node") and any(BUILD.glob("minisearch-*.tgz"))),
+    reason="needs Node.js and the libraries that `make docs` fetches",
+)
+def test_search_ranks_pages_that_have_any_word() -> None:
+    items = [
+        {"location": "a.html", "title": "Commands", "text": "<p>GET needs no certificate.</p>"},
+        {"location": "b.html", "title": "TLS", "text": "<p>How to use a certificate.</p>"},
+        {"location": "b.html#renew", "title": "Renewing certificates", "text": "<p>Replace the files.</p>"},
+    ]
+    expected = {"How do I renew an old certificate?": [2, 0], "how to GET": [0], "comands": [0], "rep": [2], "": []}
+    messages = [{"type": 0, "data": {"items": items}}, *({"type": 2, "data": {"input": text}} for text in expected)]
+    script = f"""
+        const self = {{ postMessage: (message) => console.log(JSON.stringify(message)) }};
+        require("vm").runInNewContext({json.dumps(search_worker().decode())}, {{ self }});
+        for (const data of {json.dumps(messages)}) self.onmessage({{ data }});
+    """
+
+    output = subprocess.check_output(["node"], input=script, text=True, timeout=60)
+
+    ready, *results = map(json.loads, output.splitlines())
+    assert ready == {"type": 1}
+    assert [[item["id"] for item in result["data"]["items"]] for result in results] == list(expected.values())
