@@ -38,12 +38,13 @@ function buildIndexes() {
   const pages = new Map();
   for (const section of sections) {
     const id = pageOf(section);
-    if (!pages.has(id)) pages.set(id, { id, title: section.title, headings: "", text: "" });
+    const intro = section.text.split("</p>")[0];
+    if (!pages.has(id)) pages.set(id, { id, title: section.title, intro, headings: "", text: "" });
     pages.get(id).headings += ` ${section.title}`;
     pages.get(id).text += ` ${section.text}`;
   }
   sectionIndex = indexOf(sections, { title: 1.2, text: 1 });
-  pageIndex = indexOf([...pages.values()], { title: 0.7, headings: 0.3, text: 1 });
+  pageIndex = indexOf([...pages.values()], { title: 0.7, intro: 0.5, headings: 0.3, text: 1 });
 }
 
 // MiniSearch multiplies BM25 by the number of matched words, which lets several common words outweigh a rare one.
