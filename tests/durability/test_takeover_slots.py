@@ -95,7 +95,7 @@ def has_synced_file(node: Node) -> bool:
 
 
 @pytest.mark.parametrize("is_other_durable", [False, True])
-@pytest.mark.parametrize("role", ["taker", "master"])
+@pytest.mark.parametrize("role", ["initiator", "master"])
 def test_an_initiator_leaves_a_slot_that_has_moved_and_deletes_its_keys(role: str, is_other_durable: bool) -> None:
     story = Story(is_other_durable=is_other_durable)
     initiator = getattr(story, role)
@@ -203,7 +203,7 @@ def test_an_initiator_that_hears_no_other_shard_waits_for_one() -> None:
     story.assert_slot_has_left(story.initiator)
 
 
-@pytest.mark.parametrize("role", ["taker", "master"])
+@pytest.mark.parametrize("role", ["initiator", "master"])
 def test_an_initiator_claims_the_slot_of_an_unresponsive_shard_only_after_forget(role: str) -> None:
     story = Story(3)
     initiator = getattr(story, role)
@@ -328,7 +328,7 @@ def gone_on_without_durable_writes() -> tuple[Story, Node]:
     return story, successor
 
 
-@pytest.mark.parametrize("role", ["heir", "master"])
+@pytest.mark.parametrize("role", ["successor", "master"])
 def test_no_former_member_takes_over_from_a_later_master_that_is_not_durable(role: str) -> None:
     story, successor = gone_on_without_durable_writes()
     former = getattr(story, role)
