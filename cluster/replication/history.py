@@ -105,3 +105,47 @@ def relate(own: ReplicationHistory, master: ReplicationHistory, master_replid: s
     if end <= shared.offset:
         return Relation.PREFIX
     return Relation.NEAR if position.offset <= shared.reach else Relation.AHEAD
+
+
+class Order(enum.Enum):
+    """How the writes in one data set relate to those in another."""
+
+    SAME = enum.auto()
+    AHEAD = enum.auto()
+    """It has every write of the other, which is not known to have all of its own. Replacing the other loses nothing."""
+    BEHIND = enum.auto()
+    DIVERGED = enum.auto()
+    """They have a common past, and each has gone on without the other."""
+    UNKNOWN = enum.auto()
+
+
+_ORDERS: Final[dict[tuple[bool | None, bool | None], Order]] = {
+    # The first contains the second; the second contains the first.
+    (True, True): Order.SAME,
+    (True, False): Order.AHEAD,
+    (True, None): Order.AHEAD,
+    (False, True): Order.BEHIND,
+    (None, True): Order.BEHIND,
+    (False, False): Order.DIVERGED,
+}
+
+
+def compare(first: ReplicationHistory, second: ReplicationHistory) -> Order:
+    """Return whether ``first`` has newer data than ``second``.
+
+    Offsets count only under the same replication id. Suppose that replica B stops at offset 900, and that its master A
+    restarts from its append-only file and writes 50 bytes under a new id. A is ahead, although 50 is less than 900.
+    """
+    return _ORDERS.get((contains(first, second), contains(second, first)), Order.UNKNOWN)
+
+
+def contains(holder: ReplicationHistory, other: ReplicationHistory) -> bool | None:
+    """Return whether ``holder`` has reached the position of ``other``, or None if the histories do not tell."""
+    if (position := other.position) is None:
+        return None
+    if (shared := holder.span_of(position.replid)) is None:
+        return False if any(holder.span_of(span.replid) for span in other.ancestors) else None
+    # A replica inherits the inexact span of a master that has crashed, together with the data.
+    if position.reach <= shared.offset or position == shared:
+        return True
+    return False if position.offset > shared.reach else None
