@@ -45,6 +45,11 @@ class GracefulShutdown:
         )
         self.was_master = is_stopping and ctx.state.myself.is_master
         outgoing.broadcast_pong(ctx, with_gossip=False)
+        if ctx.state.myself.waits_to_stop:
+            # In a cluster-wide shutdown, this message is the replicas' only proof of the final offset. It goes over
+            # both links, because the exit can reset one, and an older message on the other could arrive after it.
+            for link in filter(None, (node.inbound_link for node in ctx.state.myself.replicas)):
+                outgoing.send_ping(ctx, link, MessageType.PONG)
 
     def successors(self) -> list[Node]:
         """Return the replicas of this master that could be elected now.

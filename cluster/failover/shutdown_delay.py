@@ -66,8 +66,6 @@ class ShutdownDelay:
         """Return whether this node must serve on."""
         ctx = self._ctx
         ctx.now_ms = now_ms
-        for node in self._partners():
-            outgoing.ping_unless_pending(ctx, node)
         if ctx.age_ms(self._began_ms) >= HEARING_MS:
             reason = self._reason_to_stay()
         else:  # The answers of the partners, and the signals of the other nodes, may be on their way.
@@ -79,6 +77,10 @@ class ShutdownDelay:
             ctx.log(LogLevel.WARNING, f"Serving on before the stop: {reason}. The limit is {limit_s} seconds.")
         self.reason = reason
         ctx.state.myself.waits_to_stop = bool(reason) or self.is_cluster_shutdown
+        # A PONG that reaches a closed socket resets the connection, which can discard this node's last message.
+        if reason:
+            for node in self._partners():
+                outgoing.ping_unless_pending(ctx, node)
         return bool(reason)
 
     def give_up(self) -> None:

@@ -7,9 +7,10 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.failover.operations import FailoverMode
+from cluster.failover.shutdown_delay import ShutdownDelay
 from cluster.failover.successor_search import ATTEMPT_MS, GRACE_MS, SuccessorSearch
 from cluster.gossip import persistence_levels
-from cluster.gossip.effects import PauseClients
+from cluster.gossip.effects import PauseClients, Send
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.wire.messages import EMPTY, MessageFlags, MessageType
 from cluster.replication.replica import Announcement, Replica, ReplicaState
@@ -239,3 +240,16 @@ def test_the_successor_gets_all_slots_at_once() -> None:
     with counted_calls(at_most=2 * len(third(0))):
         effects = [*bench.engine.on_message(link, message, bench.now_ms), *bench.engine.before_sleep(bench.now_ms)]
     assert bench.myself.slot_count == len(third(0)) and not bench.find("a").slot_count
+
+
+def test_the_last_message_of_a_cluster_wide_shutdown_takes_both_links_and_provokes_no_answer() -> None:
+    bench, replica = given_master()
+    for node in (replica, bench.find("b"), bench.find("z")):
+        bench.answer(node)
+        bench.hear(node, MessageType.PING, mflags=MessageFlags.WAITS_TO_STOP)
+
+    assert not ShutdownDelay(bench.engine.context, bench.now_ms).advance(bench.now_ms, 60)
+    effects = stop(bench)
+
+    assert not sent(effects, MessageType.PING)
+    assert {replica.link, replica.inbound_link} <= {link for send in of_kind(effects, Send) for link in send.links}
