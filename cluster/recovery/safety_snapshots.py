@@ -34,6 +34,7 @@ class Reason(enum.Enum):
     FULL_SYNC = "full-sync"
     RESET = "reset"
     IGNORED_FILE = "ignored-file"
+    NOSAVE = "shutdown-nosave"
     UNKNOWN = "unknown"
 
     @property
@@ -47,6 +48,7 @@ _REASONS: Final = {
     Reason.FULL_SYNC: "before a full synchronisation replaced them",
     Reason.RESET: "before CLUSTER RESET erased them",
     Reason.IGNORED_FILE: "because the start did not load their file",
+    Reason.NOSAVE: "from its last snapshot before SHUTDOWN NOSAVE",
     Reason.UNKNOWN: "before the node erased them",
 }
 

@@ -155,7 +155,12 @@ class EraseGuard:
             writing.block()
         self.history_tracker.record()
 
-    # Files that the start has ignored -----------------------------------------------------------------------
+    # Existing files -----------------------------------------------------------------------------------------
+
+    def keep_old_snapshot(self, path: str) -> bool:
+        """Hard-link the RDB file that ``SHUTDOWN NOSAVE`` leaves as a quiet safety snapshot. Return True on success."""
+        is_wanted = self._server.settings.save_lost_writes and MACHINE.files.exists(path)
+        return is_wanted and bool(self._link_snapshot(path, SafetySnapshot("", Reason.NOSAVE, State.QUIET)))
 
     def keep_snapshot_file(self, path: str) -> bool:
         """Hard-link an RDB file as a safety snapshot, and compare it with the cluster. Return True on success."""
