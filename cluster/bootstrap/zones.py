@@ -19,7 +19,7 @@ from cluster.bootstrap.node_info import Stage
 from cluster.bootstrap.table import is_heard
 from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
-from cluster.gossip import persistence_levels
+from cluster.gossip import successors
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import ClusterHealth, Node
@@ -130,9 +130,7 @@ class EvenZones:
         ctx, myself, master = self._ctx, self._ctx.state.myself, self._ctx.state.myself.master
         if not ctx.settings.cluster_even_zones or master is None or not master.slot_count or myself.is_nofailover:
             return False
-        if ctx.state.rules.can_lose_data and not persistence_levels.persists_as_well(
-            myself.persistence_level, master.persistence_level
-        ):
+        if not successors.is_safe(ctx, myself, master) or not successors.has_memory(myself, master):
             return False
         masters = self._voters()
         counts, mine = Counter(map(_zone, masters)), _zone(myself)

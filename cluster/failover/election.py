@@ -153,7 +153,7 @@ def replace_my_master(ctx: Context) -> None:
     if state.backup is not Backup.NONE:
         # The end of replication begins a new history. Without it, replicas could continue that of the backup.
         ctx.emit(StartReplication(old_master.ip, old_master.port))
-    ctx.emit(StopReplication())
+    ctx.emit(StopReplication(saves=state.manual.can_start and state.manual.trigger.cause is not Cause.COMMAND))
     ctx.hand_over_slots(old_master, myself)
     for slot in bitmap_to_slots(old_master.slots):  # Slots remain only if a migration has prevented the bulk transfer.
         ctx.assign_slot(slot, myself)

@@ -2,8 +2,8 @@
 
 The master sets the STOPPING flag in its messages and sends MFSTART to a replica, which begins a manual failover
 (manual.py). Replicas that do not understand this request, such as Redis, get ``CLUSTER FAILOVER`` instead.
-successor_search.py chooses among the replicas that persist data at least as well as the master
-(gossip/persistence_levels.py), and failback.py can reverse the handover.
+successor_search.py chooses among the replicas that have the persistence and the memory for the data
+(gossip/successors.py), and failback.py can reverse the handover.
 
 The master pauses writes only when the replica asks it to. The request may arrive after the shutdown was cancelled, and
 the replica must not take over without the writes since then. Masters that stop together take turns in the order of
@@ -16,7 +16,7 @@ from typing import Final
 
 from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
-from cluster.gossip import outgoing, persistence_levels
+from cluster.gossip import outgoing, persistence_levels, successors
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Condition, Link, Node
@@ -43,6 +43,7 @@ class GracefulShutdown:
             persistence_levels.my_persistence_level(ctx.settings),
             persistence_levels.SAVES_AT_STOP if saves else persistence_levels.SAVES_NOTHING,
         )
+        successors.refresh_memory(ctx)
         self.was_master = is_stopping and ctx.state.myself.is_master
         outgoing.broadcast_pong(ctx, with_gossip=False)
         if ctx.state.myself.waits_to_stop:
@@ -54,7 +55,7 @@ class GracefulShutdown:
     def successors(self) -> list[Node]:
         """Return the replicas of this master that could be elected now.
 
-        The caller must check an unknown persistence level.
+        The caller must check a replica that announces no persistence level.
         """
         state = self._ctx.state
         myself = state.myself
@@ -67,13 +68,7 @@ class GracefulShutdown:
         lacks_quorum = sum(node is myself or _is_reachable(node) for node in voters) < state.quorum
         if lacks_quorum and not state.rules.is_durable:  # A durable shard needs no votes of other masters.
             return []
-        safe = myself.replicas
-        if state.rules.can_lose_data:
-            safe = [
-                node
-                for node in safe
-                if persistence_levels.persists_as_well(node.persistence_level, myself.persistence_level)
-            ]
+        safe = [node for node in myself.replicas if successors.is_safe(self._ctx, node, myself)]
         if is_disk_failover:
             safe = [node for node in safe if Condition.HAS_BAD_DISK not in node.condition]
         return [node for node in safe if _is_reachable(node) and not node.is_nofailover and not node.is_stopping]
@@ -105,9 +100,7 @@ def on_handover_request(ctx: Context, master: Node) -> None:
     The failover request may be outdated.
     """
     lacks_data = Condition.LACKS_DATA in master.condition
-    is_safe = not ctx.state.rules.can_lose_data or persistence_levels.persists_as_well(
-        persistence_levels.my_persistence_level(ctx.settings), master.persistence_level
-    )
+    is_safe = successors.is_safe(ctx, ctx.state.myself, master)
     if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return
     if ctx.local_node.has_missed_command() and not lacks_data:

@@ -15,7 +15,7 @@ from typing import Final
 from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
 from cluster.failover.successor_search import ATTEMPT_MS
-from cluster.gossip import persistence_levels
+from cluster.gossip import successors
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
@@ -73,9 +73,7 @@ class MinorityFailover:
             or ctx.local_node.has_missed_command()
         ):
             return False
-        if state.rules.can_lose_data and not persistence_levels.persists_as_well(
-            state.myself.persistence_level, master.persistence_level
-        ):
+        if not successors.is_safe(ctx, state.myself, master):
             return False
         if ctx.age_ms(master.data_received_ms) > ctx.node_timeout_ms:
             return False

@@ -11,6 +11,7 @@ from typing import Final
 
 from cluster.failover.graceful_shutdown import GracefulShutdown
 from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.successors import has_memory
 from cluster.replication.replica import Replica, ReplicaState
 
 GRACE_MS: Final = 100
@@ -55,7 +56,7 @@ class SuccessorSearch:
         self._attempt_until_ms = 0
 
     def _choose(self, nodes: list[Node], replicas: Iterable[Replica]) -> Node | None:
-        """Return the best node, or None: by fewest attempts, then a working disk, then the acknowledged offset."""
+        """Return the best node, or None: by enough memory, fewest attempts, a working disk, and then the offset."""
         offsets = {
             (replica.host, replica.announced.listening_port): replica.acknowledged_offset
             for replica in replicas
@@ -67,6 +68,7 @@ class SuccessorSearch:
         return max(
             nodes,
             key=lambda node: (
+                node.master is not None and has_memory(node, node.master),
                 -self.tried.count(node),
                 Condition.HAS_BAD_DISK not in node.condition,
                 offsets.get((node.ip, node.port), -1),

@@ -61,6 +61,9 @@ class StartReplication:
 class StopReplication:
     """Stop replicating and keep the data, after a promotion or a reset (replicationUnsetMaster)."""
 
+    saves: bool = False
+    """True after a handover that no operator has requested. The former master may have saved more than this node."""
+
 
 @attrs.frozen
 class PauseClients:

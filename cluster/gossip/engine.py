@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip import extensions, invitations, links, membership, outgoing, persistence_levels
+from cluster.gossip import extensions, invitations, links, membership, outgoing, persistence_levels, successors
 from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, Send, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.failure_detection import crashes, failure_detector, health, unresponsive_hosts
@@ -143,6 +143,7 @@ class GossipEngine:
             header.condition,
             header.failback_master,
         )
+        sender.memory_limit_kb, sender.memory_needed_kb = header.memory_limit_kb, header.memory_needed_kb
         if sender is state.myself.master:
             crashes.note_offset(ctx, sender, header.repl_offset)
         sender.repl_offset = header.repl_offset
@@ -469,6 +470,7 @@ class GossipEngine:
             if myself.persistence_level:
                 ctx.todo(Todo.ANNOUNCE)
             myself.persistence_level = persistence_level
+        successors.refresh_memory(ctx)
         myself.profile = extensions.my_profile(settings)
         ports = outgoing.announced_ports(settings)
         ip = myself.ip

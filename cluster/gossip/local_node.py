@@ -49,6 +49,9 @@ class LocalNode(Protocol):
         synchronisation of a replica that found no data on its disk.
         """
 
+    def needed_memory_bytes(self) -> int:
+        """Return the ``maxmemory`` that another node needs to replace this one without evicting keys."""
+
     def keys_in_slot(self, slot: int) -> int:
         """Return the number of keys that database 0 holds in ``slot``."""
 

@@ -197,6 +197,9 @@ class Node:
     condition: Condition = NO_CONDITION
     failback_master: int = 0
     """The short id of the former master of its shard, which has handed over its role and may fail back; 0: none."""
+    memory_limit_kb: int = 0
+    memory_needed_kb: int = 0
+    """Its ``maxmemory``, and the memory that its successor needs (successors.py); 0: none, or not announced."""
     health: int = ClusterHealth.FAIL
     """Its own ``cluster_state``, according to its last message."""
     voted_ms: int = 0

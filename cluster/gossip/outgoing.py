@@ -160,6 +160,8 @@ def build_header(
         persistence_level=myself.persistence_level,
         condition=_my_condition(ctx),
         failback_master=short_id(state.failback_master_id),
+        memory_limit_kb=myself.memory_limit_kb,
+        memory_needed_kb=myself.memory_needed_kb,
     )
 
 

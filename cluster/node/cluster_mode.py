@@ -63,6 +63,9 @@ class ClusterAdapter(ReplicationStatus):
 
     # Queries, in addition to those of replication -----------------------------------------------------------
 
+    def needed_memory_bytes(self) -> int:
+        return self._server.memory.needed_bytes()
+
     def keys_in_slot(self, slot: int) -> int:
         return sum(database.table.slot_size(slot) for database in self._server.keyspace.databases)
 
@@ -105,8 +108,8 @@ class ClusterAdapter(ReplicationStatus):
                 case local.StartReplication(host, port):
                     self._release_clients_during_script()
                     self._between_requests(partial(self._start_replication, host, port))
-                case local.StopReplication():
-                    self._between_requests(self._stop_replication)
+                case local.StopReplication(saves):
+                    self._between_requests(partial(self._stop_replication, saves=saves))
                 case local.PauseClients(until_ms):
                     server.pauses.pause_for_failover(until_ms)
                 case local.UnpauseClients():
@@ -165,8 +168,8 @@ class ClusterAdapter(ReplicationStatus):
         self._server.replication.follow(host, port)
         self._server.conditions.refresh()
 
-    def _stop_replication(self) -> None:
-        self._server.replication.become_master()
+    def _stop_replication(self, *, saves: bool) -> None:
+        self._server.replication.become_master(saves=saves)
         if self._server.migrations is not None:
             self._server.migrations.role_changes(is_master=True)
         self._server.conditions.refresh()

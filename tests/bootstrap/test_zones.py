@@ -130,6 +130,16 @@ def test_obstacles_withdraw_the_claim(path: str, value: Any, is_ready: bool) -> 
     assert bench.zones.reason_to_wait() == (None if is_ready else TAKING_ROLE)
 
 
+@pytest.mark.parametrize("is_durable", [False, True])
+@pytest.mark.parametrize(("needed_kb", "acts"), [(100, True), (101, False)])
+def test_the_masters_data_must_fit_below_maxmemory(needed_kb: int, acts: bool, is_durable: bool) -> None:
+    bench = Harness()
+    bench.state.durable_members = (bench.myself.node_id,) * is_durable
+    bench.myself.memory_limit_kb, bench.find("a").memory_needed_kb = 100, needed_kb
+
+    assert bench.acts() is acts
+
+
 def test_neither_persistence_in_a_durable_shard_nor_a_replica_that_has_left_is_an_obstacle() -> None:
     bench = Harness()
     bench.state.durable_members, bench.find("a").persistence_level = (bench.myself.node_id,), 1

@@ -83,9 +83,10 @@ def test_a_successor_keeps_data_as_well(appendonly: bool, saves: bool, replica_l
 def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_reports_its_persistence_level() -> None:
     bench = given_replica()
     bench.settings.save = []
+    effects = bench.tick()
 
     assert not sent(bench.hear(bench.find("a"), MessageType.MFSTART), MessageType.MFSTART)
-    assert {message.header.persistence_level for message in sent(bench.tick(), MessageType.PONG)} == {
+    assert {message.header.persistence_level for message in sent(effects, MessageType.PONG)} == {
         persistence_levels.SAVES_NOTHING
     }
 

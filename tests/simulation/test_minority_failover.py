@@ -23,7 +23,7 @@ def test_a_replica_takes_over(shards: str) -> None:
     assert serves_all(world)
 
 
-@pytest.mark.parametrize("obstacle", ["no-failover", "cut off too", "healed"])
+@pytest.mark.parametrize("obstacle", ["no-failover", "cut off too", "healed", "maxmemory"])
 def test_the_replica_makes_no_attempt(obstacle: str) -> None:
     world = World(1, 0, cluster_replica_no_failover=obstacle == "no-failover")
     perform(world, f"cluster 2 1 1 1; wait 500; {CUT}; wait 2200")
@@ -33,6 +33,8 @@ def test_the_replica_makes_no_attempt(obstacle: str) -> None:
 
     if obstacle == "cut off too":
         perform(world, CUT.replace("node0", "node4"))
+    elif obstacle == "maxmemory":
+        replica.command("CONFIG", "SET", "maxmemory", "100kb")
     elif obstacle == "healed":
         perform(world, "heal")
     world.run(4500)

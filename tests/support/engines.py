@@ -50,6 +50,7 @@ class FakeLocalNode:
     is_complete: bool = True
     is_synchronised: bool = False
     missed_command: bool = False
+    needed_bytes: int = 0
 
     def replication_offset(self) -> int:
         return self.offset
@@ -86,6 +87,9 @@ class FakeLocalNode:
 
     def has_complete_data(self, now_ms: int) -> bool:
         return self.is_complete
+
+    def needed_memory_bytes(self) -> int:
+        return self.needed_bytes
 
     def keys_in_slot(self, slot: int) -> int:
         return int(slot in self.slots_with_keys)
@@ -233,6 +237,8 @@ class EngineHarness:
             "persistence_level": sender.persistence_level,
             "condition": sender.condition,
             "failback_master": sender.failback_master,
+            "memory_limit_kb": sender.memory_limit_kb,
+            "memory_needed_kb": sender.memory_needed_kb,
         }
         return Header(**(fields | changes))
 

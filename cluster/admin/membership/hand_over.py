@@ -39,6 +39,7 @@ from cluster.admin.membership.hand_over_plan import (
 )
 from cluster.admin.membership.hand_over_undo import withdraw
 from cluster.admin.membership.join import introduce, wait_for_join
+from cluster.admin.membership.successors import require_memory, require_saved
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.failing_replicas import failure_of
@@ -79,6 +80,7 @@ def hand_over(
             hint=f"Try: redis-cluster-cli fix {view.contact.address}",
         )
     work = _prepare(context, view, words)
+    work.may_evict = allow_differences
     console.info(">>> Nodes and their replacements")
     asked: set[tuple[str, str, bool, str]] = set()  # A master's keys are scanned once for each kind of new node.
     for one in work.replacements:
@@ -221,6 +223,7 @@ class HandOver:
     replacements: list[Replacement]
     unused: list[ClusterNode]  # The new nodes that had no role at the start, and that no shard needs yet.
     has_requested_failover: bool = False
+    may_evict: bool = False  # The operator accepts a successor whose maxmemory is too low.
 
     @property
     def remaining(self) -> list[ClusterNode]:
@@ -289,6 +292,9 @@ class HandOver:
         """Let a replica that is in sync take over from its master, and wait until all nodes know of that."""
         self._wait_for_indexes(successor)
         self._wait_for_voters(successor, master)
+        if not self.may_evict:
+            require_memory(master, successor)
+        require_saved(self.context, successor)
         self._fail_over(successor, master)
         self.unused = [node for node in self.unused if node is not successor]
         self._wait_for_agreement()

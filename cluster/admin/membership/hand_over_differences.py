@@ -11,6 +11,7 @@ from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
+from cluster.admin.membership.successors import memory_shortage
 from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
 from cluster.admin.nodes.node_config import read_libraries, read_settings, read_users
 from cluster.admin.nodes.user_differences import differing_users
@@ -59,6 +60,17 @@ def require_same_setup(context: Context, pairs: Sequence[tuple[ClusterNode, Clus
         context.console.warn(f"   [WARNING] {loss}")
 
 
+def require_same_persistence(context: Context, master: ClusterNode, successor: ClusterNode) -> None:
+    """Raise Refused if a member of the cluster that is to replace ``master`` saves less than that node."""
+    before, after = _settings_of(context, master), _settings_of(context, successor)
+    known = [name for name in ("appendonly", "appendfsync", "save") if name in before and name in after]
+    if weaker := [name for name in known if _SAFETY[name](after) < _SAFETY[name](before)]:
+        raise Refused(
+            f"[ERR] {successor.address} would replace {master.address}, but saves less. Nothing was changed.",
+            hint=f"Make them equal:\n  {copy_command(master.address, [successor.address], '--setting', weaker)}",
+        )
+
+
 def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
     """Return a description of each directive with which ``new`` loses more data. Warn of other differences."""
     before, after = _settings_of(context, old), _settings_of(context, new)
@@ -73,6 +85,8 @@ def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> di
         for name, safety in _SAFETY.items()
         if name in differing and safety(after) < safety(before)
     }
+    if shortage := memory_shortage(read_info(old.link, "memory"), read_info(new.link, "memory")):
+        weaker["maxmemory"] = shortage
     if others := [name for name in differing if name not in weaker]:
         context.console.warn(f"   [WARNING] {new.address}: differs from {old.address} in {', '.join(others)}")
     return weaker

@@ -85,9 +85,6 @@ def plan_shards(members: Sequence[Member], replacements: Sequence[Replacement]) 
 def compatibility_warnings(old_info: dict[str, str], new_info: dict[str, str]) -> list[str]:
     """Return reasons why the new node may be unable to hold the old one's data, from the INFO of both."""
     found: list[str] = []
-    limit_bytes, used_bytes = int(new_info.get("maxmemory", 0)), int(old_info.get("used_memory", 0))
-    if 0 < limit_bytes < used_bytes:
-        found.append(f"its maxmemory is {limit_bytes >> 20} MB, and {used_bytes >> 20} MB are in use")
     # Hashslot reads all formats, and writes the oldest that holds the data.
     if not is_hashslot(old_info) and not is_hashslot(new_info) and release(new_info) < release(old_info):
         old_version, new_version = version_text(old_info), version_text(new_info)

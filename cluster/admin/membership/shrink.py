@@ -25,6 +25,7 @@ from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.additions import configure_replica
 from cluster.admin.membership.data_checks import require_fit, require_no_sole_writes, require_other_copy
 from cluster.admin.membership.hand_over import HandOver
+from cluster.admin.membership.hand_over_differences import require_same_persistence
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.membership.shrink_capacity import require_capacity
 from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list
@@ -78,7 +79,7 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
         if not request.accept and not console.confirm("Can I remove these nodes?"):
             raise Aborted("*** Not accepted. Nothing was changed.")
         try:
-            _Shrinking(context, view, plan, leaving).execute(halfway, moving)
+            _Shrinking(context, view, plan, leaving, may_evict=request.ignores_maxmemory).execute(halfway, moving)
         except AdminError as error:
             error.hint = error.hint if "again" in error.hint else f"{error.hint}\n{_AGAIN}".lstrip()
             raise
@@ -140,6 +141,9 @@ def _checked_plan(
         require_other_copy(view, node)
     for node_id, shard_id in plan.moves:
         require_fit(nodes[shard_id], nodes[node_id])
+    for shard_id, master_id in plan.masters.items():
+        if master_id != shard_id:
+            require_same_persistence(context, nodes[shard_id], nodes[master_id])
     transfers = Transfers(context, view, moving)
     for (source_id, target_id), slots in _slots_to_move(view, plan).items():
         transfers.route(source_id, target_id, slots)
@@ -174,12 +178,14 @@ def _show(context: Context, plan: ShrinkPlan, names: Mapping[str, str], leaving:
 class _Shrinking:
     """A plan in progress. Each step asks the nodes for their roles, because a failover can come between."""
 
-    def __init__(self, context: Context, view: ClusterView, plan: ShrinkPlan, leaving: Sequence[ClusterNode]) -> None:
+    def __init__(
+        self, context: Context, view: ClusterView, plan: ShrinkPlan, leaving: Sequence[ClusterNode], *, may_evict: bool
+    ) -> None:
         self._context, self._view, self._plan = context, view, plan
         self._nodes = {node.node_id: node for node in view.nodes}
         self._leaving = [node for node in leaving if node.node_id in self._nodes]
         self._staying = [node for node in view.nodes if node not in leaving]
-        self._hand_over = HandOver(context, list(view.nodes), [], [], [])
+        self._hand_over = HandOver(context, list(view.nodes), [], [], [], may_evict=may_evict)
 
     def execute(self, halfway: Sequence[ClusterNode], moving: MigrationOptions) -> None:
         """Execute all steps. ``halfway`` are the nodes that an earlier run has reset."""

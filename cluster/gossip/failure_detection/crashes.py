@@ -13,7 +13,7 @@ whose connections a majority refuses stops serving after the same timeout (healt
 In Redis, a master that restarts within the node timeout keeps its role and its saved data, and an early failover must
 not be worse. The short timeout therefore applies only if a replica reports that it was in sync, and only such a replica
 is elected early. Its replication link must have ended with the crash, it must have reached the offset that the master
-had reported, and its persistence must be at least as safe (../persistence_levels.py).
+had reported, and it needs the persistence and the memory for the data (../successors.py).
 
 Redis nodes announce no persistence level and send no such report. Their master reports for them while it runs, unless
 it has an append-only file and would lose nothing by restarting. Other nodes without a persistence level get no early
@@ -28,7 +28,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip import persistence_levels
+from cluster.gossip import persistence_levels, successors
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.failure_detection.failure_detector import mark_failing_if_quorum, suspect
@@ -133,10 +133,7 @@ def _was_in_sync(ctx: Context, master: Node) -> bool:
     local_node = ctx.local_node
     if master.is_stopping:
         return False
-    if (
-        not persistence_levels.persists_as_well(ctx.state.myself.persistence_level, master.persistence_level)
-        and ctx.state.rules.can_lose_data
-    ):
+    if not successors.is_safe(ctx, ctx.state.myself, master):
         return False
     is_link_open = master.is_unreachable and local_node.is_in_sync()  # An unresponsive host closes no connection.
     is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS

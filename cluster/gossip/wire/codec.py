@@ -54,9 +54,9 @@ from cluster.slots.ranges import NODE_ID_LENGTH
 SIGNATURE: Final = b"RCmb"
 
 # An address has 46 bytes (NET_IP_STR_LEN). The last one is always zero, because receivers read a C string.
-# Redis reserves the 30 bytes before the plain port. They begin with Header.members, persistence level, condition and
-# former master.
-HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHI14xHHHBB2x")
+# Redis reserves the 30 bytes before the plain port. They begin with Header.members, persistence level, condition,
+# former master, memory limit and needed memory.
+HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHIII6xHHHBB2x")
 GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHH2x")
 EXTENSION_HEADER: Final = Struct(">IH2x")
 PONG_TIMES_HEAD: Final = Struct(">QI4x")
@@ -167,6 +167,8 @@ def encode(message: Message) -> bytes:
         header.persistence_level,
         header.condition,
         header.failback_master,
+        header.memory_limit_kb,
+        header.memory_needed_kb,
         header.plain_port,
         header.bus_port,
         header.flags,
@@ -269,6 +271,8 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         persistence_level,
         condition,
         failback_master,
+        memory_limit_kb,
+        memory_needed_kb,
         plain_port,
         bus_port,
         flags,
@@ -302,6 +306,8 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         persistence_level=persistence_level,
         condition=_CONDITIONS[condition % len(_CONDITIONS)],
         failback_master=failback_master,
+        memory_limit_kb=memory_limit_kb,
+        memory_needed_kb=memory_needed_kb,
     )
     return header, (count, extensions if mflags & _EXT_DATA else 0)
 

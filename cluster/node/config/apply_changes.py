@@ -136,6 +136,7 @@ class SettingsListeners:
             on_change(name, server.memory_limit.settings_changed)
         for name in (*_CLUSTER_DIRECTIVES, *_PERSISTENCE_LEVEL_DIRECTIVES):
             on_change(name, self._cluster)
+        on_change("maxmemory", self._cluster)
         for name in _TITLE_DIRECTIVES:
             on_change(name, self.show_title)
 

@@ -60,6 +60,14 @@ class MemoryMeter:
         self.peak_bytes = max(self.peak_bytes, used)
         return used
 
+    def needed_bytes(self) -> int:
+        """Estimate the ``maxmemory`` that a successor needs, at most this node's own. Brief buffers do not count."""
+        server, settings = self._server, self._server.settings
+        size = SERVER_BYTES + server.keyspace.table_bytes() + self.indexes_bytes() + server.scripting.library_bytes()
+        size += CLIENT_BYTES * len(server.sessions.by_id)
+        size += min(server.replication.feed.buffer_bytes, settings.repl_backlog_size)
+        return min(size, settings.maxmemory or size)
+
     def indexes_bytes(self) -> int:
         """Return the memory of the search indexes."""
         search = self._server.search

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.failover.successor_search import SuccessorSearch
-from cluster.gossip import persistence_levels
+from cluster.gossip import persistence_levels, successors
 from cluster.node.replication.failover_requests import request_handover
 
 if TYPE_CHECKING:
@@ -65,6 +65,9 @@ class Handover:
         """Log that this master stops without a successor."""
         cluster = self._server.cluster
         if cluster is not None and cluster.myself.is_master and cluster.needs_master:
+            for node in cluster.myself.replicas:
+                if not successors.has_memory(node, cluster.myself):
+                    self._server.log.notice(f"Replica {node.node_id} cannot take over: the data exceeds its maxmemory.")
             self._server.log.notice("Unable to find a replica to perform the auto failover on shutdown.")
 
     def _redirect_clients(self, now_ms: int) -> bool:

@@ -227,9 +227,16 @@ class ReplicationAdapter:
         host, port = self.state.master_host, self.state.master_port
         self._server.config.note("replicaof", None if host is None else MasterAddress(host, port))
 
-    def become_master(self) -> None:
-        """Execute the commands that the master has sent so far, then replace it."""
+    def become_master(self, *, saves: bool = False) -> None:
+        """Execute the commands that the master has sent so far, then replace it.
+
+        With ``saves``, a node that relies on save points begins a snapshot. Otherwise a crash before its next save
+        point would lose writes that the former master had saved.
+        """
+        server = self._server
         self.finish_stream()
+        if saves and server.settings.save and not server.settings.appendonly and server.keyspace.dirty:
+            server.saving.saver.bgsave_scheduled = True
         self.perform(self.engine.unset_master(clock.monotonic_ms()))
 
     def link_lost(self, *, desynchronised: bool = False) -> None:

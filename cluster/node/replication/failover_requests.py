@@ -20,12 +20,19 @@ _DIRECTIVES: Final = (b"appendonly", b"appendfsync", b"save")
 
 
 async def request_handover(server: Server, replica: Node, my_persistence_level: int) -> bool:
-    """Send CLUSTER FAILOVER, or return False if the replica's persistence may be weaker than this master's."""
+    """Send CLUSTER FAILOVER, or return False if the replica's persistence or memory may not suffice."""
+    has_only_snapshots = False
     if my_persistence_level != persistence_levels.SAVES_NOTHING:
         replies = [await _ask(server, replica, b"CONFIG", b"GET", name) for name in _DIRECTIVES]
         if not persistence_levels.persists_as_well(_persistence_level_in(replies), my_persistence_level):
             server.log.notice(f"Replica {replica.node_id} may keep the data less well than this master.")
             return False
+        has_only_snapshots = replies[0] == [b"appendonly", b"no"]
+    if 0 < _limit_in(await _ask(server, replica, b"CONFIG", b"GET", b"maxmemory")) < server.memory.needed_bytes():
+        server.log.notice(f"Replica {replica.node_id} cannot take over: the data exceeds its maxmemory.")
+        return False
+    if has_only_snapshots:  # Its snapshot can be much older than this master's.
+        await _ask(server, replica, b"BGSAVE", b"SCHEDULE")
     await _ask(server, replica, b"CLUSTER", b"FAILOVER")
     return True
 
@@ -41,6 +48,14 @@ async def request_failover_if_it_has_keys(server: Server, replica: Node) -> None
     if not str(reply).startswith(("LOADING", "BUSY")):  # Otherwise the next attempt asks again.
         server.bus.perform(server.engine.peer_answered(replica, None if is_refused else has_keys, clock.monotonic_ms()))
         server.bus.before_sleep()
+
+
+def _limit_in(reply: Reply) -> int:
+    """Return the value in the reply to CONFIG GET maxmemory, or 0."""
+    match reply:
+        case [_, bytes(limit)] if limit.isdigit() and len(limit) < 20:
+            return int(limit)
+    return 0
 
 
 def _persistence_level_in(replies: list[Reply]) -> int:

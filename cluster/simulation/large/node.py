@@ -172,4 +172,4 @@ class ThinNode:
 
     has_synchronised = has_complete_data = is_database_empty = _yes
     replication_offset = has_missed_command = keys_in_slot = has_visible_keys = slots_under_way = was_flushed = _no
-    has_unreplicated_writes = _no
+    has_unreplicated_writes = needed_memory_bytes = _no

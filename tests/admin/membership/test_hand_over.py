@@ -294,11 +294,10 @@ def test_a_shard_has_a_successor_only_if_its_master_goes() -> None:
 
 
 def test_objections() -> None:
-    old = {"used_memory": str(300 << 20), "redis_version": "7.2.4"}
+    old = {"redis_version": "7.2.4"}
 
-    assert compatibility_warnings(old, {"maxmemory": "0", "redis_version": "7.10.0"}) == []
-    assert compatibility_warnings(old, {"maxmemory": str(200 << 20), "redis_version": "7.0.15"}) == [
-        "its maxmemory is 200 MB, and 300 MB are in use",
+    assert compatibility_warnings(old, {"redis_version": "7.10.0"}) == []
+    assert compatibility_warnings(old, {"redis_version": "7.0.15"}) == [
         "it runs version 7.0.15, which may be unable to read the data of version 7.2.4",
     ]
 

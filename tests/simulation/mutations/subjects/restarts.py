@@ -24,11 +24,8 @@ MUTATIONS = [
     Mutation(
         "crash-successor-saves-less",
         "cluster/gossip/failure_detection/crashes.py",
-        "        not persistence_levels.persists_as_well(ctx.state.myself.persistence_level, "
-        "master.persistence_level)\n",
-        "        False\n"
-        "        and not persistence_levels.persists_as_well(ctx.state.myself.persistence_level, "
-        "master.persistence_level)\n",
+        "    if not successors.is_safe(ctx, ctx.state.myself, master):",
+        "    if False:",
         "a replica without persistence replaces a master that restarts",
         "restart-killed-pair",
     ),

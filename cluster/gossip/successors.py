@@ -1,0 +1,53 @@
+"""Decides whether a replica may take over in a promotion that Redis would not make, such as a graceful shutdown.
+
+Such a promotion must not cost data, so the successor needs the master's persistence level (persistence_levels.py) and
+the memory for its data. A replica ignores ``maxmemory`` until it is promoted: if A holds 10 MB and its replica B has a
+limit of 6 MB, B evicts keys as soon as it replaces A.
+
+Every bus message therefore carries the sender's limit and, from a master, the memory that it needs. That need never
+exceeds the master's own limit, so a full cache can hand over to a replica with the same settings.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.gossip import persistence_levels
+from cluster.gossip.engine_context import Context
+from cluster.gossip.nodes import Node
+from cluster.gossip.state import Todo
+
+_KB_MAX: Final = 0xFFFF_FFFF
+"""The largest value that the header's fields hold."""
+
+
+def is_safe(ctx: Context, replica: Node, master: Node) -> bool:
+    """Return whether ``replica`` keeps the data of ``master`` as well as that node does.
+
+    A durable shard elects another master anyway, so refusing one for its memory would only add an outage.
+    """
+    rules = ctx.state.rules
+    persists = persistence_levels.persists_as_well(replica.persistence_level, master.persistence_level)
+    return (persists or not rules.can_lose_data) and (has_memory(replica, master) or rules.is_durable)
+
+
+def has_memory(replica: Node, master: Node) -> bool:
+    """Return whether the master's data fits below the replica's ``maxmemory``, as far as both have announced."""
+    return not 0 < replica.memory_limit_kb < master.memory_needed_kb
+
+
+def refresh_memory(ctx: Context) -> None:
+    """Update this node's memory limit and need, and announce a change that can affect the choice of a successor."""
+    myself, limit_kb = ctx.state.myself, _to_kb(ctx.settings.maxmemory)
+    if myself.memory_limit_kb != limit_kb and myself.is_replica:
+        ctx.todo(Todo.ANNOUNCE)
+    myself.memory_limit_kb = limit_kb
+    limited = [node for node in myself.replicas if node.memory_limit_kb]
+    before = [has_memory(node, myself) for node in limited]
+    myself.memory_needed_kb = _to_kb(ctx.local_node.needed_memory_bytes()) if limited else 0
+    if before != [has_memory(node, myself) for node in limited]:
+        ctx.todo(Todo.ANNOUNCE)
+
+
+def _to_kb(size_bytes: int) -> int:
+    return min((size_bytes + 1023) // 1024, _KB_MAX)
