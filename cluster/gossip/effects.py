@@ -82,6 +82,8 @@ class DeleteKeysInSlots:
     """Delete this master's remaining keys in these slots, which now belong to another master."""
 
     slots: tuple[int, ...]
+    were_served: bool = False
+    """True if it served the slots until now, so that the keys are current, and no migration has moved them."""
 
 
 @attrs.frozen

@@ -80,7 +80,7 @@ class Event:
     """The number of lost writes that the former master has found after its return."""
     has_more_lost: bool = False
     file: str = ""
-    """The name of a safety snapshot that has keys which the cluster lacks."""
+    """The name of a safety snapshot that has raised an alarm."""
     missing_keys: int = 0
     """Their number; 0 if the node cannot count them."""
 

@@ -98,7 +98,7 @@ class Observer:
             self._replacement = None
 
     def note_safety_snapshot(self, name: str, missing_keys: int, now_ms: int) -> None:
-        """Note that a safety snapshot of this node has keys which the cluster lacks."""
+        """Note that a safety snapshot of this node has raised an alarm."""
         at_ms, myself = self._state.to_unix_ms(now_ms), party_of(self._state.myself)
         self._journal.put(Event(Kind.KEPT, at_ms, myself, file=name, missing_keys=missing_keys))
 

@@ -54,7 +54,7 @@ def headline(event: Event) -> str:
         return f"{_counted(event.slot_count, 'slot')} {move} to {event.node}: {event.slots}"
     if event.kind is Kind.KEPT:
         keys = f"{_counted(event.missing_keys, 'key')} that the cluster lacks"
-        return f"{event.node} keeps {keys if event.missing_keys else 'keys that the cluster may lack'} in {event.file}"
+        return f"{event.node} keeps {keys if event.missing_keys else 'writes that the cluster lacks'} in {event.file}"
     text = f"{event.node} {_VERBS[event.kind]}"
     if event.kind is Kind.STARTED and event.cause is Cause.CRASH:
         return f"{text} after a crash"

@@ -114,8 +114,9 @@ class ClusterAdapter(ReplicationStatus):
                     server.pauses.pause_for_failover(until_ms)
                 case local.UnpauseClients():
                     server.pauses.pause_for_failover(None)
-                case local.DeleteKeysInSlots(slots):
-                    self._between_requests(partial(self._delete_keys_in_slots, slots))
+                case local.DeleteKeysInSlots(slots, were_served):
+                    evidence = Evidence.SEIZED_SLOTS if were_served else Evidence.NONE
+                    self._between_requests(partial(self._delete_keys_in_slots, slots, evidence))
                 case local.DropShardChannels(slots):
                     server.channels.close_slots(
                         server.migrations.slots_to_unsubscribe(slots) if server.migrations else slots
@@ -174,10 +175,10 @@ class ClusterAdapter(ReplicationStatus):
             self._server.migrations.role_changes(is_master=True)
         self._server.conditions.refresh()
 
-    def _delete_keys_in_slots(self, slots: tuple[int, ...]) -> None:
+    def _delete_keys_in_slots(self, slots: tuple[int, ...], evidence: Evidence) -> None:
         """Delete the keys of slots that another master now owns. Replicas get a DEL for each key (delKeysInSlot)."""
         server = self._server
-        server.erase_guard.before_erasing(Reason.LOST_SLOTS, Evidence.NONE, slots)
+        server.erase_guard.before_erasing(Reason.LOST_SLOTS, evidence, slots)
         if server.migrations is not None:
             server.migrations.engine.slots_lost(sum(1 << slot for slot in set(slots)))
             server.migrations.wake()

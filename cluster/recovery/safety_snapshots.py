@@ -6,8 +6,8 @@ A node keeps keys in such a file before it erases them, unless another node is k
 ``lost-writes-<time>-<port>.rdb`` is an ordinary snapshot. ``lost-writes-<time>-<port>.aof`` is a directory with an
 append-only file and its manifest. Servers can share a directory, so the names have the port.
 
-INFO lists them as ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…``, oldest first. A node without
-safety snapshots has no such line.
+INFO lists them as ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…,proven=…,on_disk=…``, oldest
+first. Hashslot 0.3 has neither of the last two fields.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from cluster.recovery.lost_writes_file import PREFIX
 
 SNAPSHOT_SUFFIX: Final = ".rdb"
 AOF_SUFFIX: Final = ".aof"
+NOTE_SUFFIX: Final = ".note"
 INFO_FIELD: Final = "kept_file"
 NAME: Final = re.compile(rf"{PREFIX}(?P<time>\d{{8}}-\d{{6}}\.\d{{3}})-(?P<port>\d+)\.(?:rdb|aof)")
 _INFO_LINE: Final = re.compile(rf"^{INFO_FIELD}\d+:(.*?)\r?$", re.MULTILINE)
@@ -57,11 +58,13 @@ class State(enum.Enum):
     """The node's verdict on a safety snapshot."""
 
     UNCHECKED = "unchecked"
-    """The node has not compared the file with the cluster yet."""
+    """The node has no verdict yet, for example because its full sync is still running."""
     MISSING = "missing"
-    """The file has keys that the cluster lacks. Only this state is an alarm."""
+    """An alarm: the cluster has dropped writes that the file has. It lasts until an operator acknowledges it."""
+    UNVERIFIED = "unverified"
+    """A warning: the node cannot tell whether writes were dropped. The CLI of 0.3 reads this as UNCHECKED."""
     QUIET = "quiet"
-    """The cluster had every key when the node compared them, or it has the history from which the file comes."""
+    """The file is only a precaution."""
 
 
 @attrs.frozen
@@ -74,14 +77,39 @@ class SafetySnapshot:
     keys: int = 0
     """The number of its keys; 0 if the node has not counted them."""
     missing: int = 0
-    """The number of its keys that the cluster lacked; 0 in the state MISSING if the node cannot count them."""
+    """The number of its keys that the cluster lacked; 0 if the node has not counted them."""
     size_bytes: int = 0
+    is_proven: bool = False
+    """True if discarding these keys provably drops writes. Alarms raised by Hashslot 0.3 have no such proof."""
+    is_on_disk: bool = True
+    """False if the node has deleted the file or could not write it, so that only the alarm remains."""
+    position: str = ""
+    """The data's position in its replication history. Only the sidecar file has it."""
+
+    @property
+    def needs_acknowledgement(self) -> bool:
+        """True for an alarm, and for a file that is about to raise one."""
+        return self.state is State.MISSING or (self.state is State.UNCHECKED and self.is_proven)
+
+    @property
+    def verdict(self) -> str:
+        """The state as a clause for the log and the CLI."""
+        if self.state is State.QUIET:
+            return "the file is only a precaution"
+        if self.state is State.UNCHECKED:
+            return "the node has no verdict yet"
+        if self.is_proven:
+            lack = f", and lacks {self.missing} of these keys" if self.missing else ""
+            return f"the cluster has dropped writes{lack}"
+        lack = f"; the cluster lacks {self.missing} of these keys, but clients may have deleted them"
+        return f"it is unknown whether writes were dropped{lack if self.missing else ''}"
 
     def describe(self) -> str:
         """Return the value of the file's line in INFO."""
         return (
             f"name={self.name},reason={self.reason.value},state={self.state.value},"
-            f"keys={self.keys},missing={self.missing},bytes={self.size_bytes}"
+            f"keys={self.keys},missing={self.missing},bytes={self.size_bytes},"
+            f"proven={self.is_proven:d},on_disk={self.is_on_disk:d}"
         )
 
 
@@ -93,7 +121,17 @@ def from_description(text: str) -> SafetySnapshot | None:
     reason = next((each for each in Reason if each.value == fields.get("reason")), Reason.UNKNOWN)
     state = next((each for each in State if each.value == fields.get("state")), State.UNCHECKED)
     keys, missing, size_bytes = (_number(fields.get(name, "")) for name in ("keys", "missing", "bytes"))
-    return SafetySnapshot(fields["name"], reason, state, keys, missing, size_bytes)
+    return SafetySnapshot(
+        fields["name"],
+        reason,
+        state,
+        keys,
+        missing,
+        size_bytes,
+        is_proven=fields.get("proven") == "1",
+        is_on_disk=fields.get("on_disk") != "0",
+        position=fields.get("position", ""),
+    )
 
 
 def listed_in(info: str) -> list[SafetySnapshot]:

@@ -43,19 +43,6 @@ class Span(NamedTuple):
         return f"{self.replid}:{self.offset}:{self.reach}"
 
 
-class Relation(enum.Enum):
-    """The relation of a replica's data set to that of a master."""
-
-    PREFIX = enum.auto()
-    """The master has all of the replica's history."""
-    NEAR = enum.auto()
-    """One of them has crashed, and the histories diverge just before that crash, or not at all."""
-    AHEAD = enum.auto()
-    """The master has only a prefix of the replica's history."""
-    UNRELATED = enum.auto()
-    """The master does not know the replica's history, or the replica has writes outside of any."""
-
-
 @attrs.frozen
 class ReplicationHistory:
     """The replication history of one data set."""
@@ -92,19 +79,6 @@ def with_ancestor(latest: Span, earlier: Iterable[Span]) -> tuple[Span, ...]:
     spans = [latest, *earlier]
     longest = max(span for span in spans if span.replid == latest.replid)
     return (longest, *(span for span in spans if span.replid != latest.replid))[:ANCESTORS_MAX]
-
-
-def relate(own: ReplicationHistory, master: ReplicationHistory, master_replid: str) -> Relation:
-    """Return the relation of a replica's data set to a snapshot of the history ``master_replid``."""
-    position = own.position
-    shared = None if position is None else master.span_of(position.replid)
-    if position is None or shared is None:
-        return Relation.UNRELATED
-    # A master that still uses this replication id has every byte that was sent under it.
-    end = position.offset if position.replid == master_replid else position.reach
-    if end <= shared.offset:
-        return Relation.PREFIX
-    return Relation.NEAR if position.offset <= shared.reach else Relation.AHEAD
 
 
 class Order(enum.Enum):

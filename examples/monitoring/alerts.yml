@@ -59,7 +59,11 @@ groups:
       - alert: KeysErased
         expr: hashslot_kept_files_with_missing_keys > 0
         labels: {severity: critical}
-        annotations: {summary: "A node has kept keys that the cluster lacks. Run redis-cluster-cli lost-writes."}
+        annotations: {summary: "The cluster has dropped writes that a node had. Run redis-cluster-cli lost-writes."}
+      - alert: KeysPossiblyErased
+        expr: hashslot_kept_files_unverified > 0
+        labels: {severity: warning}
+        annotations: {summary: "A node has discarded data of unknown history. Run redis-cluster-cli lost-writes."}
       - alert: ShardLost
         expr: time() - (hashslot_shard_lost_timestamp_seconds > 0) < 24 * 3600
         labels: {severity: critical}

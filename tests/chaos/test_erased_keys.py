@@ -39,7 +39,7 @@ def test_keys_return_after_a_foreign_claim_on_their_slot() -> None:
         eventually(lambda: states(owner) == [State.MISSING])
 
         doctor = hashslot_cli("doctor", claimant.address)
-        assert doctor.returncode == 1 and f"lacks 2 keys that {owner.address} has kept" in doctor.stdout
+        assert doctor.returncode == 1 and "has dropped writes, and lacks 2 of these keys" in doctor.stdout
         follow(follow(doctor.stdout.partition("[WARNING]")[0]))
         assert claimant.call("MGET", "{b}1", "{b}2") == [b"1", b"2"]
         delete_file(owner)

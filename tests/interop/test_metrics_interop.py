@@ -138,6 +138,7 @@ STORIES: dict[str, list[tuple[str, str, str]]] = {
     ],
     "WritesLost": [("hashslot_lost_writes_total", "7", "0+1")],
     "KeysErased": [("hashslot_kept_files_with_missing_keys", "0", "1")],
+    "KeysPossiblyErased": [("hashslot_kept_files_unverified", "0", "1")],
     "ShardLost": [("hashslot_shard_lost_timestamp_seconds", "0", "7000")],
     "ShardEmptied": [
         ('hashslot_shard_keys{first_slot="0"}', "5000+0x50 4000", "5000+0x50 3"),

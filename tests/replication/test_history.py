@@ -8,38 +8,15 @@ from hypothesis import strategies as st
 
 from cluster.replication.history import (
     ANCESTORS_MAX,
-    Relation,
     ReplicationHistory,
     Span,
     parse_history,
-    relate,
     with_ancestor,
 )
 
 OLD, NEW, OTHER = "a" * 40, "b" * 40, "c" * 40
 MASTER = ReplicationHistory(None, (Span.exactly(NEW, 500), Span.exactly(OLD, 100)))
 CRASHED_MASTER = ReplicationHistory(None, (Span.exactly(NEW, 500), Span(OLD, 100, 150)))
-
-
-@pytest.mark.parametrize(
-    ("place", "master", "relation"),
-    [
-        (Span.exactly(OLD, 100), MASTER, Relation.PREFIX),
-        (Span.exactly(OLD, 101), MASTER, Relation.AHEAD),
-        (Span.exactly(NEW, 500), MASTER, Relation.PREFIX),
-        (Span.exactly(NEW, 501), MASTER, Relation.AHEAD),
-        (Span(OLD, 50, 100), MASTER, Relation.PREFIX),
-        (Span(OLD, 100, 101), MASTER, Relation.NEAR),
-        (Span(OLD, 101, 200), MASTER, Relation.AHEAD),
-        (Span(NEW, 500, 600), MASTER, Relation.PREFIX),
-        (Span.exactly(OLD, 150), CRASHED_MASTER, Relation.NEAR),
-        (Span.exactly(OLD, 151), CRASHED_MASTER, Relation.AHEAD),
-        (Span.exactly(OTHER, 0), MASTER, Relation.UNRELATED),
-        (None, MASTER, Relation.UNRELATED),
-    ],
-)
-def test_the_relation_to_a_master(place: Span | None, master: ReplicationHistory, relation: Relation) -> None:
-    assert relate(ReplicationHistory(place, MASTER.ancestors), master, NEW) is relation
 
 
 def test_a_data_set_remembers_the_longer_span_of_each_of_its_latest_histories() -> None:

@@ -129,7 +129,7 @@ def test_a_source_keeps_the_last_copy_in_a_file_if_a_third_master_has_taken_the_
     assert third.try_command("CLUSTER", "SETSLOT", 3300, "NODE", third.node_id)
 
     perform(world, 'wait 500; thaw node0; expect-log node0 "has ended. The slots have gone to a third node" 5000')
-    world.run_until(lambda: [file.state for file in kept_by(source)] == [State.MISSING], 15_000)
+    world.run_until(lambda: [file.state for file in kept_by(source)] == [State.UNVERIFIED], 15_000)
 
     (file,) = kept_by(source)
     assert keys_in(source, file) == {"{b}moved"}

@@ -27,7 +27,7 @@ from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_r
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView
 from cluster.placement import zone_with_majority
-from cluster.recovery.safety_snapshots import State, listed_in
+from cluster.recovery.safety_snapshots import NOTE_SUFFIX, State, listed_in
 
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
 _MEMORY_NEARLY_FULL = 0.9
@@ -329,18 +329,26 @@ def _resources(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 
 
 def _erased_keys(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
-    """Find safety snapshots with keys that the cluster lacks."""
+    """Report the alarms of safety snapshots as errors, and their warnings as warnings."""
     for report in reports:
         for file in listed_in(report.info):
-            if file.state is State.MISSING:
-                address, path = report.node.address, os.path.join(report.settings.get("dir", ""), file.name)
-                lack = f"lacks {file.missing} keys" if file.missing else "may lack keys"
+            if file.state not in (State.MISSING, State.UNVERIFIED):
+                continue
+            severity = Severity.ERROR if file.state is State.MISSING else Severity.WARNING
+            address, path = report.node.address, os.path.join(report.settings.get("dir", ""), file.name)
+            if file.is_on_disk:
                 yield Finding(
-                    Severity.ERROR,
-                    f"the cluster {lack} that {address} has kept in {path} {file.reason.words}",
+                    severity,
+                    f"{address} has kept keys in {path} {file.reason.words}: {file.verdict}",
                     "on that node's machine, compare the file, and restore what you need; deleting the file ends this",
                     (shell_line((PROGRAM, "lost-writes", str(address), path)),),
                     (address,),
+                )
+            else:
+                yield Finding(
+                    severity,
+                    f"{address} has discarded keys, and could not keep their safety snapshot: {file.verdict}",
+                    f"restore them from a backup; to acknowledge this, delete {path}{NOTE_SUFFIX} on that node",
                 )
 
 

@@ -1,7 +1,7 @@
 """Compares safety snapshots with the current masters, and prints the commands that would restore their keys.
 
 Nothing is written, because a client may have changed or deleted a key on purpose. Only one batch of keys is in memory
-at a time. Skipping a file for which its node raises no alarm (``State.QUIET``) does not make the command fail.
+at a time. Skipping a quiet file does not make the command fail.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from cluster.admin.printable import printable_name
 from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
 from cluster.clock import unix_ms
 from cluster.recovery.lost_writes_file import quote
-from cluster.recovery.safety_snapshots import State
+from cluster.recovery.safety_snapshots import NOTE_SUFFIX, State
 
 _LISTED_KEYS: Final = 100
 """The most keys of each kind in ``--json`` and on a terminal. A pipe gets all."""
@@ -95,6 +95,10 @@ class SafetySnapshotReview:
             except AdminError as error:
                 self._pass_over(listing, " ".join(str(error).removeprefix("[ERR] ").split()))
         for listing in elsewhere:
+            if not listing.file.is_on_disk:
+                note = printable_name(listing.path + NOTE_SUFFIX)
+                self._pass_over(listing, f"The node could not keep the file. To acknowledge this, delete {note} there.")
+                continue
             place = "Another node has a file with the same path" if listing.path in paths else "It is not readable here"
             self._pass_over(listing, f"{place}. Run the command on the node's machine, or copy the file and name it.")
 
@@ -174,13 +178,7 @@ class SafetySnapshotReview:
 
 
 def _origin(listing: Listing) -> str:
-    file = listing.file
-    verdicts = {
-        State.MISSING: f"It has found {file.missing} of them missing." if file.missing else "It cannot compare them.",
-        State.QUIET: "It raises no alarm.",
-        State.UNCHECKED: "It has not compared them yet.",
-    }
-    return f"{listing.node} has kept these keys {file.reason.words}. {verdicts[file.state]}"
+    return f"{listing.node} has kept these keys {listing.file.reason.words}: {listing.file.verdict}."
 
 
 def _compare_file(console: Console, files: Files, loader: KeyLoader) -> Comparison:

@@ -51,7 +51,7 @@ def note_lost_slots(ctx: Context, claimant: Node, slots: list[int], *, had_slots
     if _may_be_successor(ctx, claimant, had_slots=had_slots):
         ctx.todo(Todo.ANNOUNCE)  # Peers answer with the owners of the slots that this master still claims.
     else:
-        _delete(ctx, _bits(slots))
+        _delete(ctx, _bits(slots), were_served=ctx.state.health is ClusterHealth.OK)
 
 
 def _may_be_successor(ctx: Context, claimant: Node, *, had_slots: bool) -> bool:
@@ -139,10 +139,10 @@ def _record(ctx: Context, slots: int) -> None:
     ctx.todo(SAVE)
 
 
-def _delete(ctx: Context, slots: int) -> None:
+def _delete(ctx: Context, slots: int, *, were_served: bool = False) -> None:
     if slots:
         ctx.state.recent_migrations.undeleted &= ~slots
-        ctx.emit(DeleteKeysInSlots(tuple(bits_to_slots(slots))))
+        ctx.emit(DeleteKeysInSlots(tuple(bits_to_slots(slots)), were_served))
 
 
 def _forget_returned_slots(ctx: Context) -> None:

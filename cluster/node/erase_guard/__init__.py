@@ -3,6 +3,6 @@
 * Entry point: guard.py (``server.erase_guard``).
 * Deciding whether a snapshot is needed: evidence.py, full_sync.py, former_master.py, ignored_files.py,
   history_tracker.py.
-* Writing and retention: writing.py, directory.py, disk_reserve.py.
-* Reporting keys that the cluster has lost: files.py, comparison.py.
+* Writing and retention: writing.py, directory.py, disk_reserve.py, replaced_dump.py.
+* Alarms and warnings: files.py, comparison.py.
 """

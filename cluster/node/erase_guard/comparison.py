@@ -1,7 +1,7 @@
-"""The comparison of a safety snapshot with the cluster: which of its keys exist nowhere.
+"""Counts the keys of a safety snapshot that the cluster lacks. Expired keys do not count.
 
-A node looks up the keys of its own shard in its memory, and sends EXISTS to the masters of other shards. It compares no
-values; ``redis-cluster-cli lost-writes`` does. Expired keys do not count.
+A node looks up the keys of its own shard in its memory, and sends EXISTS to the masters of other shards. The count only
+informs the operator; it does not decide about an alarm (files.py).
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
     from cluster.node.server import Server
 
-SAMPLE_KEYS: Final = 100
 ANSWER_S: Final = 10
 """The longest wait for the replies of another master."""
 _PAUSE_S: Final = 0.001
@@ -46,8 +45,6 @@ class Finding:
 
     keys: int = 0
     missing: int = 0
-    sample: list[Key] = attrs.field(factory=list)
-    """The first missing keys."""
 
 
 class Comparison:
@@ -71,14 +68,13 @@ class Comparison:
         """Compare all keys of a snapshot. Raises RdbError."""
         finding = Finding()
         for entries in EntryParser(MACHINE.files.fstat(file.fileno()).st_size).portions(file):
-            missing = await self.missing_of(Key(entry.database, entry.key, entry.expire_ms) for entry in entries)
+            missing = await self._missing_of(Key(entry.database, entry.key, entry.expire_ms) for entry in entries)
             finding.keys += len(entries)
             finding.missing += len(missing)
-            finding.sample += missing[: SAMPLE_KEYS - len(finding.sample)]
             await trio.sleep(_PAUSE_S)
         return finding
 
-    async def missing_of(self, keys: Iterable[Key]) -> list[Key]:
+    async def _missing_of(self, keys: Iterable[Key]) -> list[Key]:
         """Return the keys that the cluster lacks."""
         server, now_ms = self._server, clock.unix_ms()
         if not has_present_data(server):

@@ -1,7 +1,8 @@
 """Naming, metadata and retention of the safety snapshots in a node's ``dir``.
 
 A snapshot is named ``<name>.part`` until it is complete. The sidecar file ``<name>.note`` stores its INFO line, so the
-result of its comparison with the cluster survives a restart. Without a sidecar, the snapshot counts as unchecked.
+verdict survives a restart. Without a sidecar, the snapshot counts as unchecked. The sidecar of an alarm stays when the
+node deletes the snapshot.
 
 The regular data files have priority for disk space. :func:`surplus` selects the safety snapshots to delete.
 """
@@ -14,23 +15,22 @@ import os
 import stat
 import time
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.files.atomic_files import remove_quietly
+from cluster.files.atomic_files import Replacement, remove_quietly
 from cluster.machine import MACHINE
 from cluster.recovery.lost_writes_file import PREFIX
-from cluster.recovery.safety_snapshots import NAME, SafetySnapshot, State, from_description
+from cluster.recovery.safety_snapshots import NAME, NOTE_SUFFIX, SafetySnapshot, State, from_description
 
 FILES_MAX: Final = 10
 QUIET_FILES_MAX: Final = 2
 AGE_S_MAX: Final = 30 * 86_400
 QUIET_AGE_S_MAX: Final = 7 * 86_400
-"""The age limit for safety snapshots that raised no alarm. They can still have newer values than the cluster."""
+"""The age limit for quiet safety snapshots. They can still have newer values than the cluster."""
 MARGIN_BYTES: Final = 4 << 20
 """The disk space that stays free after a snapshot: for the log, nodes.conf and the next writes."""
-NOTE: Final = ".note"
 PART: Final = ".part"
 _TIME: Final = "%Y%m%d-%H%M%S"
 _NOTE_BYTES_MAX: Final = 1024
@@ -53,24 +53,33 @@ def _age_s(file: SafetySnapshot, unix_s: int) -> int:
 
 
 def in_deletion_order(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
-    """Return the files in deletion order: quiet ones by age, then the others by size.
+    """Return the files in deletion order: quiet ones by age, then warnings by size, then alarms by size.
 
     So the small files of a master that restarts empty again and again never displace the first, full one.
     """
-    return sorted(files, key=lambda file: (0, 0, file.name) if _is_quiet(file) else (1, file.size_bytes, file.name))
+
+    def value(file: SafetySnapshot) -> tuple[int, int, str]:
+        return (0, 0, file.name) if _is_quiet(file) else (1 + file.needs_acknowledgement, file.size_bytes, file.name)
+
+    return sorted(files, key=value)
 
 
 def _is_quiet(file: SafetySnapshot) -> bool:
     return file.state is State.QUIET
 
 
-def surplus(
-    files: Iterable[SafetySnapshot], unix_s: int, free_bytes: int, next_bytes: int
-) -> tuple[SafetySnapshot, str] | None:
-    """Return the file to delete next, with the cause; None within all limits.
+class Room(NamedTuple):
+    """The disk space of a node (disk_reserve.py)."""
 
-    ``next_bytes``: see disk_reserve.py.
-    """
+    free_bytes: int
+    needed_bytes: int = 0
+    """What the running save still needs, or else the next one."""
+    is_saving: bool = False
+    """True while a data file exists in two versions, so that the free space is about to grow."""
+
+
+def surplus(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> tuple[SafetySnapshot, str] | None:
+    """Return the file to delete next, with the cause; None within all limits."""
     files = in_deletion_order(files)
     if not files:
         return None
@@ -79,15 +88,15 @@ def surplus(
             return file, "it has reached the limit of its age"
     if len(files) > FILES_MAX or sum(map(_is_quiet, files)) > QUIET_FILES_MAX:
         return files[0], "there are too many such files"
-    if free_bytes < next_bytes + MARGIN_BYTES:
+    if room.free_bytes < room.needed_bytes + MARGIN_BYTES:
         return files[0], "the disk is short of room"
-    if sum(file.size_bytes for file in files[:-1]) > free_bytes:
+    if not room.is_saving and sum(file.size_bytes for file in files[:-1]) > room.free_bytes:
         return files[0], "these files take more room than is free"
     return None
 
 
 def find_files(directory: str, port: int) -> list[SafetySnapshot]:
-    """Return the safety snapshots of the node with this port, and remove notes and parts without a file.
+    """Return the safety snapshots and remaining alarms of the node with this port, and remove other notes and parts.
 
     Raises OSError.
     """
@@ -98,7 +107,13 @@ def find_files(directory: str, port: int) -> list[SafetySnapshot]:
     alive = {file.name for file in files}
     for name in own:
         stem, suffix = os.path.splitext(name)
-        if suffix in (NOTE, PART) and stem not in alive:
+        if suffix not in (NOTE_SUFFIX, PART) or stem in alive:
+            continue
+        noted = read_note(os.path.join(directory, stem)) if suffix == NOTE_SUFFIX else None
+        # If the note still expects its file, an operator has deleted that file, which acknowledges the alarm.
+        if noted is not None and noted.name == stem and noted.needs_acknowledgement and not noted.is_on_disk:
+            files.append(noted)
+        else:
             remove_quietly(os.path.join(directory, name))
     return files
 
@@ -111,11 +126,21 @@ def _kind_of(path: str) -> int:
         return 0
 
 
+def is_regular_file(path: str) -> bool:
+    return _kind_of(path) == stat.S_IFREG
+
+
 def _read(directory: str, name: str) -> SafetySnapshot:
-    path, noted = os.path.join(directory, name), None
-    with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE, "rb") as note:
-        noted = from_description(note.read(_NOTE_BYTES_MAX).decode("latin-1"))
-    return attrs.evolve(noted or SafetySnapshot(name), name=name, size_bytes=size_of(path))
+    path = os.path.join(directory, name)
+    return attrs.evolve(read_note(path) or SafetySnapshot(name), name=name, size_bytes=size_of(path), is_on_disk=True)
+
+
+def read_note(path: str) -> SafetySnapshot | None:
+    """Return what the note of a file says, or None."""
+    if is_regular_file(path + NOTE_SUFFIX):
+        with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE_SUFFIX, "rb") as note:
+            return from_description(note.read(_NOTE_BYTES_MAX).decode("latin-1"))
+    return None
 
 
 def size_of(path: str) -> int:
@@ -131,18 +156,34 @@ def _paths_in(path: str) -> list[str]:
     return [os.path.join(path, name) for name in MACHINE.files.listdir(path)] if is_directory else [path]
 
 
-def write_note(path: str, file: SafetySnapshot) -> None:
-    """Write the note of a file. Without it, the next start compares the file again."""
-    with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE, "wb") as note:
-        note.write(file.describe().encode() + b"\n")
+def write_note(path: str, file: SafetySnapshot) -> bool:
+    """Write the note of a file, and return True on success. Only the note of an alarm is worth an fsync."""
+    if read_note(path) == file:
+        return True
+    path += NOTE_SUFFIX
+    try:
+        with (
+            Replacement(path, path + PART)
+            if file.needs_acknowledgement
+            else MACHINE.files.open_file(path, "wb") as note
+        ):
+            note.write(f"{file.describe()},position={file.position}\n".encode("latin-1"))
+    except OSError:
+        return False
+    return True
 
 
 def remove(path: str) -> None:
     """Remove a safety snapshot or directory with its note, as far as the disk allows."""
+    remove_data(path)
+    remove_quietly(path + NOTE_SUFFIX)
+
+
+def remove_data(path: str) -> None:
+    """Remove a safety snapshot or directory, but not its note."""
     with contextlib.suppress(OSError):
         for each in _paths_in(path):
             remove_quietly(each)
         if MACHINE.files.isdir(path):
             MACHINE.files.rmdir(path)
     remove_quietly(path + PART)
-    remove_quietly(path + NOTE)

@@ -6,12 +6,21 @@ The data in memory is an upper bound, but can be ten times too large. So the est
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+import os
+from typing import TYPE_CHECKING, Final
 
+from cluster import clock
 from cluster.machine import MACHINE
+from cluster.node.erase_guard.directory import Room, size_of
+from cluster.persistence.aof_base_writer import temporary_names
+from cluster.persistence.child import ChildKind
+from cluster.persistence.snapshot import temp_file_name
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
+
+CLEANUP_MS: Final = 2000
+"""The time allowed for the background deletion of the files that an AOF rewrite has replaced."""
 
 
 def next_file_bytes(memory_bytes: int, last_file_bytes: int, last_memory_bytes: int) -> int:
@@ -25,7 +34,7 @@ class DiskReserve:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._last = (0, 0)
-        self._snapshot = self._base_bytes = 0
+        self._snapshot = self._base_bytes = self._cleanup_end_ms = 0
 
     def note_file(self, size_bytes: int) -> None:
         """Note the size of a file that has the present data set."""
@@ -40,8 +49,25 @@ class DiskReserve:
                 self.note_file(MACHINE.files.stat(saving.path()).st_size)
         if aof.rewrite_base_size != self._base_bytes:
             self._base_bytes = aof.rewrite_base_size
+            self._cleanup_end_ms = clock.monotonic_ms() + CLEANUP_MS
             self.note_file(aof.current_size)
 
-    def needed_bytes(self) -> int:
-        """Return the disk space needed for the next file."""
-        return next_file_bytes(self._server.keyspace.table_bytes(), *self._last)
+    def room(self) -> Room:
+        """Return the free disk space, and how much of it the data files need. Raises OSError.
+
+        A running save is already using the reserve. If 70 MB were free for a file of 40 MB, only 30 MB are left near
+        its end, but nothing more is needed either.
+        """
+        server = self._server
+        free_bytes = MACHINE.files.free_bytes(server.settings.dir)
+        next_bytes = next_file_bytes(server.keyspace.table_bytes(), *self._last)
+        child = server.saving.saver.child
+        if child is not None and child.kind in (ChildKind.RDB_DISK, ChildKind.AOF):
+            names = (temp_file_name(child.pid), *temporary_names(child.pid))
+            written = sum(size_of(os.path.join(server.settings.dir, name)) for name in names)
+            # Without a temporary file, the child is just starting or has finished.
+            return Room(free_bytes, max(next_bytes - written, 0) if written else 0, is_saving=True)
+        # A full sync needs no reserve, because it makes room when one of its writes fails.
+        if server.replication.state.transfer is not None or clock.monotonic_ms() < self._cleanup_end_ms:
+            return Room(free_bytes, is_saving=True)
+        return Room(free_bytes, next_bytes)

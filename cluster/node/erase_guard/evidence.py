@@ -1,4 +1,4 @@
-"""The reasons that a caller can give the erase guard for why discarding keys loses no data."""
+"""What a caller of the erase guard knows about whether discarding keys loses data."""
 
 from __future__ import annotations
 
@@ -13,13 +13,19 @@ class Weight(enum.Enum):
     LIKELY = enum.auto()
     """A safety snapshot is written without an alarm: a key that the cluster lacks was probably deleted by a client."""
     NONE = enum.auto()
-    """A safety snapshot is written and compared with the cluster. Keys that are missing there raise an alarm."""
+    """A safety snapshot is written with a warning."""
+    LOSS = enum.auto()
+    """A safety snapshot is written with an alarm, because writes are provably dropped."""
 
 
 class Evidence(enum.Enum):
     """The kinds of evidence, each with its weight and its words for the log."""
 
     NONE = Weight.NONE, "no other node is known to have them"
+
+    DROPPED_WRITES = Weight.LOSS, "the master's history lacks some of their writes"
+    EMPTY_MASTER = Weight.LOSS, "the master has neither keys nor any history"
+    SEIZED_SLOTS = Weight.LOSS, "another shard has taken their slots while this master was serving them"
 
     FINISHED_MIGRATION = Weight.PROOF, "a move has ended, and the other shard has them"
     PREFIX = Weight.PROOF, "the master has their whole history"

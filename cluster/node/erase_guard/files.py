@@ -1,8 +1,11 @@
-"""Tracks a node's safety snapshots: compares them with the cluster, reports missing keys, and enforces retention.
+"""Tracks a node's safety snapshots: raises their alarms and warnings, and enforces retention.
 
-A snapshot starts as unchecked, or as quiet (no alert) if the evidence allows that (evidence.py). The comparison makes
-an unchecked snapshot quiet, or raises an alarm if keys are missing from the cluster. The alarm clears when the file is
-deleted or the keys are back. A quiet snapshot never raises an alarm later, because clients may have deleted its keys.
+The evidence (evidence.py) decides between alarm and warning. Which keys exist cannot decide it: a balance that was
+rolled back still exists, and a job that was finished after a clean failover does not. The verdict waits until the node
+has its shard's current data, because an aborted full sync drops nothing.
+
+An alarm lasts until an operator acknowledges it by deleting the file. If the node has deleted the file itself, or could
+not write it, the note remains in its place, and the operator deletes that.
 """
 
 from __future__ import annotations
@@ -18,18 +21,18 @@ from cluster import clock
 from cluster.errors import RdbError, reason_of
 from cluster.machine import MACHINE
 from cluster.node.erase_guard import directory
-from cluster.node.erase_guard.comparison import Comparison, DataUnavailable, Finding, Key, has_present_data
-from cluster.recovery.safety_snapshots import INFO_FIELD, SNAPSHOT_SUFFIX, SafetySnapshot, State
+from cluster.node.erase_guard.comparison import Comparison, DataUnavailable, has_present_data
+from cluster.recovery.safety_snapshots import INFO_FIELD, NOTE_SUFFIX, SNAPSHOT_SUFFIX, Reason, SafetySnapshot, State
+from cluster.replication.history import contains, parse_history
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
 POLL_S: Final = 0.1
 """The interval for checking whether a comparison can begin."""
-RETRY_S: Final = 2
-"""The interval for rechecking the missing keys, and for retrying an unreachable master."""
-ALARM_AFTER_MS: Final = 10_000
-"""The time after which a file that cannot be compared raises an alarm."""
+COUNTING_S: Final = 10
+"""The longest time by which counting the missing keys delays a verdict."""
+RETRY_S: Final = 1
 
 
 @attrs.define
@@ -40,6 +43,12 @@ class _Watch:
     path: str
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     reader: BinaryIO | None = None
+    is_noted: bool = False
+    """True if the note on the disk is up to date."""
+
+    def update(self, file: SafetySnapshot) -> None:
+        self.file = file
+        self.is_noted = directory.write_note(self.path, file)
 
     def stop(self) -> None:
         """End the task. The descriptor closes at once, because an open file still occupies disk space."""
@@ -49,18 +58,19 @@ class _Watch:
 
 
 class SafetySnapshots:
-    """The complete safety snapshots of one server."""
+    """The complete safety snapshots of one server, and the alarms that have outlived theirs."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._watches: dict[str, _Watch] = {}
+        """By file name."""
 
     def __len__(self) -> int:
         return len(self._watches)
 
     def all(self) -> list[SafetySnapshot]:
-        """Return the files, oldest first."""
-        return [self._watches[name].file for name in sorted(self._watches)]
+        """Return the safety snapshots, oldest first, without the file of replaced_dump.py."""
+        return [watch.file for name, watch in sorted(self._watches.items()) if name == watch.file.name]
 
     def has(self, name: str) -> bool:
         """Return whether this file is still on the disk."""
@@ -71,117 +81,135 @@ class SafetySnapshots:
         return "".join(f"{INFO_FIELD}{number}:{file.describe()}\r\n" for number, file in enumerate(self.all()))
 
     def add(self, path: str, file: SafetySnapshot) -> None:
-        """Register a finished snapshot or update its state, and compare it with the cluster unless it is quiet."""
-        if file.name in self._watches:
-            self._watches[file.name].stop()
-        watch = self._watches[file.name] = _Watch(attrs.evolve(file, size_bytes=directory.size_of(path)), path)
-        directory.write_note(path, watch.file)
-        if file.state is not State.QUIET and file.name.endswith(SNAPSHOT_SUFFIX):
+        """Register a finished snapshot or update its state. An unchecked one gets its verdict later."""
+        name = os.path.basename(path)
+        if name in self._watches:
+            self._watches[name].stop()
+        watch = self._watches[name] = _Watch(file, path)
+        watch.update(attrs.evolve(file, size_bytes=directory.size_of(path)))
+        if file.state is State.UNCHECKED:
             self._server.nursery.start_soon(self._watch, watch)
+
+    def discard(self, path: str, file: SafetySnapshot) -> None:
+        """Delete a snapshot, or the remains of one that could not be written. Its alarm stays."""
+        if file.needs_acknowledgement:
+            file = attrs.evolve(file, is_on_disk=False, size_bytes=0)
+            directory.write_note(path, file)  # First, or a crash would make the deletion look like an operator's.
+            directory.remove_data(path)
+            self.add(path, file)
+        else:
+            self._remove(path)
 
     # Limits -------------------------------------------------------------------------------------------------
 
-    def prune(self, needed_bytes: int) -> None:
-        """Forget the files that an operator has deleted, and remove those beyond a limit.
+    def prune(self) -> None:
+        """Forget the files that an operator has deleted, and remove those beyond a limit."""
+        with contextlib.suppress(OSError):
+            for watch in list(self._watches.values()):
+                self._refresh(watch)
+            unix_s, reserve = clock.system_unix_ms() // 1000, self._server.erase_guard.disk_reserve
+            while (paths := self._deletable()) and (found := directory.surplus(paths, unix_s, reserve.room())):
+                self._give_up(paths[found[0]], *found)
+        for file in [file for file in self.all() if not file.is_on_disk][: -directory.FILES_MAX]:
+            self._remove(self._watches[file.name].path)
 
-        See disk_reserve.py for the size.
-        """
-        for watch in list(self._watches.values()):
-            try:
+    def _refresh(self, watch: _Watch) -> None:
+        """Notice an acknowledgement, and retry a note that could not be written. Raises OSError."""
+        if not watch.is_noted:
+            watch.update(watch.file)
+        try:
+            if watch.file.is_on_disk:
                 MACHINE.files.stat(watch.path)
-            except FileNotFoundError:
-                self._remove(watch)
-            except OSError:
-                return
-        while self._watches:
-            try:
-                free_bytes = MACHINE.files.free_bytes(self._server.settings.dir)
-            except OSError:
-                return
-            found = directory.surplus(self.all(), clock.system_unix_ms() // 1000, free_bytes, needed_bytes)
-            if found is None:
-                return
-            self._give_up(*found)
+            elif watch.is_noted:
+                MACHINE.files.stat(watch.path + NOTE_SUFFIX)
+        except FileNotFoundError:
+            self._remove(watch.path)
+
+    def _deletable(self) -> dict[SafetySnapshot, str]:
+        """Return the files on the disk with their paths, except one that an operator has made the ``dbfilename``."""
+        in_use = self._server.settings.dbfilename
+        return {each.file: each.path for name, each in self._watches.items() if each.file.is_on_disk and name != in_use}
 
     def delete_one(self) -> bool:
         """Remove the least valuable file, because the disk is full. Return False if there is none."""
-        if not self._watches:
-            return False
-        self._give_up(directory.in_deletion_order(self.all())[0], "the disk is full")
-        return True
+        if paths := self._deletable():
+            file = directory.in_deletion_order(paths)[0]
+            self._give_up(paths[file], file, "the disk is full")
+        return bool(paths)
 
-    def _give_up(self, file: SafetySnapshot, cause: str) -> None:
-        self._remove(self._watches[file.name])
+    def _give_up(self, path: str, file: SafetySnapshot, cause: str) -> None:
+        self.discard(path, file)
+        text = f"Removed the kept file {os.path.basename(path)}, because {cause}."
         if file.state is State.QUIET:
-            self._server.log.notice(f"Removed the kept file {file.name}, because {cause}.")
+            self._server.log.notice(text)
         else:
-            self._server.log.warning(f"Removed the kept file {file.name}, because {cause}. Its keys may be lost.")
+            self._server.log.warning(f"{text} Its keys may be lost.")
 
-    def _remove(self, watch: _Watch) -> None:
-        watch.stop()
-        del self._watches[watch.file.name]
-        directory.remove(watch.path)
+    def _remove(self, path: str) -> None:
+        if (watch := self._watches.pop(os.path.basename(path), None)) is not None:
+            watch.stop()
+        directory.remove(path)
 
-    # Comparing ----------------------------------------------------------------------------------------------
+    # The verdict --------------------------------------------------------------------------------------------
 
     async def _watch(self, watch: _Watch) -> None:
         with watch.scope:
             try:
-                await self._compare_until_quiet(watch)
+                await self._decide(watch)
             except Exception:
                 if not watch.scope.cancel_called:  # Otherwise the file was closed under its reader.
                     self._server.report_exception()
 
-    async def _compare_until_quiet(self, watch: _Watch) -> None:
-        sample: list[Key] = []
-        failing_since_ms: int | None = None
-        while watch.file.state is not State.QUIET:
-            await trio.sleep(RETRY_S if sample or failing_since_ms is not None else POLL_S)
-            if not has_present_data(self._server):
-                continue
-            try:
-                if (finding := await self._compare(watch, sample)) is not None:
-                    sample = finding.sample
-                    self._note_finding(watch, finding)
-                failing_since_ms = None
-            except DataUnavailable:
-                continue
-            except RdbError as failure:
-                self._note_failure(watch, ascii(str(failure)))
-                return
-            except OSError as failure:
-                failing_since_ms = failing_since_ms or clock.monotonic_ms()
-                if clock.monotonic_ms() - failing_since_ms >= ALARM_AFTER_MS:
-                    self._note_failure(watch, reason_of(failure))
+    async def _decide(self, watch: _Watch) -> None:
+        server = self._server
+        while True:
+            await trio.sleep(POLL_S)
+            if has_present_data(server):
+                break
+        await trio.lowlevel.checkpoint_if_cancelled()
+        if self._still_has_data_of(watch.file):
+            watch.update(attrs.evolve(watch.file, state=State.QUIET, is_proven=False))
+            if not watch.file.is_on_disk:
+                self._remove(watch.path)
+            return
+        file = await self._counted(watch)
+        await trio.lowlevel.checkpoint_if_cancelled()
+        # A master that was frozen can hear of a later migration before it hears of the failover that replaced it.
+        is_proven = file.is_proven and not (file.reason is Reason.LOST_SLOTS and server.replication.state.is_replica)
+        watch.update(attrs.evolve(file, state=State.MISSING if is_proven else State.UNVERIFIED, is_proven=is_proven))
+        self.log_verdict(watch.path, watch.file)
+        if is_proven and server.events is not None:
+            server.events.note_safety_snapshot(file.name, file.missing)
 
-    async def _compare(self, watch: _Watch, sample: list[Key]) -> Finding | None:
-        """Compare the whole file, unless a key of the last sample is still missing."""
-        with Comparison(self._server) as comparison:
-            if sample and await comparison.missing_of(sample):
-                return None
-            watch.reader = MACHINE.files.open_file(watch.path, "rb")
-            with contextlib.closing(watch.reader) as reader:
-                return await comparison.of_file(reader)
+    def _still_has_data_of(self, file: SafetySnapshot) -> bool:
+        """Return whether the node's data has every write of the file, as when it was promoted during its full sync."""
+        server, saved = self._server, parse_history(file.position)
+        return server.replication.has_keys() and contains(server.erase_guard.history_tracker.present(), saved) is True
 
-    def _note_finding(self, watch: _Watch, finding: Finding) -> None:
-        before = watch.file
-        state = State.MISSING if finding.missing else State.QUIET
-        watch.file = attrs.evolve(before, state=state, keys=finding.keys, missing=finding.missing)
-        directory.write_note(watch.path, watch.file)
-        if not finding.missing:
-            self._server.log.notice(f"The cluster has every key of {watch.path}. Their values were not compared.")
-        elif before.state is not State.MISSING or not before.missing:
-            self.raise_alarm(watch.path, watch.file, f"has {finding.missing} keys that the cluster lacks")
+    async def _counted(self, watch: _Watch) -> SafetySnapshot:
+        """Return the file with the number of keys that the cluster lacks, or unchanged if they cannot be counted."""
+        if not watch.file.is_on_disk or not watch.path.endswith(SNAPSHOT_SUFFIX):
+            return watch.file
+        reason = "it takes too long"
+        with trio.move_on_after(COUNTING_S):
+            while True:
+                try:
+                    watch.reader = MACHINE.files.open_file(watch.path, "rb")
+                    with contextlib.closing(watch.reader) as reader, Comparison(self._server) as comparison:
+                        finding = await comparison.of_file(reader)
+                    return attrs.evolve(watch.file, keys=finding.keys, missing=finding.missing)
+                except RdbError as failure:
+                    reason = ascii(str(failure))
+                    break
+                except DataUnavailable:
+                    reason = "this node is not in sync"
+                except OSError as failure:
+                    reason = reason_of(failure)
+                await trio.sleep(RETRY_S)
+        self._server.log.notice(f"Cannot count the keys of {watch.path} that the cluster lacks: {reason}")
+        return watch.file
 
-    def _note_failure(self, watch: _Watch, reason: str) -> None:
-        if watch.file.state is not State.MISSING:
-            watch.file = attrs.evolve(watch.file, state=State.MISSING)
-            directory.write_note(watch.path, watch.file)
-            text = f"may have keys that the cluster lacks, and cannot be compared with it: {reason}"
-            self.raise_alarm(watch.path, watch.file, text)
-
-    def raise_alarm(self, path: str, file: SafetySnapshot, text: str) -> None:
-        """Report a file in the log and among the events. ``text`` continues a sentence about the file."""
-        self._server.log.warning(f"The kept file {path} {text}. redis-cluster-cli lost-writes shows the next steps.")
-        if self._server.events is not None:
-            self._server.events.note_safety_snapshot(os.path.basename(path), file.missing)
+    def log_verdict(self, path: str, file: SafetySnapshot) -> None:
+        self._server.log.warning(
+            f"Safety snapshot {path}: {file.verdict}. redis-cluster-cli lost-writes shows the next steps."
+        )

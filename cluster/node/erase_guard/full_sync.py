@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster.node.erase_guard.evidence import Evidence
-from cluster.node.erase_guard.history_tracker import history_of_snapshot
+from cluster.node.erase_guard.history_tracker import SLACK_BYTES, STREAM_BYTES_PER_FILE_BYTE, history_of_snapshot
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.snapshot import HISTORY_FIELD, SAVED_POSITION_FIELD
-from cluster.persistence.snapshot_head import parse_head
+from cluster.persistence.snapshot_head import SnapshotHead, parse_head
 from cluster.recovery.safety_snapshots import Reason
-from cluster.replication.history import Relation, ReplicationHistory, Span, parse_history, relate, with_ancestor
+from cluster.replication.history import ReplicationHistory, Span, contains, parse_history, with_ancestor
 from cluster.replication.lost_writes import has_writes
 
 if TYPE_CHECKING:
@@ -33,6 +33,23 @@ INFO_TIMEOUT_S: Final = 0.9
 """The longest wait for the INFO of a master whose snapshots have no replication history."""
 IDLE_BYTES_MAX: Final = 1 << 20
 """The maximum length of the replication stream's tail that is searched for writes."""
+
+
+def evidence_of_histories(own: ReplicationHistory, master: ReplicationHistory, master_replid: str) -> Evidence | None:
+    """Return what the histories say about replacing ``own`` by a snapshot of the master; None if they are unrelated."""
+    if (is_contained := contains(master, own)) is not None:
+        return Evidence.PREFIX if is_contained else Evidence.DROPPED_WRITES
+    if own.position is None or (shared := master.span_of(own.position.replid)) is None:
+        return None
+    # One of the two has crashed, and has only an estimate of how far its AOF goes.
+    if shared.replid == master_replid:
+        return Evidence.PREFIX  # A master that still uses this id has every byte that was sent under it.
+    return Evidence.CRASH if _likely_end(own.position) <= _likely_end(shared) + SLACK_BYTES else Evidence.NONE
+
+
+def _likely_end(span: Span) -> int:
+    """Return the offset that a crashed node has reached if its stream has grown just as much as its AOF."""
+    return span.offset + max(span.reach - span.offset - SLACK_BYTES, 0) // STREAM_BYTES_PER_FILE_BYTE
 
 
 class OldData:
@@ -68,22 +85,23 @@ class OldData:
                 await self._writing.wait()
             await trio.lowlevel.checkpoint_if_cancelled()  # The link can close just after the wake-up.
 
-    async def _decide(self, head: bytes) -> None:
+    async def _decide(self, data: bytes) -> None:
         self._head = None
-        guard, aux = self._server.erase_guard, parse_head(head).aux
-        ancestors = history_of_snapshot(aux).ancestors
+        guard, head = self._server.erase_guard, parse_head(data)
+        ancestors = history_of_snapshot(head.aux).ancestors
         # A master that knows only SYNC names no history.
         self.master_history = ReplicationHistory(
             None, with_ancestor(self._sync_point, ancestors) if self._sync_point.offset >= 0 else ()
         )
         if not guard.is_on or not self._server.replication.has_keys():
             return
-        if HISTORY_FIELD not in aux and self._relation() is Relation.UNRELATED:
+        if HISTORY_FIELD not in head.aux and self._of_histories() is not Evidence.PREFIX:
             await self._ask_for_former_history()
-        self._writing = guard.begin_safety_snapshot(Reason.FULL_SYNC, self._evidence(aux))
+        self._writing = guard.begin_safety_snapshot(Reason.FULL_SYNC, self._evidence(head))
 
-    def _relation(self) -> Relation:
-        return relate(self._server.erase_guard.history_tracker.present(), self.master_history, self._sync_point.replid)
+    def _of_histories(self) -> Evidence | None:
+        own = self._server.erase_guard.history_tracker.present()
+        return evidence_of_histories(own, self.master_history, self._sync_point.replid)
 
     async def _ask_for_former_history(self) -> None:
         """Add the one former history that a master of Redis, Valkey or an earlier release names in INFO."""
@@ -104,37 +122,51 @@ class OldData:
 
     # The evidence, the strongest first ----------------------------------------------------------------------
 
-    def _evidence(self, aux: Mapping[bytes, bytes]) -> Evidence:
-        relation = self._relation()
-        if relation is Relation.PREFIX or (relation is Relation.AHEAD and self._is_ahead_without_writes()):
+    def _evidence(self, head: SnapshotHead) -> Evidence:
+        evidence = self._of_histories()
+        if evidence is None:
+            return self._evidence_without_history(head)
+        if evidence is Evidence.PREFIX or (evidence is Evidence.DROPPED_WRITES and self._is_ahead_without_writes()):
             return Evidence.PREFIX
-        if relation is Relation.UNRELATED:
-            return self._evidence_without_history()
-        if self._lost_writes is not None and self._lost_writes.has_all:
+        if self._has_reported_all():
             return Evidence.LOST_WRITES_FILE
-        if relation is Relation.NEAR:
-            return Evidence.CRASH
-        if self._is_of_same_durable_shard(aux):
+        if self._is_of_same_durable_shard(head.aux):
             return Evidence.ELECTION
-        return (
-            Evidence.NONE if self._server.erase_guard.former_master.evidence() is Evidence.NONE else Evidence.FAILOVER
-        )
+        return evidence if self._server.erase_guard.former_master.evidence() is Evidence.NONE else Evidence.FAILOVER
+
+    def _has_reported_all(self) -> bool:
+        """Return whether the lost-writes file is complete. It covers only a stream of which the master has a part."""
+        position = self._server.erase_guard.history_tracker.present().position
+        is_shared = position is not None and self.master_history.span_of(position.replid) is not None
+        return is_shared and self._lost_writes is not None and self._lost_writes.has_all
 
     def _is_ahead_without_writes(self) -> bool:
         """Return whether the master lacks only pings and messages, as after the failover of an idle shard."""
         stream, feed = self._server.replication.state, self._server.replication.feed
-        shared = self.master_history.span_of(stream.replid)
-        feed.settle()
-        if shared is None or feed.backlog is None or shared.offset + 1 < feed.backlog.first_byte_offset:
+        if shared := self.master_history.span_of(stream.replid):
+            end = shared.offset
+        elif shared := self.master_history.span_of(stream.replid2):
+            end = min(shared.offset, stream.second_repl_offset - 1)
+        else:
             return False
-        size = stream.master_repl_offset - shared.offset
-        return 0 < size <= IDLE_BYTES_MAX and not has_writes(feed.backlog.read(shared.offset + 1, size))
+        feed.settle()
+        if feed.backlog is None or end + 1 < feed.backlog.first_byte_offset:
+            return False
+        size = stream.master_repl_offset - end
+        # Loaded data may be a restored backup, which the stream does not show.
+        is_in_stream = shared.replid == stream.replid or stream.has_synchronised
+        return is_in_stream and 0 < size <= IDLE_BYTES_MAX and not has_writes(feed.backlog.read(end + 1, size))
 
     def _is_of_same_durable_shard(self, aux: Mapping[bytes, bytes]) -> bool:
         """Return whether both data sets have a position in one durable shard. A takeover begins another shard."""
         own = self._server.shard.snapshot_saved_position().partition(":")[0]
         return bool(own) and own.encode() == aux.get(SAVED_POSITION_FIELD, b"").partition(b":")[0]
 
-    def _evidence_without_history(self) -> Evidence:
+    def _evidence_without_history(self, head: SnapshotHead) -> Evidence:
         guard = self._server.erase_guard
-        return Evidence.NO_RECORD if guard.history_tracker.is_replica_without_record else guard.former_master.evidence()
+        if guard.history_tracker.is_replica_without_record:
+            return Evidence.NO_RECORD
+        if (evidence := guard.former_master.evidence()) is not Evidence.NONE:
+            return evidence
+        has_past = any(span.offset for span in self.master_history.ancestors[1:])
+        return Evidence.EMPTY_MASTER if head.is_empty and not has_past else Evidence.NONE

@@ -24,16 +24,16 @@ import attrs
 
 from cluster import clock
 from cluster.errors import reason_of
-from cluster.files.atomic_files import Replacement, sync_directory
+from cluster.files.atomic_files import Replacement, remove_quietly, sync_directory
 from cluster.machine import MACHINE
-from cluster.node.erase_guard import directory
+from cluster.node.erase_guard import directory, replaced_dump
 from cluster.node.erase_guard.disk_reserve import DiskReserve
 from cluster.node.erase_guard.evidence import Evidence, Weight
 from cluster.node.erase_guard.files import SafetySnapshots
 from cluster.node.erase_guard.former_master import FormerMaster
 from cluster.node.erase_guard.history_tracker import HistoryTracker
 from cluster.node.erase_guard.writing import Writing
-from cluster.recovery.safety_snapshots import AOF_SUFFIX, SNAPSHOT_SUFFIX, Reason, SafetySnapshot, State
+from cluster.recovery.safety_snapshots import AOF_SUFFIX, NOTE_SUFFIX, SNAPSHOT_SUFFIX, Reason, SafetySnapshot, State
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -74,7 +74,11 @@ class EraseGuard:
                     self.files.add(self._path_of(file.name), file)
         for file in self.files.all():
             if file.state is State.MISSING:
-                self._server.log.warning(f"The kept file {self._path_of(file.name)} had keys that the cluster lacked.")
+                self.files.log_verdict(self._path_of(file.name), file)
+        if directory.is_regular_file(path := replaced_dump.path_of(self._server.settings)):
+            self.files.add(path, replaced_dump.as_safety_snapshot(path, is_new=False))
+        elif _exists(path + NOTE_SUFFIX):
+            remove_quietly(path + NOTE_SUFFIX)
 
     # Keys in memory -----------------------------------------------------------------------------------------
 
@@ -93,7 +97,9 @@ class EraseGuard:
         if evidence.weight is Weight.PROOF or not self.is_on or not (keys := self._count(slots)):
             return None
         state = State.QUIET if evidence.weight is Weight.LIKELY else State.UNCHECKED
-        file = SafetySnapshot("", reason, state, keys)
+        position = self.history_tracker.present().position if reason is Reason.FULL_SYNC else None
+        is_proven = evidence.weight is Weight.LOSS
+        file = SafetySnapshot("", reason, state, keys, is_proven=is_proven, position=str(position or ""))
         if slots:
             return self._fork(file, evidence, slots)
         version = self.history_tracker.version
@@ -106,7 +112,11 @@ class EraseGuard:
             if self.files.has(file.name):
                 self.files.add(path, file)
                 return None
-        if self._saved[0] == version and (path := self._link_snapshot(self._saved[1], file)):
+        if (
+            self._saved[0] == version
+            and _exists(self._saved[1])
+            and (path := self._link_snapshot(self._saved[1], file))
+        ):
             self._last = version, path
             return None
         return self._fork(file, evidence, slots)
@@ -123,12 +133,13 @@ class EraseGuard:
             self._finish(oldest)
         path = self._new_path(SNAPSHOT_SUFFIX)
         file = attrs.evolve(file, name=os.path.basename(path))
+        directory.write_note(path, attrs.evolve(file, is_on_disk=False))
         try:
             writing = Writing(server, path, slots)
         except OSError as failure:
             server.log.warning(f"Cannot keep {file.keys} keys {file.reason.words}: fork: {reason_of(failure)}")
+            self.files.discard(path, file)
             return None
-        directory.write_note(path, file)
         self._writings[writing] = file
         if not slots:
             self._last = self.history_tracker.version, path
@@ -141,13 +152,20 @@ class EraseGuard:
             self._server.log.notice(f"Kept {file.keys} keys in {writing.path} {file.reason.words}.")
             self.files.add(writing.path, file)
         else:
-            directory.remove(writing.path)
+            self.files.discard(writing.path, file)
             failure = cause_of_kill or failure
             self._server.log.warning(f"Cannot keep {file.keys} keys in {writing.path}: {failure}. They may be lost.")
 
-    def note_saved(self, path: str) -> None:
-        """Note a snapshot of the present data set. If these keys need a safety snapshot, a hard link to it suffices."""
+    def keep_replaced_dump(self, path: str) -> bool:
+        """Apply the limits to a new ``replaced-dump.rdb`` of the present data set, and return whether it stays.
+
+        If these keys need a safety snapshot, a hard link to that file suffices.
+        """
         self._saved = self.history_tracker.version, path
+        self.disk_reserve.note_file(directory.size_of(path))
+        self.files.add(path, replaced_dump.as_safety_snapshot(path, is_new=True))
+        self.files.prune()
+        return _exists(path)
 
     def process_ends(self) -> None:
         """Wait for all children, and record the replication history of the complete append-only file."""
@@ -163,12 +181,15 @@ class EraseGuard:
         return is_wanted and bool(self._link_snapshot(path, SafetySnapshot("", Reason.NOSAVE, State.QUIET)))
 
     def keep_snapshot_file(self, path: str) -> bool:
-        """Hard-link an RDB file as a safety snapshot, and compare it with the cluster. Return True on success."""
+        """Hard-link an RDB file as a safety snapshot with a warning. Return True on success."""
         file = SafetySnapshot("", Reason.IGNORED_FILE)
         return self._server.settings.save_lost_writes and bool(self._link_snapshot(path, file))
 
-    def keep_aof_directory(self, paths: Sequence[str]) -> bool:
-        """Hard-link the files of an AOF into a new directory, and raise an alarm. Return True on success."""
+    def keep_aof_directory(self, paths: Sequence[str], *, is_proven: bool = False) -> bool:
+        """Hard-link the files of an AOF into a new directory. Return True on success.
+
+        ``is_proven``: the AOF has writes that the loaded data lacks, which raises an alarm instead of a warning.
+        """
         if not self._server.settings.save_lost_writes:
             return False
 
@@ -178,10 +199,8 @@ class EraseGuard:
                 _link(path, os.path.join(kept, os.path.basename(path)))
             sync_directory(kept)
 
-        file = SafetySnapshot("", Reason.IGNORED_FILE, State.MISSING)
-        if kept := self._keep_as(AOF_SUFFIX, file, "the append-only file", link_all):
-            self.files.raise_alarm(kept, file, "was not loaded, and may have keys that the cluster lacks")
-        return bool(kept)
+        file = SafetySnapshot("", Reason.IGNORED_FILE, is_proven=is_proven)
+        return bool(self._keep_as(AOF_SUFFIX, file, "the append-only file", link_all))
 
     def _link_snapshot(self, path: str, file: SafetySnapshot) -> str:
         return self._keep_as(SNAPSHOT_SUFFIX, file, path, lambda kept: _link(path, kept))
@@ -210,7 +229,7 @@ class EraseGuard:
             self._finish(writing)
         self.disk_reserve.refresh()
         if self.files:
-            self.files.prune(self.disk_reserve.needed_bytes())
+            self.files.prune()
         if self._writings and not self._has_margin():
             self.make_room(errno.ENOSPC)
 
@@ -240,7 +259,7 @@ class EraseGuard:
         return os.path.join(MACHINE.files.abspath(self._server.settings.dir), name)
 
     def _new_path(self, suffix: str) -> str:
-        taken = {writing.path for writing in self._writings}
+        taken = {writing.path for writing in self._writings} | {self._path_of(file.name) for file in self.files.all()}
         unix_ms = clock.system_unix_ms()
         while (path := self._path_of(directory.new_name(unix_ms, self._port, suffix))) in taken or _exists(path):
             unix_ms += 1

@@ -18,6 +18,7 @@ import zlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
+from cluster.gossip.nodes import ClusterHealth
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import HISTORY_FIELD
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 RECORD_SUFFIX: Final = ".origin"
 SLACK_BYTES: Final = 128
 """The bytes by which a stream may have grown more than the file since the record: a PING, a SELECT, a GETACK."""
+STREAM_BYTES_PER_FILE_BYTE: Final = 3
+"""With WAIT, a GETACK follows each write in the stream but not in the file. It is twice as long as a short write."""
 _RECORD_BYTES_MAX: Final = 8192
 _CHECKSUM_BYTES: Final = 8
 
@@ -83,6 +86,16 @@ class HistoryTracker:
     def is_replica_without_record(self) -> bool:
         """True while a replica has the data of an append-only file of Redis or of an earlier release."""
         return self._lacks_record and self.is_as_loaded
+
+    def note_housekeeping(self, changes: int) -> None:
+        """Note ledger entries, or deletions of keys that have migrated away.
+
+        A master whose files predate a migration repeats these before it serves. Its successor has already made the same
+        changes, so the loaded data keeps its position; otherwise it would seem to have writes that the successor lacks.
+        """
+        cluster = self._server.cluster
+        if self._loaded_version is not None and cluster is not None and cluster.health is not ClusterHealth.OK:
+            self._loaded_version = self._loaded_version[0], self._loaded_version[1] + changes
 
     def snapshot_loaded(self, aux: Mapping[bytes, bytes]) -> None:
         """Take the replication history of the snapshot that the start has loaded."""

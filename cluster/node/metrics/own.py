@@ -39,8 +39,10 @@ def add_own_metrics(page: Page, server: Server) -> None:
     lags = {name: max(stream.master_repl_offset - each.acknowledged_offset, 0) for name, each in replicas}
     page.add("hashslot_replica_lag_bytes", "Bytes of the stream that a replica has not acknowledged.", lags)
     page.add("hashslot_lost_writes_total", "Writes that this node has lost as a master.", stream.lost_writes, "counter")
-    alarms = sum(file.state is State.MISSING for file in server.erase_guard.files.all())
-    page.add("hashslot_kept_files_with_missing_keys", "Kept files that have keys which the cluster lacks.", alarms)
+    states = [file.state for file in server.erase_guard.files.all()]
+    alarms, warnings = states.count(State.MISSING), states.count(State.UNVERIFIED)
+    page.add("hashslot_kept_files_with_missing_keys", "Unacknowledged alarms about dropped writes.", alarms)
+    page.add("hashslot_kept_files_unverified", "Safety snapshots that may have dropped writes.", warnings)
     backup_s = server.metrics.last_backup.unix_s
     page.add("hashslot_last_backup_timestamp_seconds", "End of the last complete backup, or 0.", backup_s)
     if server.search is not None:

@@ -110,7 +110,7 @@ class EventLog:
         self._must_write.set()
 
     def note_safety_snapshot(self, name: str, missing_keys: int) -> None:
-        """Note that a safety snapshot has keys which the cluster lacks."""
+        """Note that a safety snapshot has raised an alarm."""
         self._observer.note_safety_snapshot(name, missing_keys, clock.monotonic_ms())
         self._must_write.set()
 

@@ -51,10 +51,10 @@ def test_nothing_is_found_in_a_healthy_cluster() -> None:
 
 
 @pytest.mark.parametrize("is_master", [True, False])
-def test_each_safety_snapshot_with_missing_keys_is_an_error(is_master: bool) -> None:
+def test_only_the_alarm_of_a_safety_snapshot_is_an_error(is_master: bool) -> None:
     facts = facts_of(healthy())
     keeper = next(fact for fact in facts if fact.node.is_master is is_master)
-    states = (State.QUIET, State.MISSING, State.UNCHECKED, State.MISSING)
+    states = (State.QUIET, State.MISSING, State.UNCHECKED, State.UNVERIFIED)
     names = [f"lost-writes-20270131-030000.00{number}-7000.rdb" for number in range(4)]
     files = [SafetySnapshot(name, Reason.RESET, state, 9, 7) for name, state in zip(names, states, strict=True)]
     changed = with_info(keeper, *(f"kept_file{number}:{file.describe()}" for number, file in enumerate(files)))
@@ -62,7 +62,8 @@ def test_each_safety_snapshot_with_missing_keys_is_an_error(is_master: bool) -> 
 
     first, second = examine(facts)
     address = keeper.node.address
-    assert first.severity is Severity.ERROR and f"7 keys that {address} has kept in /my data/{names[1]}" in first.text
+    assert first.severity is Severity.ERROR and f"{address} has kept keys in /my data/{names[1]}" in first.text
+    assert second.severity is Severity.WARNING and "lacks 7 of these keys" in second.text
     assert second.commands == (f"redis-cluster-cli lost-writes {address} '/my data/{names[3]}'",)
 
 

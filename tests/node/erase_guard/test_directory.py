@@ -13,6 +13,7 @@ from cluster.node.erase_guard.directory import (
     MARGIN_BYTES,
     QUIET_AGE_S_MAX,
     QUIET_FILES_MAX,
+    Room,
     find_files,
     new_name,
     remove,
@@ -30,7 +31,7 @@ def file(age_s: int, state: State = State.MISSING, size_bytes: int = 1000) -> Sa
 
 
 def next_to_go(files: list[SafetySnapshot], free_bytes: int = PLENTY, next_bytes: int = 0) -> SafetySnapshot | None:
-    found = surplus(files, NOW_S, free_bytes, next_bytes)
+    found = surplus(files, NOW_S, Room(free_bytes, next_bytes))
     return found and found[0]
 
 
@@ -71,6 +72,25 @@ def test_only_the_most_valuable_file_may_be_larger_than_the_free_room() -> None:
 
     assert next_to_go([large, second], 2 * MARGIN_BYTES) is None
     assert next_to_go([large, second], 2 * MARGIN_BYTES - 1) == second
+
+
+def test_the_space_that_a_save_takes_for_a_moment_displaces_no_file() -> None:
+    files = [file(age_s, size_bytes=10 * MARGIN_BYTES) for age_s in (0, 1)]
+
+    assert surplus(files, NOW_S, Room(MARGIN_BYTES, is_saving=True)) is None
+
+
+def test_a_warning_goes_before_a_smaller_alarm() -> None:
+    assert next_to_go([file(1, size_bytes=1), file(0, State.UNVERIFIED)], 0) == file(0, State.UNVERIFIED)
+
+
+def test_an_alarm_of_release_0_3_stays_unless_its_file_was_deleted(tmp_path: Path) -> None:
+    name, deleted = file(0).name, file(1).name
+    (tmp_path / name).write_bytes(b"12345")
+    for each in (name, deleted):
+        (tmp_path / f"{each}.note").write_text(f"name={each},reason=full-sync,state=missing,keys=9,missing=7,bytes=5\n")
+
+    assert find_files(str(tmp_path), 7000) == [SafetySnapshot(name, Reason.FULL_SYNC, State.MISSING, 9, 7, 5)]
 
 
 def test_a_name_without_a_date_has_no_age() -> None:

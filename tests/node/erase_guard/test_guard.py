@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.node.erase_guard import directory
-from cluster.node.erase_guard.directory import MARGIN_BYTES, remove
+from cluster.node.erase_guard.directory import MARGIN_BYTES, remove_data
 from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, PORT, Node
@@ -43,7 +43,7 @@ def test_a_replica_keeps_the_keys_that_a_master_from_an_older_volume_lacks(files
     assert (file.reason, file.state, file.keys, file.missing) == (Reason.FULL_SYNC, State.MISSING, 25, 5)
     assert keys_in(replica, file) == names("old", 20) | names("new", 5)
     assert replica.command("DBSIZE") == 20
-    assert logged(replica, f"{file.name} has 5 keys that the cluster lacks") == 1
+    assert logged(replica, f"{file.name}: the cluster has dropped writes, and lacks 5 of these keys") == 1
 
 
 def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
@@ -119,23 +119,8 @@ def test_a_master_that_is_told_to_follow_a_stranger_keeps_its_keys() -> None:
 
     master.command("REPLICAOF", stranger.ip, PORT)
 
-    assert only_file(scene, master).missing == 20
-
-
-def test_a_file_that_adds_no_key_is_no_alarm_and_stays_quiet_after_a_restart() -> None:
-    scene = Scene.of_replication()
-    replica = return_from_older_volume(scene)
-    scene.until(lambda: scene.shard[0].serves(SLOT))
-    scene.fill("new", 5)
-    assert only_file(scene, replica).state is State.QUIET
-
-    scene.master.command("DEL", "{b}new0")
-    scene.stop(replica)
-    replica.start()
-    scene.settle()
-
-    assert scene.states() == [State.QUIET]
-    assert not logged(replica, "lacks")
+    file = only_file(scene, master)
+    assert (file.state, file.missing) == (State.MISSING, 20)
 
 
 def test_expired_keys_are_not_missing() -> None:
@@ -151,25 +136,6 @@ def test_expired_keys_are_not_missing() -> None:
     master.start()
 
     assert (only_file(scene, replica).keys, only_file(scene, replica).missing) == (26, 5)
-
-
-@pytest.mark.parametrize("end", ["keys return", "file is deleted"])
-def test_an_alarm_outlasts_a_restart_and_ends_with_its_cause(end: str) -> None:
-    scene = Scene.of_replication()
-    replica = return_from_older_volume(scene)
-    file = only_file(scene, replica)
-    scene.stop(replica)
-    replica.start()
-    scene.settle()
-    assert kept_by(replica) == [file]
-
-    if end == "keys return":
-        scene.fill("new", 5)
-        scene.until(lambda: scene.states() == [State.QUIET])
-    else:
-        replica.disk.write(f"{DIR}/{file.name}", None)
-        scene.until(lambda: not kept_by(replica))
-        assert not [path for path in replica.disk.files(DIR) if file.name in path]
 
 
 @pytest.mark.parametrize("settings", [{"save_lost_writes": False}, {"appendonly": False}], ids=str)
@@ -192,7 +158,9 @@ def test_a_node_that_cannot_write_the_file_says_so_and_goes_on() -> None:
 
     assert logged(replica, FULL_SYNC) == 2
     assert logged(replica, "No space left on device. They may be lost.") == 1
-    assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
+    file = only_file(scene, replica)
+    assert (file.state, file.is_on_disk) == (State.MISSING, False)
+    assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path and not path.endswith(".note")]
 
 
 def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
@@ -201,7 +169,7 @@ def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
     file = only_file(scene, replica)
 
     replica.disk.free_bytes = MARGIN_BYTES
-    scene.until(lambda: not kept_by(replica))
+    scene.until(lambda: not kept_by(replica)[0].is_on_disk)
 
     assert replica.disk.read(f"{DIR}/{file.name}") is None
     assert logged(replica, "because the disk is short of room. Its keys may be lost.") == 1
@@ -217,7 +185,9 @@ def test_a_child_gives_way_when_the_disk_is_short() -> None:
     scene.until(lambda: logged(replica, FULL_SYNC) == 2)
 
     assert logged(replica, ".rdb: the disk is short of room. They may be lost.") == 1
-    assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
+    file = only_file(scene, replica)
+    assert (file.state, file.is_on_disk) == (State.MISSING, False)
+    assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path and not path.endswith(".note")]
 
 
 @both_files
@@ -242,10 +212,10 @@ def test_a_write_to_the_append_only_file_takes_the_room_of_a_safety_snapshot(mon
     replica.command("REPLICAOF", "NO", "ONE")
 
     def remove_and_free(path: str) -> None:  # A simulated disk stays full.
-        remove(path)
+        remove_data(path)
         replica.disk.free_bytes = None
 
-    monkeypatch.setattr(directory, "remove", remove_and_free)
+    monkeypatch.setattr(directory, "remove_data", remove_and_free)
     replica.disk.free_bytes = 0
     assert replica.command("SET", "a", "b") == b"OK"
 
@@ -295,7 +265,7 @@ def test_the_file_of_lost_slots_is_on_the_disk_before_their_deletion() -> None:
 
 
 @pytest.mark.slow
-def test_a_file_that_cannot_be_compared_is_an_alarm() -> None:
+def test_a_file_that_cannot_be_compared_still_raises_its_alarm() -> None:
     scene = Scene.of_cluster(replicas=0)
     master = scene.master
 
@@ -303,7 +273,7 @@ def test_a_file_that_cannot_be_compared_is_an_alarm() -> None:
 
     file = only_file(scene, master)
     assert (file.state, file.missing) == (State.MISSING, 0)
-    assert logged(master, "cannot be compared with it") == 1
+    assert logged(master, "Cannot count the keys") == 1
 
 
 def test_a_reset_keeps_the_keys_of_a_replica_whose_master_is_gone() -> None:

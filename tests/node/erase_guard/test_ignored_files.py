@@ -348,7 +348,7 @@ def test_an_aof_that_is_newer_than_the_loaded_snapshot_is_kept_once(save: str, h
     story.restart("kill")
     story.send("CONFIG SET appendonly yes")
     assert story.kept() == story.kept(b"only-copy") == ["aof"]
-    assert b"state=missing" in story.node.command("INFO", "persistence")
+    assert b"state=unverified" in story.node.command("INFO", "persistence")
 
 
 def test_an_aof_that_was_turned_off_before_the_last_save_is_not_kept() -> None:

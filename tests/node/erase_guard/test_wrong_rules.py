@@ -37,18 +37,19 @@ def write(node: Node, keys: Iterable[str], value: str) -> Values:
     return dict.fromkeys(keys, value.encode())
 
 
-def alarms(node: Node) -> list[str]:
-    return [f"{DIR}/{file.name}" for file in kept_by(node) if file.state is State.MISSING]
+def reported(node: Node) -> list[str]:
+    return [f"{DIR}/{file.name}" for file in kept_by(node) if file.state in (State.MISSING, State.UNVERIFIED)]
 
 
 def follow_the_page(world: World, member: Node, *keepers: Node) -> None:
     """Bring back the keys that some nodes have erased. ``member`` is any node of the cluster."""
     tool, files = world.cli, []
-    world.run_until(lambda: all(map(alarms, keepers)), LIMIT_MS)
+    world.run_until(lambda: all(map(reported, keepers)), LIMIT_MS)
     for keeper in keepers:
-        assert tool.call("doctor", contact(keeper)) == 1
-        files += [(keeper, path) for path in alarms(keeper)]
-        assert all(path in " ".join(tool.lines) for path in alarms(keeper))
+        status = tool.call("doctor", contact(keeper))
+        assert status == 1 or all(file.state is not State.MISSING for file in kept_by(keeper))
+        files += [(keeper, path) for path in reported(keeper)]
+        assert all(path in " ".join(tool.lines) for path in reported(keeper))
 
     for keeper, path in files:
         tool.disk.write(path, keeper.disk.read(path))
@@ -61,7 +62,7 @@ def follow_the_page(world: World, member: Node, *keepers: Node) -> None:
         assert any("adds nothing" in line for line in tool.lines), tool.lines
         keeper.disk.write(path, None)
 
-    world.run_until(lambda: not any(map(alarms, keepers)), LIMIT_MS)
+    world.run_until(lambda: not any(map(reported, keepers)), LIMIT_MS)
 
 
 def test_an_initiator_claims_slots_that_have_left_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,8 +8,41 @@ _SHUTDOWN = "cluster/node/process/shutdown.py"
 _AOF = "cluster/persistence/aof.py"
 _REWRITE = "cluster/persistence/aof_rewrite.py"
 _SNAPSHOT = "cluster/persistence/snapshot.py"
+_ALARM_TESTS = "tests/node/erase_guard/test_alarms.py"
 
 MUTATIONS = [
+    Mutation(
+        "dropped-writes-only-warn",
+        "cluster/node/erase_guard/guard.py",
+        "evidence.weight is Weight.LOSS",
+        "False",
+        "rolled-back values raise no alarm",
+        test=f"{_ALARM_TESTS}::test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing",
+    ),
+    Mutation(
+        "missing-keys-raise-alarm",
+        "cluster/node/erase_guard/files.py",
+        "State.MISSING if is_proven else",
+        "State.MISSING if is_proven or file.missing else",
+        "keys that clients have deleted raise an alarm",
+        test=f"{_ALARM_TESTS}::test_an_unknown_history_only_warns_although_keys_are_missing",
+    ),
+    Mutation(
+        "alarm-ends-with-its-file",
+        "cluster/node/erase_guard/files.py",
+        "if file.needs_acknowledgement:",
+        "if False:",
+        "a full disk ends an alarm",
+        test=f"{_ALARM_TESTS}::test_an_alarm_outlives_its_file_until_it_is_acknowledged",
+    ),
+    Mutation(
+        "running-save-counts-twice",
+        "cluster/node/erase_guard/disk_reserve.py",
+        "max(next_bytes - written, 0)",
+        "next_bytes",
+        "a save deletes a safety snapshot that fits",
+        test=f"{_ALARM_TESTS}::test_a_running_save_needs_room_only_for_its_rest",
+    ),
     Mutation(
         "truncated-file-trusted",
         _MEMBER,

@@ -1,0 +1,216 @@
+"""An alarm means that writes were dropped, and lasts until an operator acknowledges it."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.node.erase_guard import directory, disk_reserve
+from cluster.node.erase_guard.directory import MARGIN_BYTES
+from cluster.node.erase_guard.evidence import Evidence
+from cluster.node.erase_guard.full_sync import evidence_of_histories
+from cluster.node.erase_guard.history_tracker import SLACK_BYTES
+from cluster.node.replication import replaced_data
+from cluster.persistence.aof_base_writer import temporary_names
+from cluster.persistence.snapshot import temp_file_name
+from cluster.recovery.safety_snapshots import State
+from cluster.replication.history import ReplicationHistory, Span
+from cluster.simulation.machines.cli import contact
+from cluster.simulation.machines.node import DIR, Node
+from tests.node.erase_guard.harness import FULL_SYNC, Scene, kept_by, logged
+from tests.node.erase_guard.test_guard import both_files, claim_slot, only_file, return_from_older_volume
+
+OLD, NEW, OTHER = "a" * 40, "b" * 40, "c" * 40
+REPLACED = f"{DIR}/replaced-dump.rdb"
+
+
+@pytest.mark.parametrize(
+    ("position", "master_reach", "evidence"),
+    [
+        (Span.exactly(OLD, 100), 100, Evidence.PREFIX),
+        (Span.exactly(OLD, 101), 100, Evidence.DROPPED_WRITES),
+        (Span(OLD, 50, 100), 100, Evidence.PREFIX),
+        (Span(OLD, 50, 100 + SLACK_BYTES), 100, Evidence.CRASH),
+        (Span(OLD, 50, 5000), 100, Evidence.NONE),
+        (Span.exactly(OLD, 4000), 5000, Evidence.NONE),
+        (Span(OLD, 101, 200), 100, Evidence.DROPPED_WRITES),
+        (Span(NEW, 500, 900), 100, Evidence.PREFIX),
+        (Span.exactly(OLD, 150), 150, Evidence.CRASH),
+        (Span.exactly(OLD, 151), 150, Evidence.DROPPED_WRITES),
+        (Span.exactly(OTHER, 1), 100, None),
+        (None, 100, None),
+    ],
+)
+def test_the_evidence_of_two_histories(position: Span | None, master_reach: int, evidence: Evidence | None) -> None:
+    master = ReplicationHistory(None, (Span.exactly(NEW, 500), Span(OLD, 100, master_reach)))
+
+    assert evidence_of_histories(ReplicationHistory(position), master, NEW) is evidence
+
+
+@both_files
+@pytest.mark.parametrize("write", [("SET", "{b}old0", "x" * 200), ("DEL", "{b}old0")], ids=["value", "deletion"])
+def test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing(files: str, write: tuple[str, ...]) -> None:
+    scene = Scene.of_replication(files)
+    master, replica = scene.shard
+    master.command("SAVE")
+    backup = master.disk.files(DIR)
+    master.command(*write)
+    scene.stop(master)
+    master.disk.replace_files(DIR, backup)
+
+    master.start()
+
+    file = only_file(scene, replica)
+    assert (file.state, file.missing) == (State.MISSING, 0)
+
+
+def test_an_unknown_history_only_warns_although_keys_are_missing() -> None:
+    scene = Scene.of_replication()
+    master, replica = scene.shard
+    scene.stop(replica)
+    master.command("DEL", "{b}old0")
+    scene.stop(master)
+    master.disk.write(f"{DIR}/appendonlydir/appendonly.aof.origin", None)
+
+    master.start()
+    replica.start()
+
+    file = only_file(scene, replica)
+    assert (file.state, file.missing) == (State.UNVERIFIED, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("--key-by-key",)], ids=["atomic", "key-by-key"])
+def test_a_clean_failover_raises_no_alarm_if_the_snapshot_predates_a_migration(options: tuple[str, ...]) -> None:
+    scene = Scene.of_cluster("snapshot")
+    master, target = scene.world.nodes[:2]
+    master.command("SET", "{06S}moved", "x")  # Slot 0.
+    master.command("SAVE")
+    move = ("--from", master.node_id, "--to", target.node_id, "--slots", 1)
+    assert scene.world.cli.call("reshard", contact(master), *move, *options) == 0
+    master.command("DEL", "{b}old0")
+    target.command("DEL", "{06S}moved")
+    scene.world.run(500)
+    master.kill()
+    scene.until(scene.is_in_sync)
+
+    master.start()
+    scene.settle()
+
+    assert logged(master, FULL_SYNC)
+    assert State.MISSING not in scene.states()
+
+
+def test_a_replica_that_is_promoted_before_its_data_is_replaced_raises_no_alarm() -> None:
+    scene = Scene.of_replication("snapshot")
+    replica = return_from_older_volume(scene)
+    replica.child_ms = 2000
+    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+
+    replica.command("REPLICAOF", "NO", "ONE")
+    replica.command("DEL", "{b}new0")
+
+    assert only_file(scene, replica).state is State.QUIET
+
+
+def test_an_alarm_outlasts_a_power_cut_and_new_keys_of_the_same_names() -> None:
+    scene = Scene.of_replication("snapshot")
+    replica = return_from_older_volume(scene)
+    file = only_file(scene, replica)
+    scene.fill("new", 5)
+    replica.cut_power()
+    replica.start()
+    scene.settle()
+    assert kept_by(replica) == [file]
+
+    replica.disk.write(f"{DIR}/{file.name}", None)
+
+    scene.until(lambda: not kept_by(replica))
+    assert not [path for path in replica.disk.files(DIR) if file.name in path]
+
+
+@pytest.mark.parametrize("free_bytes", [0, MARGIN_BYTES - 1])
+def test_an_alarm_outlives_its_file_until_it_is_acknowledged(free_bytes: int) -> None:
+    scene = Scene.of_cluster("snapshot", replicas=0)
+    master, cli = scene.master, scene.world.cli
+    claim_slot(scene)
+    path = f"{DIR}/{only_file(scene, master).name}"
+    master.disk.free_bytes = free_bytes
+    scene.until(lambda: master.disk.read(path) is None)
+    master.disk.free_bytes = None
+    scene.world.run(300)
+    scene.stop(master)
+    master.start()
+    scene.world.run(3000)
+
+    for command in ("doctor", "lost-writes"):
+        assert cli.call(command, contact(master)) == 1
+        assert f"{path}.note" in " ".join(cli.lines)
+    master.disk.write(f"{path}.note", None)
+    scene.until(lambda: not kept_by(master))
+    assert cli.call("doctor", contact(master)) == 0
+
+
+@pytest.mark.parametrize("command", ["BGSAVE", "BGREWRITEAOF"])
+@pytest.mark.parametrize(("free_bytes", "stays"), [(400, True), (399, False)])
+def test_a_running_save_needs_room_only_for_its_rest(
+    command: str, free_bytes: int, stays: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(disk_reserve, "next_file_bytes", lambda *_: 1000)
+    scene = Scene.of_replication("snapshot")
+    replica = return_from_older_volume(scene)
+    only_file(scene, replica)
+    replica.child_ms = 4000
+    replica.command(command)
+    pid = replica.server.saving.saver.child.pid
+
+    replica.disk.write(f"{DIR}/{temp_file_name(pid) if command == 'BGSAVE' else temporary_names(pid)[0]}", bytes(600))
+    replica.disk.free_bytes = MARGIN_BYTES + free_bytes
+    scene.world.run(300)
+
+    assert only_file(scene, replica).is_on_disk == stays
+
+
+# replaced-dump.rdb --------------------------------------------------------------------------------------------
+
+
+def save_replaced(server: Node) -> bool:
+    return server.inside(lambda: replaced_data.save_replaced_data(server.server))
+
+
+def test_the_replaced_dump_gives_way_when_the_disk_is_short() -> None:
+    scene = Scene.of_replication("snapshot", servers=1)
+    server = scene.master
+    assert save_replaced(server)
+
+    server.disk.free_bytes = MARGIN_BYTES
+
+    scene.until(lambda: server.disk.read(REPLACED) is None)
+    assert not save_replaced(server)
+
+
+def test_a_replaced_dump_of_release_0_3_ages_from_the_first_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(directory, "AGE_S_MAX", 5)
+    scene = Scene.of_replication("snapshot", servers=1)
+    server = scene.master
+    scene.stop(server)
+    server.disk.write(REPLACED, server.disk.read(f"{DIR}/dump.rdb"))
+    scene.world.run(10_000)
+
+    for stays in (True, False):
+        server.start()
+        scene.world.run(4000)
+        assert bool(server.disk.read(REPLACED)) == stays
+        scene.stop(server)
+
+
+def test_touching_the_replaced_dump_does_not_protect_it_for_longer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replaced_data, "KEPT_S", 2)
+    scene = Scene.of_replication("snapshot", servers=1)
+    server = scene.master
+    assert save_replaced(server)
+    assert not save_replaced(server)
+    scene.world.run(3000)
+
+    server.disk.write(REPLACED, server.disk.read(REPLACED))
+
+    assert save_replaced(server)
