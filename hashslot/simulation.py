@@ -14,8 +14,18 @@ USUAL_FAULTS: Final = (
     *("lose_reply", "partition", "lagging", "kill", "cut_power", "restart", "pause"),
     *("disconnect", "delay", "fail_over", "move_slot", "pause_instance"),
 )
-FAULTS: Final = (*USUAL_FAULTS, "kill_instance", "shift_clock")
-_GROUPS: Final = {"default": USUAL_FAULTS, "all": FAULTS}
+_RECOVERY_FAULTS: Final = {
+    "lose_machine": {"kill", "cut_power"},
+    "open_migration": {"move_slot"},
+    "change_address": {"restart"},
+    "resize": {"move_slot"},
+    "break_reconnect": {"disconnect"},
+    "repeat_failover": {"fail_over"},
+    "slow_failover": {"kill", "cut_power"},
+}
+"""``recovery=True`` adds each of these kinds if the test has chosen one of its milder counterparts."""
+_GROUPS: Final = {"default": USUAL_FAULTS, "all": (*USUAL_FAULTS, "kill_instance", "shift_clock")}
+FAULTS: Final = (*_RECOVERY_FAULTS, *_GROUPS["all"])
 _FAULT_ALIASES: Final = {"pause_copy": "pause_instance", "kill_copy": "kill_instance"}
 _SIZES: Final[dict[str, dict[str, int]]] = {
     "cluster": {"masters": 3, "replicas": 1},
@@ -64,6 +74,7 @@ def simulate(
     version: str | None = ...,
     directives: Directives | None = ...,
     faults: str | Iterable[str] = ...,
+    recovery: bool = ...,
 ) -> Callable[[_Test], Callable[..., None]]: ...
 def simulate(
     test: _Test | None = None,
@@ -78,6 +89,7 @@ def simulate(
     version: str | None = None,
     directives: Directives | None = None,
     faults: str | Iterable[str] = "default",
+    recovery: bool = False,
 ) -> Callable[..., Any]:
     """Run a test once for each seed, with simulated servers and faults. Its parameter ``world`` gets a ``World``.
 
@@ -96,6 +108,8 @@ def simulate(
     for name in names:
         _require_one_of("faults", name, (*FAULTS, *_GROUPS))
     chosen = {kind for name in names for kind in _GROUPS.get(name, (name,))}
+    if recovery:
+        chosen |= {kind for kind, milder in _RECOVERY_FAULTS.items() if chosen & milder}
     kinds, named = (tuple(kind for kind in FAULTS if kind in some) for some in (chosen, names))
     simulation = SimulationOptions(seeds, servers, *sizes, is_durable, lines, kinds, named)
     return functools.partial(_decorate, simulation) if test is None else _decorate(simulation, test)

@@ -2,9 +2,9 @@
 
 A fault begins when an instance of the application sends a request. ``{x}a`` is the server that gets the request,
 ``{x}`` the victim, and ``{slot}`` the slot of the request's first key. Beside the usual steps, a row has those of
-../testing/steps.py. ``needs`` has the words ``cluster``, ``shards``, ``durable``, ``replication``, ``sentinels`` and
-``replicas``. A plan adds the kinds that the test has chosen, and ``new-keys`` if the application writes a key that a
-server lacks. No script draws these rows.
+../testing/steps.py and recovery.py. ``needs`` has the words ``cluster``, ``shards``, ``durable``, ``replication``,
+``sentinels`` and ``replicas``. A plan adds the kinds that the test has chosen, and ``new-keys`` if the application
+writes a key that a server lacks. No script draws these rows.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from cluster.simulation.tables.operations import OPERATIONS
 NEW_KEYS: Final = "new-keys"
 _MASTER: Final = "master-of-{x}a"
 _MOSTLY_MASTER: Final = "|".join([*[_MASTER] * 7, "{x}a", "replica-of-{x}a", "any-machine"])
+_LOST: Final = "|".join([*[_MASTER] * 4, "{x}a", "first-machine"])
+"""Clients tend to ask the first node or Sentinel of their list for the topology."""
 _LAG: Final = "await-write {x} 0|1; hold-back {x} stream 4000; await-write {x} 1; wait 4|4|4..200"
 """The master acknowledges the next write or the one after it, and no replica gets that write."""
 
@@ -33,6 +35,7 @@ class Disturbance(NamedTuple):
     Disruptive faults come one after the other, so the servers recover without an operator.
     """
     weight: int = 1
+    needs_healthy_servers: bool = False
 
     @property
     def awaits_new_key(self) -> bool:
@@ -53,7 +56,33 @@ def _of_copy(steps: str) -> Disturbance:
     return Disturbance(steps, is_disruptive_fault=False)
 
 
+def _recovery(steps: str, needs: str, victim: str = _MASTER) -> Disturbance:
+    return Disturbance(f"{steps}; recover", needs, victim, needs_healthy_servers=True)
+
+
+RECOVERY_KINDS: Final[dict[str, dict[str, Disturbance]]] = {
+    "lose_machine": {
+        "lost-process": _recovery("any-moment; lose-machine {x} kill", "replicas", _LOST),
+        "lost-machine": _recovery("any-moment; lose-machine {x} cut-power", "replicas", _LOST),
+    },
+    "change_address": {"new-address": _recovery("any-moment; change-address {x}", "replicas|shards", "{x}a")},
+    "slow_failover": {
+        "slow-failover": _recovery("any-moment; fail-slowly {x} kill|cut-power; start {x}", "!durable"),
+    },
+    "repeat_failover": {"many-failovers": _recovery("any-moment; repeat-failovers {x}", "replicas")},
+    "open_migration": {"open-migration": _recovery("open-migration", "shards !durable")},
+    "resize": {
+        "added-shard": _recovery("add-shard", "cluster !durable"),
+        "removed-shard": _recovery("remove-shard {x}", "shards !durable"),
+        "replaced-replica": _recovery("lose-machine {x} stop", "replicas", "replica-of-{x}a"),
+    },
+    "break_reconnect": {"broken-reconnect": _of_copy("lose-request; break-handshake")},
+}
+"""The kinds that ``recovery=True`` adds."""
+COSTLY_KINDS: Final = ("slow_failover", "repeat_failover")
+"""These take tens of virtual seconds, so only a seed's first fault can be one of them."""
 KINDS: Final[dict[str, dict[str, Disturbance]]] = {
+    **RECOVERY_KINDS,
     "kill": {"kill": _fault("kill")},
     "cut_power": {"power-cut": _fault("power-cut")},
     "restart": {"sigterm": _fault("sigterm")},
@@ -95,8 +124,8 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
     "kill_instance": {"killed-copy": _of_copy("any-moment; kill-copy")},
 }
 """The rows of each kind. hashslot/simulation.py lists the same kinds."""
-WEIGHTS: Final = {"lagging": 4, "lose_reply": 2, "partition": 2}
-"""The kinds that lose or double writes come more often. The others have the weight 1."""
+WEIGHTS: Final = {"lagging": 4, "lose_reply": 2, "partition": 2, "lose_machine": 4, "resize": 3, "open_migration": 2}
+"""The kinds that lose or double writes, or change the topology, come more often. The others have the weight 1."""
 ROWS: Final = {name: row for rows in KINDS.values() for name, row in rows.items()}
 
 SENTENCES: Final = {
@@ -122,6 +151,16 @@ SENTENCES: Final = {
     "promote": "{who} is made the master by force",
     "migrate": "slot {0} begins to move to another shard",
     "move-keys": "slot {0} begins to move to another shard, key by key",
+    "stop": "graceful shutdown of {who}",
+    "stay-away": "{who} will not return",
+    "start-at": "{who} starts again at {0} instead of {1}",
+    "detect-after": "the failure is detected only after {0} ms",
+    "break-handshake": "the next connection of {who} breaks too, just after it opens",
+    "open-migration": "slot {0} begins to migrate to {who}; its clients get ASK",
+    "end-migration": "slot {0} now belongs to {who}",
+    "join-as-replica": "{who} joins as a new replica",
+    "add-shard": "a new shard joins: {who}",
+    "remove-shard": "all slots of {who} begin to migrate to another shard",
     "shift-clock": "the clock of {who} jumps by {0} ms",
     "speed-clock": "the clock of {who} gains {0} ms in a second",
 }

@@ -3,6 +3,7 @@
 - ``search`` tries the seeds and shrinks a failure, which ``report`` explains.
 - ``stage`` is one run, with its ``servers``, ``traffic`` and ``logs``. ``provider`` imitates managed failover.
 - ``plans`` chooses the faults, ``faults`` injects them, and ``steps`` has those that target the application.
+- ``recovery`` has the faults that change the topology or last long, and ``membership`` adds and removes their servers.
 
 See docs/reference/simulated-tests.md.
 """

@@ -1,7 +1,8 @@
 """The faults of one run: each begins at its request, and runs its steps in the background.
 
 Each fault draws from a random stream of its own, so removing one keeps the choices of the others. A disruptive fault
-waits for a later request while another disruptive fault lasts, or while a durable shard recovers.
+waits for a later request while another disruptive fault lasts, or while a durable shard recovers. A recovery fault
+also waits for healthy servers, because losing a master whose only replica is still syncing would be permanent.
 """
 
 from __future__ import annotations
@@ -11,18 +12,19 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import Final
 
-from cluster.simulation import convergence
 from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.steps.flow import Wait
 from cluster.simulation.story import begin_step, steps_in
 from cluster.simulation.system.scheduler import EPOCH_MS
-from cluster.simulation.tables.applications import ROWS, SENTENCES
+from cluster.simulation.tables.applications import ROWS, SENTENCES, Disturbance
+from cluster.simulation.testing import membership, recovery, steps
 from cluster.simulation.testing.plans import Planned, RequestCounts
 from cluster.simulation.testing.servers import Servers
-from cluster.simulation.testing.steps import REPLY, STEPS, Hit
+from cluster.simulation.testing.steps import REPLY, Hit
 from cluster.simulation.testing.traffic import Request, Traffic
 from cluster.slots.hashing import key_slot
 
+STEPS: Final = steps.STEPS | recovery.STEPS
 _POLL_MS: Final = 2
 _MACHINE: Final = re.compile(r"(node|sentinel|app)\d+")
 
@@ -38,9 +40,11 @@ class Faults:
         self.accounts: dict[Planned, list[str]] = {}
         """The lines of a report for each fault that has begun."""
         self._has_disruptive_fault = False
+        self._latest_key = b""
         traffic.on_request = self._count
 
     def _count(self, request: Request) -> None:
+        self._latest_key = request.key or self._latest_key
         if not self.is_armed:
             return
         counts = self.request_counts.counts
@@ -52,16 +56,16 @@ class Faults:
         for fault in [each for each in self._waiting if each.command == request.name]:
             if ROWS[fault.row].awaits_new_key and not has_new_key:
                 continue
-            if fault.number <= counts[request.name] and (
-                not ROWS[fault.row].is_disruptive_fault or self._admits_disruptive_fault()
-            ):
+            if fault.number <= counts[request.name] and self._admits(ROWS[fault.row], request):
                 self._begin(fault, request)
 
-    def _admits_disruptive_fault(self) -> bool:
-        world = self._world
-        return not self._has_disruptive_fault and not (
-            world.setup.is_durable and convergence.why_machines_not_converged(world)
-        )
+    def _admits(self, row: Disturbance, request: Request) -> bool:
+        if not row.is_disruptive_fault:
+            return True
+        if request.node not in (self._world.nodes if row.needs_healthy_servers else self._world.machines):
+            return False  # The request goes to a machine that has left, or to a Sentinel, which has no shard.
+        needs_health = row.needs_healthy_servers or self._world.setup.is_durable
+        return not self._has_disruptive_fault and (not needs_health or membership.is_healthy(self._world))
 
     def _begin(self, fault: Planned, request: Request) -> None:
         world, is_disruptive_fault = self._world, ROWS[fault.row].is_disruptive_fault
@@ -70,7 +74,16 @@ class Faults:
         self.accounts[fault] = []
         self._note(fault, str(request))
         rng = Random(f"fault {world.seed} {fault}")
-        hit = Hit(world, request, rng, list(self._wanted), lambda: request.instance in self._wanted)
+        begin_ms = world.now_ms
+        hit = Hit(
+            world,
+            request,
+            rng,
+            list(self._wanted),
+            may_restart=lambda: request.instance in self._wanted,
+            is_run_active=lambda: self.is_armed,
+            recent_key=lambda: request.key if request.key and world.now_ms == begin_ms else self._latest_key,
+        )
         waits = _waits_of(fault, hit, f"x{len(self.accounts)}")
 
         def advance() -> None:
@@ -120,6 +133,7 @@ def _waits_of(fault: Planned, hit: Hit, name: str) -> Iterator[Wait]:
     """Run the steps of a fault, and yield their waits. ``name`` stands for the victim."""
     world, row = hit.world, ROWS[fault.row]
     world.names |= {f"{name}a": [hit.request.node], "any-machine": [hit.rng.choice(world.machines)]}
+    world.names["first-machine"] = [(world.sentinels or world.nodes)[0]]
     text = f"name {row.victim} ={{x}}; {row.steps}" if row.is_disruptive_fault else row.steps
     for step in steps_in(text.format(x=name, slot=key_slot(hit.request.key))):
         first, *words = step.split()

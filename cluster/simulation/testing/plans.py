@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.simulation.tables.applications import KINDS, NEW_KEYS, ROWS, WEIGHTS
+from cluster.simulation.tables.applications import COSTLY_KINDS, KINDS, NEW_KEYS, RECOVERY_KINDS, ROWS, WEIGHTS
 from cluster.simulation.tables.row import is_met
 
 NO_FAULTS: Final = "none"
@@ -58,10 +58,11 @@ def generate_plan(
     weights = [_WEIGHT_OF_WRITES if command in request_counts.writes else 1 for command in commands]
     rotation = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
     words = {*words, *kinds, *([NEW_KEYS] if request_counts.new_keys else [])}
+    cheap = [kind for kind in rotation if kind not in COSTLY_KINDS]
     plan = []
     for kind in [
         rotation[(seed - 1) % len(rotation)],
-        *rng.choices(rotation, k=rng.choice(_FAULTS_IN_A_RUN) - 1),
+        *rng.choices(cheap, k=rng.choice(_FAULTS_IN_A_RUN) - 1 if cheap else 0),
     ]:
         (command,) = rng.choices(commands, weights)
         rows = fitting_rows(kind, words)
@@ -69,7 +70,9 @@ def generate_plan(
         if ROWS[row].awaits_new_key:
             plan.append(Planned(row, *rng.choice(request_counts.new_keys)))
         else:
-            plan.append(Planned(row, command, rng.randint(1, request_counts.counts[command])))
+            count = request_counts.counts[command]
+            last = (count + 1) // 2 if kind in RECOVERY_KINDS else count  # Only later requests show a failed recovery.
+            plan.append(Planned(row, command, rng.randint(1, last)))
     return tuple(dict.fromkeys(plan))
 
 

@@ -22,6 +22,7 @@ class Provider:
     def __init__(self, world: World) -> None:
         self._world = world
         self.master = world.nodes[0]
+        self.patience_ms = PATIENCE_MS
         self._untold: list[Node] = []
         """The servers that have yet to get their role under the present master."""
         self._former: set[Node] = set()
@@ -46,7 +47,7 @@ class Provider:
         successors = [node for node in world.nodes if node is not master and node.is_awake and node.is_ready]
         if not successors or any(self._reaches_master(node) for node in successors):
             self._seen_ms = world.now_ms
-        if world.now_ms - self._seen_ms >= PATIENCE_MS:
+        if world.now_ms - self._seen_ms >= self.patience_ms:
             self.promote(
                 max(successors, key=lambda node: (not node.is_master, node.replication.state.master_repl_offset))
             )

@@ -141,8 +141,15 @@ class Stage:
         return results
 
     def _end_dead_connections(self) -> None:
-        """End the test's connections that have died in a power cut, so that a pool replaces them unused."""
+        """End the test's connections that have died in a power cut, so that a pool replaces them unused.
+
+        Lost machines refuse the test's new connections, since its client may have no timeout.
+        """
         assert self._hosting is not None
+        network = self.world.network
+        network.rejected |= {
+            (self._hosting.test.ip, ip): True for ip, host in network.hosts.items() if not host.is_powered
+        }
         for end in list(self._hosting.test.endpoints):
             if end.peer is not None and end.peer.is_broken and not end.is_broken:
                 end.fail(0)

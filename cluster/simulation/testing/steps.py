@@ -36,6 +36,13 @@ class Hit(NamedTuple):
     instances: list[Host]
     may_restart: Callable[[], bool]
     """A function that returns whether the test still wants the request's instance."""
+    is_run_active: Callable[[], bool]
+    recent_key: Callable[[], bytes]
+    """Returns the request's key at the time of the request, and afterwards the latest key of any request."""
+
+    def is_unobserved(self) -> bool:
+        """Return whether the application has ended, so that prolonging the fault would only cost CPU time."""
+        return not self.is_run_active() and not any(instance.is_running for instance in self.instances)
 
     @property
     def server_end(self) -> Endpoint:
@@ -55,6 +62,8 @@ def any_moment(hit: Hit) -> Iterator[Wait]:
 
 def await_write(hit: Hit, victim: str, counts: str) -> Iterator[Wait]:
     """Wait for some writes that change a master's data. A SET NX that finds its key is none."""
+    if not hit.world.names[victim]:  # A Sentinel got the request.
+        return
     server = hit.world.names[victim][0].server
 
     def changes() -> int:
@@ -107,10 +116,15 @@ def lose_reply(hit: Hit) -> None:
         hit.world.network.reset(hit.server_end)
 
 
-def _delay(hit: Hit, step: str, end: Endpoint) -> Iterator[Wait]:
-    hit.tell(step, late_ms := hit.rng.choice(_LATE_MS))
+def hold(hit: Hit, end: Endpoint, late_ms: int) -> None:
+    """Delay what one end of a connection sends, including the data in flight."""
     end.stalled_until_ms = hit.world.now_ms + late_ms
     end.queue[:] = [(ready_ms + late_ms, packet) for ready_ms, packet in end.queue]
+
+
+def _delay(hit: Hit, step: str, end: Endpoint) -> Iterator[Wait]:
+    hit.tell(step, late_ms := hit.rng.choice(_LATE_MS))
+    hold(hit, end, late_ms)
     yield Wait(late_ms + _ARRIVAL_MS)
 
 

@@ -11,7 +11,7 @@ import hashslot
 from cluster.simulation.steps.table import STEPS
 from cluster.simulation.story import steps_in
 from cluster.simulation.tables.applications import KINDS, ROWS, SENTENCES
-from cluster.simulation.testing import steps
+from cluster.simulation.testing.faults import STEPS as APPLICATION_STEPS
 from cluster.simulation.testing.plans import RequestCounts, generate_plan, read_plan, text_of
 from cluster.simulation.testing.search import Run, Search
 from cluster.simulation.testing.servers import Setup
@@ -52,7 +52,9 @@ def test_the_decorator_knows_exactly_the_kinds_of_the_table() -> None:
 def test_rows_and_sentences_have_only_steps_that_exist() -> None:
     used = {name for row in ROWS.values() for step in steps_in(row.steps) for name in step.split()[0].split("|")}
 
-    assert used | set(SENTENCES) <= {*STEPS, *steps.STEPS, "promote"}
+    announced = {"promote", "stay-away", "start-at", "detect-after", "end-migration", "join-as-replica"}
+
+    assert used | (set(SENTENCES) - announced) <= {*STEPS, *APPLICATION_STEPS}
 
 
 def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_read() -> None:
