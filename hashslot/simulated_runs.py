@@ -20,6 +20,8 @@ from hashslot.world import World
 if TYPE_CHECKING:
     import pytest
 
+    from cluster.simulation.testing.search import Finding
+
 __tracebackhide__ = True
 
 PAGES: Final = "hashslot-pages"
@@ -47,7 +49,7 @@ class Caller:
         self.name, self.directory = name, Path.cwd()
 
     def option(self, name: str) -> str | None:
-        """Return the value of ``seed``, ``seeds``, ``faults`` or ``trace``."""
+        """Return the value of ``seed``, ``seeds``, ``faults``, ``keep_going`` or ``trace``."""
         return os.environ.get(f"HASHSLOT_{name.upper()}") or None
 
     def command(self, seed: int, faults: str) -> str:
@@ -100,7 +102,7 @@ class PytestCaller(Caller):
 def run_test(test: Callable[[World], None], name: str, simulation: SimulationOptions) -> None:
     """Run the seeds of a test. Raise its failure, with the report as a note."""
     _require_simulator()
-    from cluster.simulation.testing import plans, report, search, servers
+    from cluster.simulation.testing import report, search, servers
 
     item = getattr(sys.modules.get("hashslot.pytest_plugin"), "running_item", lambda: None)()
     caller = Caller(name) if item is None else PytestCaller(item)
@@ -121,7 +123,9 @@ def run_test(test: Callable[[World], None], name: str, simulation: SimulationOpt
     elif faults is not None:
         raise ValueError("--hashslot-faults and HASHSLOT_FAULTS need a seed")
     else:
-        finding = runs.explore(_number(caller, "seeds", 1) or simulation.seeds, records=wants_page)
+        seeds = _number(caller, "seeds", 1) or simulation.seeds
+        keeps_going = simulation.keep_going or caller.option("keep_going") not in (None, "0")
+        finding = runs.explore(seeds, records=wants_page, keeps_going=keeps_going)
 
     if finding.has_no_requests:
         raise UnusedFault(_NO_REQUESTS)
@@ -134,11 +138,22 @@ def run_test(test: Callable[[World], None], name: str, simulation: SimulationOpt
         if faults is not None and (unused := [fault for fault in run.plan if fault not in run.accounts]):
             warnings.warn(f"the fault {unused[0]} has not hit: its request has not come", UnusedFault, stacklevel=3)
         return
-    lines = [*report.explain(finding), f"Page: {report.save_page(run, _page_path(caller, run.seed), caller.name)}"]
-    command, hashes = caller.command(run.seed, plans.text_of(run.plan)), os.environ.get("PYTHONHASHSEED", "")
-    lines += [f"Repeat: PYTHONHASHSEED={hashes} {command}"] if hashes.isdigit() else [f"Repeat: {command}", _HASH_ORDER]
-    _add_report(run.failure, "\n".join(["", *lines]))
+    _add_report(run.failure, _report_of([finding, *finding.others], caller))
     raise run.failure
+
+
+def _report_of(findings: list[Finding], caller: Caller) -> str:
+    """Write the page of each failure, and return the text that explains them."""
+    from cluster.simulation.testing import plans, report
+
+    hashes, lines = os.environ.get("PYTHONHASHSEED", ""), []
+    prefix = f"PYTHONHASHSEED={hashes} " if hashes.isdigit() else ""
+    for number, finding in enumerate(findings, 1):
+        run = finding.run
+        lines += ["", *report.heading(finding, number, len(findings)), *report.explain(finding)]
+        lines.append(f"Page: {report.save_page(run, _page_path(caller, run.seed), caller.name)}")
+        lines.append(f"Repeat: {prefix}{caller.command(run.seed, plans.text_of(run.plan))}")
+    return "\n".join(lines if prefix else [*lines, _HASH_ORDER])
 
 
 def _require_simulator() -> None:

@@ -58,6 +58,7 @@ class SimulationOptions(NamedTuple):
     faults: tuple[str, ...]
     named_faults: tuple[str, ...]
     """The kinds that the test has named one by one. These must fit the servers."""
+    keep_going: bool
 
 
 @overload
@@ -75,6 +76,7 @@ def simulate(
     directives: Directives | None = ...,
     faults: str | Iterable[str] = ...,
     recovery: bool = ...,
+    keep_going: bool = ...,
 ) -> Callable[[_Test], Callable[..., None]]: ...
 def simulate(
     test: _Test | None = None,
@@ -90,6 +92,7 @@ def simulate(
     directives: Directives | None = None,
     faults: str | Iterable[str] = "default",
     recovery: bool = False,
+    keep_going: bool = False,
 ) -> Callable[..., Any]:
     """Run a test once for each seed, with simulated servers and faults. Its parameter ``world`` gets a ``World``.
 
@@ -111,7 +114,7 @@ def simulate(
     if recovery:
         chosen |= {kind for kind, milder in _RECOVERY_FAULTS.items() if chosen & milder}
     kinds, named = (tuple(kind for kind in FAULTS if kind in some) for some in (chosen, names))
-    simulation = SimulationOptions(seeds, servers, *sizes, is_durable, lines, kinds, named)
+    simulation = SimulationOptions(seeds, servers, *sizes, is_durable, lines, kinds, named, keep_going)
     return functools.partial(_decorate, simulation) if test is None else _decorate(simulation, test)
 
 

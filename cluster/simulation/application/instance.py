@@ -25,6 +25,8 @@ class AppInstance(ApplicationHost):
         self._main = main
         self.on_result: Callable[[object], None] = lambda _result: None
         """Called in the instance's thread with each yielded value, and with a returned value that is not None."""
+        self.on_finish: Callable[[], None] = lambda: None
+        """Called when ``main`` has returned or raised."""
         self.has_finished = False
         """True if ``main`` has returned or raised since the last start. A kill does not count."""
         self.failure: BaseException | None = None
@@ -61,6 +63,7 @@ class AppInstance(ApplicationHost):
         if failure is not None:
             process.check_seccomp_error(failure)
         self.has_finished, self.failure = True, failure
+        self.on_finish()
         run_reporting(process.main.outer, self._clean_up, process)
         return int(failure is not None)
 

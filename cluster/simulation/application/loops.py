@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
+from cluster.simulation.application.call_sites import current_sites
 from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.process import ApplicationProcess
 from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, call_unpatched, caller
@@ -36,6 +37,7 @@ class _Future(_Numbered, asyncio.Future[Any]):
 class _Task(_Numbered, asyncio.Task[Any]):
     def __init__(self, loop: Any, coroutine: Any, **options: Any) -> None:
         self.number = next(loop.process.numbers)
+        self.call_sites = current_sites()
         options["name"] = options.get("name") or f"Task-{self.number}"
         super().__init__(coroutine, loop=loop, **options)
         loop.process.tasks[self.number] = self

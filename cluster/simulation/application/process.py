@@ -41,6 +41,8 @@ class ApplicationHost(Host):
         self.on_uncaught: Callable[[BaseException, str], None] | None = None
         """Called with each exception that ends a further thread, task or callback, and with the name of that part.
         Without this function, Python prints the exception."""
+        self.on_thread_return: Callable[[str], None] = lambda _name: None
+        """Called with the name of each further thread that ends without an exception."""
         super().__init__(network, name, f"10.7.{number // 250}.{number % 250 + 1}")
 
     def new_process(self) -> ApplicationProcess:
@@ -93,6 +95,11 @@ class ApplicationProcess(SimulatedProcess):
         if (listener := self._machine.on_uncaught) is not None:
             listener(failure, part)
         return listener is not None
+
+    def report_return(self, outer: threading.Thread) -> None:
+        """Report a further thread that has ended without an exception."""
+        if self.is_alive and outer is not self.main.outer:
+            self._machine.on_thread_return(outer.name)
 
     def check_seccomp_error(self, failure: BaseException) -> None:
         """End the run if an exception shows that code in C has tried to reach the real network."""

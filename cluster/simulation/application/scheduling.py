@@ -10,6 +10,7 @@ test sees. It is then unwound by raising ``Killed`` from each blocking call.
 from __future__ import annotations
 
 import abc
+import contextlib
 import ctypes
 import errno
 import math
@@ -284,8 +285,10 @@ def run_reporting(outer: threading.Thread, work: Callable[[], object], process: 
     """Do the work of a thread, and report its exception to the machine."""
     try:
         process.check_alive()
-        work()
-    except (CannotSimulate, SystemExit):
+        with contextlib.suppress(SystemExit):
+            work()
+        process.report_return(outer)
+    except CannotSimulate:
         pass
     except BaseException as failure:
         if process.is_alive and not process.report_uncaught(failure, f"thread {outer.name}"):

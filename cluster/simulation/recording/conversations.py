@@ -15,6 +15,7 @@ import attrs
 
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Flag
+from cluster.simulation.application.call_sites import current_sites
 from cluster.simulation.machines.node import Node
 from cluster.simulation.recording.events import Event, Kind, Request
 from cluster.simulation.recording.resp import Error, Push, Reader, Value, is_command
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 OnArrival: TypeAlias = Callable[[int], None]
 """A function that gets the time at which some bytes have arrived."""
 OPERATOR: Final = "operator"
+TEST: Final = "test"
+"""The lane of a simulated test's own requests."""
 _SUBSCRIPTIONS: Final = frozenset(
     prefix + name for prefix in (b"", b"P", b"S") for name in (b"SUBSCRIBE", b"UNSUBSCRIBE")
 )
@@ -98,6 +101,8 @@ class Conversation:
             request = Request(
                 kind, recording.now_ms, self._lane, text, self._node.name, node=self._node, connection=self
             )
+            if self._lane in recording.functions or self._lane == TEST:
+                request.call_sites = current_sites()
             request.may_block = bool(self._awaited) and self._awaited[-1].request.may_block
             self._has_secret_reply = False
             recording.add_request(request)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import attrs
 
 if TYPE_CHECKING:
+    from cluster.simulation.application.call_sites import CallSite
     from cluster.simulation.machines.node import Node
     from cluster.simulation.recording.conversations import Conversation
     from cluster.simulation.recording.versions import Version
@@ -22,6 +23,7 @@ class Kind(enum.StrEnum):
     STEP = "step"
     FAILURE = "failure"
     CHANGE = "change"
+    ENDING = "ending"
     LOG = "log"
     MESSAGE = "message"
     STREAM = "stream"
@@ -53,6 +55,8 @@ class Request(Event):
 
     node: Node = attrs.field(kw_only=True)
     connection: Conversation = attrs.field(kw_only=True)
+    call_sites: tuple[CallSite, ...] = ()
+    """The source lines of the application that have sent it."""
     digest: int = 0
     """Equal for two requests with the same words."""
     written: list[Key] = attrs.field(factory=list)

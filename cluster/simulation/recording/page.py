@@ -7,6 +7,8 @@ canvas. Beyond EVENTS_MAX events, heartbeats are dropped first, starting with th
 from __future__ import annotations
 
 import base64
+import bisect
+import functools
 import hashlib
 import html
 import json
@@ -18,6 +20,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from cluster.simulation.application.call_sites import CallSite
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.recording.anomalies import Anomaly, most_relevant, names_key
@@ -30,9 +33,18 @@ SUSPECTS_MAX: Final = 100
 NEAR_MS: Final = 2000
 """The events within this time of the opening, and of the end of a failed run, are the last that a page drops."""
 _FAILURE_LENGTH_MAX: Final = 4000
-_ORDER_OF_DROPPING: Final = {Kind.HEARTBEAT: 3, Kind.STREAM: 2, Kind.STEP: 0, Kind.CHANGE: 0, Kind.FAILURE: 0}
-_SCRIPTS: Final = ("data.js", "place.js", "panel.js", "drawing.js", "controls.js")
-_LINES: Final = (Kind.STEP, Kind.FAILURE, Kind.LOG)
+_ORDER_OF_DROPPING: Final = {
+    Kind.HEARTBEAT: 3,
+    Kind.STREAM: 2,
+    Kind.STEP: 0,
+    Kind.CHANGE: 0,
+    Kind.FAILURE: 0,
+    Kind.ENDING: 0,
+}
+_SCRIPTS: Final = ("data.js", "idle.js", "place.js", "panel.js", "drawing.js", "controls.js")
+_LINES: Final = (Kind.STEP, Kind.FAILURE, Kind.LOG, Kind.ENDING)
+_REQUESTS_AROUND: Final = 8
+"""The page of a simulated test opens with this many requests on each side of the selected event."""
 
 
 class Opening(NamedTuple):
@@ -51,6 +63,7 @@ def write_page(
     suspects = recording.suspects()
     if opening is None:
         opening = _opening_of_failure(recording, suspects, failure) if failure else Opening(None)
+    opening = _around_application(recording, suspects, opening)
     hide = recording.passwords.hide
     data = _data(recording, suspects, opening, has_failed=bool(failure))
     data["failure"] = "\n".join(map(printable, shortened(hide(failure), _FAILURE_LENGTH_MAX).split("\n")))
@@ -108,6 +121,19 @@ def _opening_at(recording: Recording, suspect: Anomaly) -> Opening:
     return Opening(suspect.request, max(600, 200 - distance_ms), max(2400, distance_ms + 600), suspect.sentence)
 
 
+def _around_application(recording: Recording, suspects: list[Anomaly], opening: Opening) -> Opening:
+    """Fit the initial view to the application's requests, if the run has any."""
+    requests = [each for each in recording.requests if each.lane in recording.functions and each.kind is Kind.REQUEST]
+    if not requests:
+        return opening
+    event, times_ms = opening.event or requests[0], [each.at_ms for each in requests]
+    shown_ms = [event.at_ms, *(each.related.at_ms for each in suspects if each.request is event and each.related)]
+    first = max(bisect.bisect_left(times_ms, min(shown_ms)) - _REQUESTS_AROUND, 0)
+    last = bisect.bisect_right(times_ms, max(shown_ms)) + _REQUESTS_AROUND
+    shown_ms += times_ms[first:last]
+    return Opening(event, event.at_ms - min(shown_ms) + 5, max(shown_ms) - event.at_ms + 15, opening.sentence)
+
+
 # -- the data -------------------------------------------------------------------------------------------
 
 
@@ -128,6 +154,10 @@ def _data(recording: Recording, suspects: list[Anomaly], opening: Opening, *, ha
     places, texts = {name: place for place, name in enumerate(lanes)}, _Texts()
     times_ms = {event.at_ms for event in events} | {event.arrived_ms for event in events}
 
+    @functools.cache
+    def source(sites: tuple[CallSite, ...]) -> str:
+        return "\n".join(printable(recording.passwords.hide(str(site))) for site in sites)
+
     def row(event: Event) -> list[object]:
         text = recording.passwords.hide(event.text) if event.kind in _LINES else event.text
         cells: list[object] = [event.at_ms, texts[event.kind], places.get(event.lane, -1), texts[text]]
@@ -135,12 +165,13 @@ def _data(recording: Recording, suspects: list[Anomaly], opening: Opening, *, ha
             cells += [places[event.target], event.arrived_ms, texts[event.detail]]
         if isinstance(event, Request):
             cells += [event.replied_ms, event.answered_ms, texts[event.reply], int(event.is_refused)]
+            cells += [texts[source(event.call_sites)]] if event.call_sites else []
         return cells
 
     def lane(name: str, kind: str) -> dict[str, object]:
         bands = [(at_ms, *state, str(state)) for at_ms, state in recording.lanes.bands.get(name, ())]
         offsets = [pair for pair in recording.lanes.offsets.get(name, ()) if not note or pair[0] in times_ms]
-        return {"name": name, "kind": kind, "bands": bands, "offsets": offsets}
+        return {"name": name, "function": recording.function_of(name), "kind": kind, "bands": bands, "offsets": offsets}
 
     return {
         "end": recording.now_ms,

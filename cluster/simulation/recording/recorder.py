@@ -49,6 +49,8 @@ class Recording:
         self.world = world
         self.events: list[Event] = []
         self.requests: list[Request] = []
+        self.functions: dict[str, str] = {}
+        """The name of the function that each application instance runs."""
         self.passwords = Passwords()
         self.lanes, self.faults, self.versions = Lanes(self.events), Faults(world), Versions(self)
         self.last_gossip: dict[tuple[str, str], LastGossip] = {}
@@ -97,6 +99,19 @@ class Recording:
             self._step_ms = self.now_ms
         text = printable(self.world.with_names(text if kind is Kind.LOG else rest))
         self.events.append(Event(kind, self.now_ms, who, shortened(text, 4 * TEXT_LENGTH_MAX)))
+
+    def note_ending(self, lane: str, sentence: str) -> None:
+        """Record the end of a worker, thread or task of the application."""
+        self.events.append(Event(Kind.ENDING, self.now_ms, lane, sentence))
+
+    def function_of(self, lane: str) -> str:
+        """Return the name of an instance's function. A lambda is named after the function that it calls."""
+        if (name := self.functions.get(lane, "")) != "<lambda>":
+            return name
+        sites = (site for each in self.requests if each.lane == lane for site in reversed(each.call_sites))
+        return next(
+            (site.function for site in sites if site.function.isidentifier() and not site.is_installed), "lambda"
+        )
 
     def sample(self) -> None:
         """Note the faults, the processes and the passwords that have changed just now."""

@@ -1,7 +1,8 @@
 """Implements ``hashslot.simulate``, which runs an application's test under the faults of many seeds.
 
 - ``search`` tries the seeds and shrinks a failure, which ``report`` explains.
-- ``stage`` is one run, with its ``servers``, ``traffic`` and ``logs``. ``provider`` imitates managed failover.
+- ``stage`` is one run, with its ``servers``, ``traffic``, ``logs`` and ``endings``.
+- ``provider`` imitates managed failover.
 - ``plans`` chooses the faults, ``faults`` injects them, and ``steps`` has those that target the application.
 - ``recovery`` has the faults that change the topology or last long, and ``membership`` adds and removes their servers.
 

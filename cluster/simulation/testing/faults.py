@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import Final
 
+from cluster.simulation.application.call_sites import CallSite, current_sites
 from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.steps.flow import Wait
 from cluster.simulation.story import begin_step, steps_in
@@ -39,6 +40,8 @@ class Faults:
         self.request_counts = RequestCounts()
         self.accounts: dict[Planned, list[str]] = {}
         """The lines of a report for each fault that has begun."""
+        self.first_trigger: tuple[CallSite, ...] = ()
+        """The source lines of the request at which the first fault began."""
         self._has_disruptive_fault = False
         self._latest_key = b""
         traffic.on_request = self._count
@@ -71,6 +74,8 @@ class Faults:
         world, is_disruptive_fault = self._world, ROWS[fault.row].is_disruptive_fault
         self._waiting.remove(fault)
         self._has_disruptive_fault |= is_disruptive_fault
+        if not self.accounts:
+            self.first_trigger = current_sites()
         self.accounts[fault] = []
         self._note(fault, str(request))
         rng = Random(f"fault {world.seed} {fault}")

@@ -6,13 +6,17 @@ import traceback
 from pathlib import Path
 from typing import Final
 
+from cluster.simulation.application.call_sites import CallSite
 from cluster.simulation.recording.anomalies import Anomaly, most_relevant, unanswered_writes
 from cluster.simulation.recording.events import Event, Kind
 from cluster.simulation.recording.page import Opening, write_page
+from cluster.simulation.testing.endings import raising_site
 from cluster.simulation.testing.search import Finding, Run
 from cluster.simulation.testing.servers import ServerFault
 
 _UNANSWERED_MAX: Final = 3
+_ENDINGS_MAX: Final = 5
+_SEEDS_MAX: Final = 10
 _HINTS: Final = {
     "MovedError": 'The servers are a cluster. For a client without cluster support, choose servers="replication".',
     "Cluster mode is not enabled": 'The servers are no cluster. For a cluster client, choose servers="cluster".',
@@ -77,6 +81,31 @@ def no_repetition(finding: Finding) -> str:
     return f"Seed {finding.run.seed} does not repeat. The first difference:\n{finding.difference}\n{_CAUSES}"
 
 
+def _source_lines(run: Run, sites: tuple[CallSite, ...]) -> list[str]:
+    lines = [f"  {'      via' if depth else 'sent from'} {site}" for depth, site in enumerate(sites)]
+    return lines if run.recording is None else list(map(run.recording.passwords.hide, lines))
+
+
+def _ending_lines(run: Run) -> list[str]:
+    shown = sorted(sorted(run.endings, key=lambda ending: ending.is_routine)[:_ENDINGS_MAX])
+    lines = [f"At {ending.at_ms / 1000:.3f} s: {ending.sentence}" for ending in shown]
+    more = len(run.endings) - len(shown)
+    return lines + [f"The page shows {more} more that ended."] * (more > 0)
+
+
+def heading(finding: Finding, number: int, count: int) -> list[str]:
+    """Return the lines that introduce one of the distinct failures of a search that has kept going."""
+    failure, seeds = finding.run.failure, finding.seeds
+    if failure is None or not seeds:
+        return []
+    listed = ", ".join(map(str, seeds[:_SEEDS_MAX])) + ", …" * (len(seeds) > _SEEDS_MAX)
+    lines = [
+        f"Failure {number} of {count}, in {len(seeds)} seed{'s' * (len(seeds) > 1)} ({listed}):",
+        f"  {failure_text(finding.run).splitlines()[0]}",
+    ]
+    return lines + ([f"  at {site}"] if (site := raising_site(failure)) else [])
+
+
 def explain(finding: Finding) -> list[str]:
     """Return the report lines about the seed, the faults and the anomalous request."""
     run, text = finding.run, failure_text(finding.run)
@@ -90,9 +119,13 @@ def explain(finding: Finding) -> list[str]:
     suspects = [] if run.recording is None else run.recording.suspects()
     if (suspect := most_relevant(suspects, text)) is not None:
         others = f" The page has {len(suspects) - 1} more." * (len(suspects) > 1)
-        lines.append(f"Suspect {suspect}{others}")
+        lines += [f"Suspect {suspect}{others}", *_source_lines(run, suspect.request.call_sites)]
     unanswered = _unanswered(run)
-    lines += [f"Suspect {write}" for write in unanswered[:_UNANSWERED_MAX]]
+    for write in unanswered[:_UNANSWERED_MAX]:
+        lines += [f"Suspect {write}", *_source_lines(run, write.request.call_sites)]
     if len(unanswered) > _UNANSWERED_MAX:
-        lines[-1] += f" The run has {len(unanswered) - _UNANSWERED_MAX} more."
+        lines.append(f"The run has {len(unanswered) - _UNANSWERED_MAX} more.")
+    if suspect is None and not unanswered and run.first_trigger:
+        lines += ["The first fault began at a request", *_source_lines(run, run.first_trigger)]
+    lines += _ending_lines(run)
     return lines + [no_repetition(finding)] * bool(finding.difference)

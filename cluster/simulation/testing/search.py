@@ -15,7 +15,9 @@ import unittest
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from cluster.simulation.application.call_sites import CallSite
 from cluster.simulation.recording.recorder import Recording
+from cluster.simulation.testing.endings import Ending, raising_site
 from cluster.simulation.testing.plans import Planned, RequestCounts, fitting_rows, generate_plan, read_plan
 from cluster.simulation.testing.servers import RefusedSetup, Servers, Setup
 from cluster.simulation.testing.stage import Stage
@@ -40,6 +42,8 @@ class Run(NamedTuple):
     request_counts: RequestCounts
     sends: list[Send]
     recording: Recording | None
+    endings: list[Ending]
+    first_trigger: tuple[CallSite, ...]
 
 
 class Finding(NamedTuple):
@@ -53,6 +57,10 @@ class Finding(NamedTuple):
     """The first difference between two runs that should be equal."""
     has_no_requests: bool = False
     """True if the search has not begun, because the run without faults has no request at which a fault could."""
+    seeds: tuple[int, ...] = ()
+    """All seeds that fail in this way, if the search has kept going."""
+    others: tuple[Finding, ...] = ()
+    """The further distinct failures of such a search."""
 
 
 class Search:
@@ -65,8 +73,9 @@ class Search:
         self.kinds = [kind for kind in kinds if fitting_rows(kind, setup.words)]
         """The kinds of faults that can hit these servers."""
 
-    def explore(self, seeds: int, *, records: bool = False) -> Finding:
-        """Run seeds until one fails. With ``records``, the finding has a recording also if all pass."""
+    def explore(self, seeds: int, *, records: bool = False, keeps_going: bool = False) -> Finding:
+        """Run seeds until one fails, or all with ``keeps_going``. With ``records``, a passing seed is recorded too."""
+        failed: dict[object, tuple[Run, list[int]]] = {}
         with _own_collections():
             baseline = sample = self._run(0, ())
             gc.freeze()  # The first run has imported modules.
@@ -77,9 +86,17 @@ class Search:
             for seed in range(FIRST_SEED, FIRST_SEED + seeds):
                 run = self._run(seed, self._plan_of(seed, baseline))
                 if run.failure is not None:
-                    return self._repeat(self._shorten(run), len(run.accounts))
+                    if not keeps_going:
+                        return self._examine(run)
+                    failed.setdefault(_signature_of(run.failure), (run, []))[1].append(seed)
                 if seed == FIRST_SEED:
                     sample = run
+            if failed:
+                # The first failure runs last, because pytest shows the output of the last run.
+                *others, first = (
+                    self._examine(run)._replace(seeds=tuple(alike)) for run, alike in reversed(failed.values())
+                )
+                return first._replace(others=tuple(reversed(others)))
             return self._repeat(sample, len(sample.accounts), records=records)
 
     def replay(self, seed: int, faults: str | None) -> Finding:
@@ -95,6 +112,9 @@ class Search:
     def _plan_of(self, seed: int, baseline: Run) -> tuple[Planned, ...]:
         return generate_plan(seed, self.kinds, self._setup.words, baseline.request_counts)
 
+    def _examine(self, run: Run) -> Finding:
+        return self._repeat(self._shorten(run), len(run.accounts))
+
     def _shorten(self, run: Run) -> Run:
         """Return a run with the fewest faults that fails in the same place.
 
@@ -104,7 +124,7 @@ class Search:
         for size in range(len(begun)):
             for plan in itertools.combinations(begun, size):
                 shorter = self._run(run.seed, plan)
-                if _kind_of(shorter.failure) == _kind_of(run.failure):
+                if _signature_of(shorter.failure) == _signature_of(run.failure):
                     return shorter
         return run._replace(plan=begun)
 
@@ -131,7 +151,15 @@ class Search:
         finally:
             close_worlds()
         return Run(
-            seed, plan, failure, stage.faults.accounts, stage.faults.request_counts, stage.traffic.sends, recording
+            seed,
+            plan,
+            failure,
+            stage.faults.accounts,
+            stage.faults.request_counts,
+            stage.traffic.sends,
+            recording,
+            stage.endings.all,
+            stage.faults.first_trigger,
         )
 
 
@@ -149,6 +177,11 @@ def _kind_of(failure: BaseException | None) -> tuple[object, ...]:
         return ()
     frame, line = list(traceback.walk_tb(failure.__traceback__))[-1]
     return type(failure), frame.f_code.co_filename, line
+
+
+def _signature_of(failure: BaseException | None) -> tuple[object, ...]:
+    """Return what makes failures distinct: the class, and the innermost line of the application."""
+    return () if failure is None else (type(failure), raising_site(failure) or _kind_of(failure))
 
 
 def _end_of(run: Run) -> str:

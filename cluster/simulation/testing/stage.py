@@ -16,6 +16,7 @@ from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.machines.node import PORT
 from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
 from cluster.simulation.system.scheduler import EPOCH_MS
+from cluster.simulation.testing.endings import Endings
 from cluster.simulation.testing.faults import Faults
 from cluster.simulation.testing.logs import recorded_logs
 from cluster.simulation.testing.plans import Planned
@@ -37,7 +38,7 @@ class Stage:
 
     def __init__(self, world: Servers, plan: Sequence[Planned], *, is_trial: bool = False) -> None:
         self.world, self._is_trial = world, is_trial
-        self.traffic = Traffic(world)
+        self.traffic, self.endings = Traffic(world), Endings(world)
         self._wanted: list[AppInstance] = []
         """The instances of the present ``run``, and the workers."""
         self._allowed: dict[AppInstance, Allowed] = {}
@@ -98,7 +99,7 @@ class Stage:
 
     def start(self, main: Callable[[], object], count: int, allowed: Allowed) -> list[Any]:
         """Start workers. Return the list to which they add their results."""
-        instances, results = self._add(main, count, allowed)
+        instances, results = self._add(main, count, allowed, is_worker=True)
 
         def restart() -> None:
             self.world.scheduler.after(RESTART_MS, restart)
@@ -154,7 +155,9 @@ class Stage:
             if end.peer is not None and end.peer.is_broken and not end.is_broken:
                 end.fail(0)
 
-    def _add(self, main: Callable[[], object], count: int, allowed: Allowed) -> tuple[list[AppInstance], list[Any]]:
+    def _add(
+        self, main: Callable[[], object], count: int, allowed: Allowed, *, is_worker: bool = False
+    ) -> tuple[list[AppInstance], list[Any]]:
         if self._hosting is None or self.world.scheduler.is_running:
             raise RuntimeError("only the test itself can start copies, and only with the world of its present run")
         results: list[Any] = []
@@ -162,11 +165,13 @@ class Stage:
         self._wanted += instances
         self._allowed |= dict.fromkeys(instances, allowed)
         for instance in instances:
+            self.endings.watch(instance, main, is_worker=is_worker)
             instance.on_uncaught = functools.partial(self._note_uncaught, instance)
             instance.start()
         return instances, results
 
     def _note_uncaught(self, instance: AppInstance, failure: BaseException, part: str) -> None:
+        self.endings.note(instance, f"{part} of", failure)
         if not _is_allowed(failure, self._allowed[instance]):
             self._uncaught.append(_with_origin(failure, f"{instance}, in its {part}", self.world.now_ms))
 

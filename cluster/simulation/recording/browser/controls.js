@@ -55,7 +55,7 @@ function listen() {
   let drag;
   canvas.onpointerdown = (down) => {
     if (down.button) return;
-    drag = { x: down.clientX, y: down.clientY, from: place.from, top: scroller.scrollTop, hasMoved: false };
+    drag = { x: down.clientX, y: down.clientY, start: viewStart(), top: scroller.scrollTop, hasMoved: false };
     canvas.setPointerCapture(down.pointerId);
   };
   canvas.onpointermove = (move) => {
@@ -63,7 +63,7 @@ function listen() {
       const event = eventNear(move.offsetX, move.offsetY);
       canvas.title = event ? `${partiesOf(event)} ${summaryOf(event)}` : "";
     } else if ((drag.hasMoved ||= Math.hypot(move.clientX - drag.x, move.clientY - drag.y) > 4)) {
-      view(drag.from - (timeAt(move.clientX) - timeAt(drag.x)), place.to - place.from);
+      view(drag.start - ((move.clientX - drag.x) / (layout.width - layout.left)) * viewSpan(), viewSpan());
       scroller.scrollTop = drag.top - (move.clientY - drag.y);
     }
   };

@@ -9,6 +9,7 @@ const KINDS = {
   step: { name: "Step" },
   failure: { name: "Failure" },
   change: { name: "New state" },
+  ending: { name: "End" },
   log: { name: "Log", box: "log" },
   heartbeat: { name: "Heartbeat", box: "heartbeats", colour: "heartbeat", dashes: [] },
   stream: { name: "Replication", box: "stream", colour: "stream", dashes: [5, 3] },
@@ -16,19 +17,23 @@ const KINDS = {
   push: { name: "Push", box: "requests", colour: "request", dashes: [5, 3] },
   message: { name: "Message", colour: "message", dashes: [] },
 };
-const BOXES = { requests: true, stream: true, log: true, heartbeats: false };
+const isOfServers = !run.lanes.some((lane) => lane.function); // Otherwise the page is about an application.
+const BOXES = {
+  requests: true, stream: isOfServers, internals: isOfServers, log: true, heartbeats: false, idle: isOfServers,
+};
 const MARKS = { lost: "lost", doubled: "ran twice", stale: "stale" };
 const COUNTED = { lost: "Lost writes", doubled: "Writes that ran twice", stale: "Stale reads" };
-const QUIET_STEP = /^(wait|until|name|hurry|pace|set|expect|clients|watch|writes)/;
+const QUIET_STEP = /^(wait|until|name|hurry|pace|set|expect|clients|watch|writes|skip-time)/;
 const SPAN_MIN = 5;
 const ROWS_AROUND = 80;
 
-const lanes = run.lanes;
+const lanes = run.lanes.map((lane) => ({ ...lane, name: `${lane.name} ${lane.function}`.trim() }));
 const events = run.events.map((row, id) => {
-  const [at, kind, lane, text, target, arrived, detail, replied, answered, reply, isError] = row;
+  const [at, kind, lane, text, target, arrived, detail, replied, answered, reply, isError, source] = row;
   return {
     id, at, lane, target, arrived, replied, answered, isError,
     kind: run.texts[kind], text: run.texts[text], detail: run.texts[detail], reply: run.texts[reply],
+    source: run.texts[source],
     end: answered ?? replied ?? arrived ?? at,
   };
 });
@@ -51,7 +56,10 @@ const seconds = (ms) => (ms / 1000).toFixed(3);
 const clamp = (value, least, most) => Math.max(least, Math.min(most, value));
 const nameOf = (lane) => lanes[lane]?.name ?? "";
 const isLoud = (event) => event.kind === "failure" || (event.kind === "step" && !QUIET_STEP.test(event.text));
-const isChange = (event) => event.kind === "change" || isLoud(event) || event.mark;
+const isOnClient = (event) => lanes[event.lane]?.kind === "client" && nameOf(event.lane) !== "operator";
+const isInternal = (event) =>
+  ["message", "log", "request", "step"].includes(event.kind) && !isLoud(event) && !isOnClient(event);
+const isChange = (event) => event.kind === "change" || event.kind === "ending" || isLoud(event) || event.mark;
 const isLost = (event) => event.arrived === null || (event.replied != null && event.answered === null);
 
 // Return the number of the first items that pass a test, which no later item passes.

@@ -6,8 +6,8 @@ const layout = { left: 0, width: 0, top: 0, height: 0, colours: {} };
 let targets = []; // The drawn lines and points, for clicks: [event, x1, y1, x2, y2].
 let taken = []; // The boxes of the drawn labels.
 
-const xOf = (at) => layout.left + ((at - place.from) / (place.to - place.from)) * (layout.width - layout.left);
-const timeAt = (x) => place.from + ((x - layout.left) / (layout.width - layout.left)) * (place.to - place.from);
+const xOf = (at) => layout.left + ((positionOf(at) - viewStart()) / viewSpan()) * (layout.width - layout.left);
+const timeAt = (x) => timeOf(viewStart() + ((x - layout.left) / (layout.width - layout.left)) * viewSpan());
 const colour = (name) => (layout.colours[name] ??= getComputedStyle(document.body).getPropertyValue(`--${name}`));
 
 function arrange() {
@@ -26,6 +26,7 @@ function arrange() {
     lane.y = lane.top + (lane.kind === "client" ? lane.height / 2 : BAND + 4);
     layout.height += lane.height;
   }
+  if (!isOfServers) layout.height += ROW; // For the lengths of the gaps.
   pen.font = FONT;
   layout.left = clamp(Math.max(...lanes.map((lane) => pen.measureText(lane.name).width)) + 14, 72, 170);
   byId("lanes").style.height = `${layout.height}px`;
@@ -93,6 +94,11 @@ function stretch(from, to) {
 }
 
 function ticks() {
+  if (gaps.length) {
+    const length = Math.floor((layout.width - layout.left) / 100);
+    const times = Array.from({ length }, (_, index) => Math.round(timeAt(layout.left + 50 + 100 * index)));
+    return [...new Set(times)].filter((at) => at >= 0);
+  }
   const least = ((place.to - place.from) * 80) / (layout.width - layout.left);
   const power = 10 ** Math.max(Math.floor(Math.log10(least)), 0);
   const gap = [1, 2, 5, 10].map((factor) => factor * power).find((each) => each >= least);
@@ -114,6 +120,15 @@ function drawAxis() {
   for (const at of ticks()) {
     const text = `${at / 1000} s`;
     write(pen, "faint", text, xOf(at) - pen.measureText(text).width / 2, AXIS - 8);
+  }
+}
+
+function drawGaps(pen) {
+  for (const [from, to] of gaps) {
+    const [x, width] = stretch(from, to);
+    if (!(width > 8)) continue;
+    box(pen, "shade", x + 3, 0, width - 6, layout.height);
+    write(pen, "faint", `+${(to - from) / 1000} s`, x + 6, layout.height - ROW / 2, width - 10);
   }
 }
 
@@ -186,6 +201,8 @@ function drawEvent(pen, event) {
   if (event.target === undefined) {
     const y = lanes[event.lane]?.y ?? ROW / 2 + 1;
     if (event.kind === "log") box(pen, "faint", x - 1, y - 2, 2, 5);
+    if (event.kind === "ending") label(pen, "bad", "ended", x, [y]);
+    if (event.kind === "ending") box(pen, "bad", x - 1, y - 6, 3, 12);
     if (isLoud(event)) write(pen, event.kind === "step" ? "fault" : "bad", "▼", x - 5, y);
     if (isLoud(event)) taken.push([x - 4, x + 4, y]);
     if (event.kind !== "step" || isLoud(event)) targets.push([event, x, y, x, y]);
@@ -278,6 +295,7 @@ function draw() {
   pen.rect(layout.left, 0, layout.width, layout.height);
   pen.clip();
   for (const at of ticks()) box(pen, "shade", xOf(at), 0, 1, layout.height);
+  drawGaps(pen);
   if (place.chosen) box(pen, "chosen", xOf(place.chosen.at) - 4, 0, 8, layout.height);
   for (const lane of lanes) drawBands(pen, lane);
   for (const fault of faults) drawFault(pen, fault);

@@ -16,7 +16,7 @@ function summaryOf(event) {
 }
 
 function rowOf(event) {
-  const isBad = event.mark || event.isError || isLost(event);
+  const isBad = event.mark || event.isError || isLost(event) || event.kind === "ending";
   const row = element(
     "div",
     event === place.chosen ? "row chosen" : "row",
@@ -66,6 +66,7 @@ function fillDetails() {
     element("div", "", element("b", "", `${head}. `), fateOf(event)),
     element("code", "", event.text),
     event.replied == null ? "" : element("code", event.isError ? "bad" : "", `⇒ ${event.reply}`),
+    event.source ? element("code", "", `Sent from ${event.source.replaceAll("\n", "\n      via ")}`) : "",
     element(event.detail?.includes("\n") ? "code" : "div", "", event.detail ?? ""),
     element("div", "bad", event.sentence === run.opening[3] ? "" : (event.sentence ?? "")),
   );

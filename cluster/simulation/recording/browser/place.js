@@ -6,33 +6,41 @@ let longest = 0;
 
 function filter() {
   const isOn = Object.fromEntries(Object.keys(BOXES).map((box) => [box, byId(box).checked]));
-  shown = events.filter((event) => (isOn[KINDS[event.kind].box] ?? true) || event.mark || event === place.chosen);
+  const isWanted = (event) => (isOn[KINDS[event.kind].box] ?? true) && (isOn.internals || !isInternal(event));
+  shown = events.filter((event) => isWanted(event) || event.mark || event === place.chosen);
+  findGaps(shown);
   longest = shown.reduce((most, event) => Math.max(most, event.end - event.at), 0);
 }
 const indexOfChosen = () => countWhile(shown, (event) => event.id < (place.chosen?.id ?? 0));
 
-function view(from, span) {
-  const margin = Math.max(run.end * 0.03, SPAN_MIN);
-  span = clamp(span, SPAN_MIN, run.end + 2 * margin);
-  place.from = clamp(from, -margin, run.end + margin - span);
-  place.to = place.from + span;
+const viewStart = () => positionOf(place.from);
+const viewSpan = () => positionOf(place.to) - viewStart();
+
+// Show a part of the axis. The arguments are positions (idle.js), whereas `place` holds times.
+function view(start, span) {
+  const end = positionOf(run.end);
+  const margin = Math.max(end * 0.03, SPAN_MIN);
+  span = clamp(span, SPAN_MIN, end + 2 * margin);
+  start = clamp(start, -margin, end + margin - span);
+  [place.from, place.to] = [timeOf(start), timeOf(start + span)];
   drawSoon();
 }
+const viewTimes = (from, to) => view(positionOf(from), positionOf(to) - positionOf(from));
 const viewAll = () => view(-Infinity, Infinity);
-const pan = (share) => view(place.from + share * (place.to - place.from), place.to - place.from);
+const pan = (share) => view(viewStart() + share * viewSpan(), viewSpan());
 
 function zoom(factor, centre) {
   const at = place.chosen?.at;
-  centre ??= at >= place.from && at <= place.to ? at : (place.from + place.to) / 2;
-  factor = Math.max(factor, SPAN_MIN / (place.to - place.from));
-  view(centre - (centre - place.from) * factor, (place.to - place.from) * factor);
+  centre ??= at >= place.from && at <= place.to ? at : timeOf(viewStart() + viewSpan() / 2);
+  factor = Math.max(factor, SPAN_MIN / viewSpan());
+  view(positionOf(centre) - (positionOf(centre) - viewStart()) * factor, viewSpan() * factor);
 }
 
 function choose(event, { follows = true } = {}) {
   place.chosen = event;
-  const span = place.to - place.from;
-  if (event && follows && (event.at < place.from + span * 0.02 || event.at > place.to - span * 0.05)) {
-    view(event.at - span * 0.3, span);
+  if (event && follows) {
+    const share = (positionOf(event.at) - viewStart()) / viewSpan();
+    if (share < 0.02 || share > 0.95) pan(share - 0.3);
   }
   fillList();
   fillDetails();
@@ -57,10 +65,10 @@ function open(fragment) {
   const named = events[parseInt(words.get("event"))];
   place.chosen = named ?? events[id] ?? events.find((event) => isLoud(event) && event.at > 0) ?? events[0];
   const [from, to] = ["from", "to"].map((name) => parseFloat(words.get(name)) * 1000);
-  if (Number.isFinite(to - from) && to > from) view(from, to - from);
-  else if (named || id !== null) view(place.chosen.at - before, before + after);
-  else viewAll();
   filter();
+  if (Number.isFinite(to - from) && to > from) viewTimes(from, to);
+  else if (named || id !== null) viewTimes(place.chosen.at - before, place.chosen.at + after);
+  else viewAll();
   choose(place.chosen, { follows: false });
   scrollToLane(place.chosen?.lane);
 }

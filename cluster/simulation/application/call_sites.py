@@ -1,0 +1,62 @@
+"""Finds the source lines of the application that are responsible for the running code, such as a request."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import linecache
+import os
+import sys
+from collections.abc import Iterator
+from types import FrameType
+from typing import Final, NamedTuple
+
+_CLIENTS: Final = frozenset({"redis", "valkey", "coredis", "rediscluster", "aioredis"})
+_NOT_THE_APPLICATION: Final = sys.stdlib_module_names | _CLIENTS | {"cluster", "hashslot"}
+_STACK_BOTTOMS: Final = ("asyncio.events", "cluster.simulation.testing.stage")
+"""The frames beyond these modules have started the event loop or the test, and say nothing about a request."""
+_SITES_MAX: Final = 3
+
+
+class CallSite(NamedTuple):
+    """A source line outside the standard library and the Redis client."""
+
+    path: str
+    line: int
+    function: str
+
+    @property
+    def is_installed(self) -> bool:
+        return "site-packages" in self.path or "dist-packages" in self.path
+
+    def __str__(self) -> str:
+        path = self.path.rpartition(f"-packages{os.sep}")[2] if self.is_installed else os.path.relpath(self.path)
+        code = linecache.getline(self.path, self.line).strip()
+        return f"{path}:{self.line} in {self.function}" + f": {code}" * bool(code)
+
+
+def site_of(frame: FrameType, line: int) -> CallSite | None:
+    """Return a frame as a call site, unless it belongs to Python, a Redis client or the simulator."""
+    if str(frame.f_globals.get("__name__")).partition(".")[0] in _NOT_THE_APPLICATION:
+        return None
+    return CallSite(frame.f_code.co_filename, line, frame.f_code.co_name)
+
+
+def current_sites() -> tuple[CallSite, ...]:
+    """Return the innermost lines of the user's code, followed by the line of a framework that calls the client.
+
+    Async clients send from helper tasks, whose stacks lack the caller, so a task continues with the lines that made it.
+    """
+    sites = list(_sites_on_stack())
+    if (loop := asyncio._get_running_loop()) is not None and all(site.is_installed for site in sites):
+        sites += getattr(asyncio.current_task(loop), "call_sites", ())
+    own = [site for site in sites if not site.is_installed][:_SITES_MAX]
+    return tuple(dict.fromkeys([*own, *sites[:1]] if own else sites[:_SITES_MAX]))
+
+
+def _sites_on_stack() -> Iterator[CallSite]:
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_globals.get("__name__") not in _STACK_BOTTOMS:
+        if (site := site_of(frame, frame.f_lineno)) is not None:
+            yield site
+        frame = frame.f_back
