@@ -16,7 +16,7 @@ import sys, sysconfig
 traits = {traits!r}.split()
 if "broken" in traits:
     sys.exit(127)
-sysconfig.get_path = lambda name: {folder!r} if "headers" in traits else "/missing"
+sysconfig.get_path = lambda name: {directory!r} if "headers" in traits else "/missing"
 sysconfig.get_scheme_names = lambda: ("deb_system",) if "debian" in traits else ()
 sysconfig.get_config_var = lambda name: "'--enable-optimizations'" if "optimised" in traits else None
 sys.version_info = (3, 10) if "old" in traits else (3, 11)

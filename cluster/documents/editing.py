@@ -71,11 +71,13 @@ class Edit:
                     self._growth -= len(dump(key)) + 1 + len(dump(value)) + bool(container)
             self.has_changed = True
         elif len(keys) == 1:
-            self.splice(container, min(keys), min(keys) + 1, [])
+            self.replace_range(container, min(keys), min(keys) + 1, [])
         else:
-            self.splice(container, 0, len(container), [old for at, old in enumerate(container) if at not in keys])
+            self.replace_range(
+                container, 0, len(container), [old for at, old in enumerate(container) if at not in keys]
+            )
 
-    def splice(self, array: list[Any], start: int, stop: int, values: list[Any]) -> None:
+    def replace_range(self, array: list[Any], start: int, stop: int, values: list[Any]) -> None:
         """Replace a part of an array."""
         old = array[start:stop]
         if not self._is_in_place:

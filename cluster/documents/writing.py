@@ -274,7 +274,7 @@ def _insert(client: Session, argv: list[bytes], index: int | None, texts: list[b
         if not 0 <= position <= length:
             raise CommandError(b"ERR index out of bounds")
         edit.reserve(match, values, size)
-        edit.splice(match.value, position, position, values)
+        edit.replace_range(match.value, position, position, values)
         return integer(len(match.value))
 
     return _change_each(client, argv, path, (list,), change)
@@ -308,8 +308,8 @@ def json_arrtrim(client: Session, argv: list[bytes]) -> bytes:
     def change(edit: Edit, match: Match) -> bytes:
         length = len(match.value)
         first, last = (max(index + length, 0) if index < 0 else index for index in (start, stop))
-        edit.splice(match.value, min(last + 1, length), length, [])
-        edit.splice(match.value, 0, first, [])
+        edit.replace_range(match.value, min(last + 1, length), length, [])
+        edit.replace_range(match.value, 0, first, [])
         return integer(len(match.value))
 
     return _change_each(client, argv, path, (list,), change)

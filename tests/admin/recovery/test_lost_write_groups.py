@@ -18,7 +18,7 @@ def sealed(content: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("content", "doubt"),
+    ("content", "skip_reason"),
     [
         (sealed(HISTORY + WRITES) + b"# A later remark.\n", ""),
         (sealed(HISTORY + WRITES + b"# Not complete: 3 commands did not fit.\n"), "not complete"),
