@@ -39,7 +39,8 @@ def read(known: Setting) -> Setting:
         raise ValueError("the servers' clocks cannot show a time before 1970")
     if not runs:
         return Setting("STOPS", now_us)
-    if known.runs and before_us - _TOLERANCE_US <= now_us - known.number * 1000 <= after_us + _TOLERANCE_US:
+    # The known lead may be too large twice: by the duration of its reading, and by rounding up.
+    if known.runs and before_us - 2 * _TOLERANCE_US <= now_us - known.number * 1000 <= after_us + _TOLERANCE_US:
         return known
     if after_us - before_us > _TOLERANCE_US:
         return read(known)  # This thread was interrupted, so the lead is not exact.
