@@ -2,6 +2,9 @@
 
 A connection carries one request at a time. After an error or a cancellation it is closed.
 
+Each node has two lanes with their own connection limits. The express lane is for requests that the node answers
+quickly, so that they do not queue behind slow ones.
+
 Connections authenticate with the replication credentials. Without those they use ``requirepass``, but only if no
 untrusted node can join the cluster and so learn the password.
 
@@ -10,9 +13,9 @@ Units: monotonic ms.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -26,9 +29,14 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 CONNECTIONS_MAX: Final = 8
-"""The maximum number of connections to one node. Further requests wait."""
+"""The maximum number of connections to one node in each lane. Further requests wait."""
 IDLE_MS: Final = 30_000
 """The time between two closings of all idle connections."""
+
+
+class _Lane(NamedTuple):
+    address: tuple[str, int]
+    is_express: bool
 
 
 class PeerRequests:
@@ -37,24 +45,31 @@ class PeerRequests:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._idle: defaultdict[tuple[str, int], list[PeerConnection]] = defaultdict(list)
-        self._time_slices: defaultdict[tuple[str, int], trio.Semaphore] = defaultdict(
-            lambda: trio.Semaphore(CONNECTIONS_MAX)
-        )
+        self._lanes: defaultdict[_Lane, trio.Semaphore] = defaultdict(lambda: trio.Semaphore(CONNECTIONS_MAX))
+        self._unfinished: Counter[_Lane] = Counter()
 
-    def send(self, node: Node, command: Sequence[bytes], on_reply: Callable[[Reply], None]) -> Callable[[], None]:
+    def is_saturated(self, node: Node) -> bool:
+        """Return whether a request in the ordinary lane would have to wait for a connection."""
+        return self._unfinished[_Lane((node.ip, node.port), is_express=False)] >= CONNECTIONS_MAX
+
+    def send(
+        self, node: Node, command: Sequence[bytes], on_reply: Callable[[Reply], None], *, is_express: bool = False
+    ) -> Callable[[], None]:
         """Send a command, and return the function that cancels it. A failure is an exception in place of the reply."""
-        scope = trio.CancelScope()
-        self._server.nursery.start_soon(self._run, scope, (node.ip, node.port), command, on_reply)
+        scope, lane = trio.CancelScope(), _Lane((node.ip, node.port), is_express)
+        self._server.nursery.start_soon(self._run, scope, lane, command, on_reply)
+        self._unfinished[lane] += 1
         self._server.reactor.let_tasks_run()
         return scope.cancel
 
     async def _run(
-        self, scope: trio.CancelScope, address: tuple[str, int], words: Sequence[bytes], done: Callable[[Reply], None]
+        self, scope: trio.CancelScope, lane: _Lane, words: Sequence[bytes], done: Callable[[Reply], None]
     ) -> None:
+        address = lane.address
         self._server.reactor.busy_tasks += 1
         try:
             with scope:
-                async with self._time_slices[address]:
+                async with self._lanes[lane]:
                     try:
                         reply = await self._exchange(address, words)
                     except OSError as failure:
@@ -66,6 +81,7 @@ class PeerRequests:
             self._server.report_exception()
         finally:
             self._server.reactor.busy_tasks -= 1
+            self._unfinished[lane] -= 1
 
     async def _exchange(self, address: tuple[str, int], words: Sequence[bytes]) -> Reply:
         server, commands = self._server, [words]

@@ -161,6 +161,28 @@ def pause_always(world: World) -> None:
         node.server.time_slices.query_slice_ms = 0
 
 
+def test_a_short_query_passes_long_ones_that_fill_the_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = start(2)
+    first = world.nodes[0]
+    ask(first, CREATE)
+    answer, is_held = shard.answer, True
+
+    def hold_sums(server: Any, request: ShardRequest, budget: Any) -> Any:
+        while is_held and request.argv[0] == b"FT.AGGREGATE":
+            yield
+        return (yield from answer(server, request, budget))
+
+    monkeypatch.setattr(shard, "answer", hold_sums)
+    replies: list[Reply] = []
+    for _ in range(24):
+        Connection(first, PORT).send([SUM], replies.extend)
+    world.run(50)
+    assert (ask(first, SEARCH), replies) == (FOUND, [])
+    is_held = False
+    world.run_until(lambda: len(replies) == 24)
+    assert replies == [SUMMED] * 24
+
+
 @pytest.mark.parametrize("masters", [1, 2])
 @pytest.mark.parametrize("way", ["whole", "key by key"])
 def test_results_have_each_document_once_if_a_slot_leaves_during_pauses(way: str, masters: int) -> None:
@@ -270,11 +292,11 @@ def test_an_unresponsive_master_ends_the_query_at_its_time_limit_and_a_client_ma
     assert ask(first, SEARCH) == FOUND
     assert second.server.statistics.connections_received == connections
     ask(second, ["CLIENT", "PAUSE", 60_000])
-    links = [Connection(first, PORT) for _ in range(12)]
+    links = [Connection(first, PORT) for _ in range(20)]
     for link in links:
         link.send([SEARCH], lambda _replies: None)
     world.run(50)
-    assert len(second.server.sessions.by_id) == 8
+    assert len(second.server.sessions.by_id) == 16
     for link in links:
         link.close()
     world.run(50)
@@ -339,7 +361,9 @@ def test_dd_spares_a_foreign_index_that_has_taken_the_name_meanwhile() -> None:
     Connection(first, PORT).send([["AUTH", "app", "word"], ["FT.DROPINDEX", "i", "DD"]], replies.extend)
     send, held = first.server.peer_requests.send, []
 
-    def send_slowly(_self: object, node: Any, words: Any, take: Callable[[object], None]) -> Callable[[], None]:
+    def send_slowly(
+        _self: object, node: Any, words: Any, take: Callable[[object], None], **_: bool
+    ) -> Callable[[], None]:
         due_ms = clock.monotonic_ms() + 1000
         return send(node, words, lambda reply: held.append(first.server.timers.call_at(due_ms, lambda: take(reply))))
 

@@ -8,6 +8,9 @@ A master that is still building the index says so at once and is polled again, w
 would occupy a connection that queries on other indexes need. If the index is dropped meanwhile, the request restarts,
 and gets the same error as a new one.
 
+Long queries can occupy all ordinary connections to a master. A further query then tries the express lane, where the
+master gives it one time slice, and queues for an ordinary connection only if that is not enough.
+
 Times are monotonic milliseconds, and sets of slots are integer bitmaps.
 """
 
@@ -117,22 +120,26 @@ class _Collection:
             self._end_round()
 
     def _ask(self, node: Node, slots: int, followed: int) -> None:
-        server, take = self._server, partial(self._take, node, slots)
+        server = self._server
         request = msgspec.structs.replace(
             self._request, slots=to_bitmap(slots), followed=to_bitmap(followed), skipped=frozenset(self._skipped)
         )
         if node.is_myself:  # The requests to the other shards are sent first.
-            timer = server.timers.call_at(clock.monotonic_ms(), lambda: self._answer_here(node, request, take))
+            timer = server.timers.call_at(clock.monotonic_ms(), lambda: self._answer_here(node, request))
             self._awaited[node] = timer.cancel
             server.reactor.let_tasks_run()
         elif node.is_suspected or not node.has_address:
             self._retry_reason = self._retry_reason or _name(node) + b" is not reachable"
         else:
-            command = (command_for(request), msgspec.msgpack.encode(request))
-            self._awaited[node] = server.peer_requests.send(node, command, take)
+            self._send(node, request, is_express=server.peer_requests.is_saturated(node))
 
-    def _answer_here(self, myself: Node, request: ShardRequest, take: Callable[[ShardResponse], None]) -> None:
-        server, catalog = self._server, self._catalog
+    def _send(self, node: Node, request: ShardRequest, *, is_express: bool) -> None:
+        request = msgspec.structs.replace(request, only_if_short=is_express)
+        command, take = (command_for(request), msgspec.msgpack.encode(request)), partial(self._take, node, request)
+        self._awaited[node] = self._server.peer_requests.send(node, command, take, is_express=is_express)
+
+    def _answer_here(self, myself: Node, request: ShardRequest) -> None:
+        server, catalog, take = self._server, self._catalog, partial(self._take, myself, request)
 
         def end(result: ShardResponse | CommandError | None, _used_ms: int = 0) -> None:
             if result is None:
@@ -155,7 +162,7 @@ class _Collection:
         else:
             take(found)
 
-    def _take(self, node: Node, asked: int, reply: object) -> None:
+    def _take(self, node: Node, request: ShardRequest, reply: object) -> None:
         """Process a master's answer, or the error in its place."""
         del self._awaited[node]
         found = _decoded(node, reply)
@@ -164,6 +171,10 @@ class _Collection:
         if found.error:
             self._end(error(found.error))
             return
+        if found.is_long and request.only_if_short:
+            self._send(node, request, is_express=False)
+            return
+        asked = to_bits(request.slots)
         leaving = {slot: target for slot, target in found.leaving.items() if slot >= 0 and asked >> slot & 1}
         complete = asked & to_bits(found.complete)
         self._missing &= ~complete

@@ -35,6 +35,8 @@ class ShardRequest(msgspec.Struct, frozen=True):
     """True if the client has sent CLIENT DURABLE ON. A durable shard then answers once its part is committed."""
     asks_again: bool = False
     """True if the asking node understands ``ShardResponse.building``. Requests of 0.2 wait at the master."""
+    only_if_short: bool = False
+    """True if the master is to give up after one time slice. Masters before 0.4 ignore it."""
 
 
 class ShardResponse(msgspec.Struct, frozen=True):
@@ -57,6 +59,8 @@ class ShardResponse(msgspec.Struct, frozen=True):
     """Set if the request needs a build: the error that the client gets if its wait ends first."""
     follows_load: bool = False
     """True if that build follows a load. Only then does the client's wait end before the build."""
+    is_long: bool = False
+    """True if the master has given up because of ``only_if_short``."""
 
 
 def encode_part(part: Part, budget: Budget) -> Work[bytes]:

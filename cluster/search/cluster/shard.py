@@ -137,6 +137,17 @@ def answer(server: Server, request: ShardRequest, budget: Budget) -> Work[ShardR
     return ShardResponse(part, to_bitmap(slots & ~unfinished), leaving, kept, obstacle=obstacle)
 
 
+def _first_slice(work: Work[ShardResponse]) -> ShardResponse:
+    """Return the response if it is ready within one time slice, and otherwise abandon the work."""
+    try:
+        next(work)
+    except StopIteration as finished:
+        response: ShardResponse = finished.value
+        return response
+    work.close()
+    return ShardResponse(is_long=True)
+
+
 def _needs_build(request: ShardRequest, follower: Follower) -> bool:
     if request.argv[0] == PURGE:
         return follower.lacks_keys
@@ -222,7 +233,8 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
     client.prevent_propagation = True
 
     def reply(budget: Budget) -> Work[bytes]:
-        found = yield from answer(server, request, budget)
+        work = answer(server, request, budget)
+        found = _first_slice(work) if request.only_if_short else (yield from work)
         if request.needs_commit:
             server.shard.holds_reply(client)
         return bulk(msgspec.msgpack.encode(found))
