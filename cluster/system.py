@@ -19,7 +19,7 @@ import resource
 import select
 import socket
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any, Final, Protocol
 
 _PAGE_BYTES: Final = resource.getpagesize()
@@ -46,6 +46,9 @@ _STALLED_RETRANSMISSIONS: Final = 2
 _NO_FULL_SYNC: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _PR_SET_THP_DISABLE = 22, 38, 41
 _SECCOMP_MODE_FILTER: Final = 2
+_MADV_DONTNEED: Final = 4
+_TRIM_BLOCK_BYTES: Final = 1 << 20
+_STAT_HEAP_START: Final = 44
 _STAT_ARG_START: Final = 45
 """The place of arg_start behind the program's name in proc_pid_stat(5). arg_end, env_start and env_end follow."""
 _TITLE_BYTES: Final = 4096
@@ -245,6 +248,47 @@ def release_free_memory() -> None:
     """Return free memory of C's allocator to the system. Only glibc can."""
     if (trim := _c_function("malloc_trim")) is not None:
         trim(0)
+
+
+def release_free_memory_in_steps() -> Iterator[None]:
+    """Do the same in short steps, since malloc_trim cannot be interrupted and takes longer the larger the heap is.
+
+    This allocates the heap's free blocks, largest first, discards their pages, and finally frees them all again. It
+    only discards memory that it owns, so the program may allocate between steps. glibc reuses free blocks before it
+    extends the heap, so a block from the end of the heap or from outside it means that none of that size is left.
+    """
+    import ctypes  # noqa: PLC0415 - See _c_function.
+
+    status = (read_setting("/proc/self/stat") or "").rpartition(")")[2].split()
+    heap_start = int(status[_STAT_HEAP_START]) if len(status) > _STAT_HEAP_START else 0
+    if not heap_start or _c_function("malloc_trim") is None:
+        release_free_memory()
+        return
+    malloc, free, sbrk, madvise = map(_c_function, ("malloc", "free", "sbrk", "madvise"))
+    malloc.restype = sbrk.restype = word = ctypes.c_size_t
+    malloc.argtypes = free.argtypes = sbrk.argtypes = [word]
+    madvise.argtypes = [word, word, ctypes.c_int]
+    blocks: list[int] = []
+    size, left_bytes, last_miss = _TRIM_BLOCK_BYTES, sbrk(0) - heap_start, 0
+    try:
+        while size > _PAGE_BYTES and left_bytes > 0:
+            heap_end = sbrk(0)
+            block = malloc(size)
+            if heap_start <= block <= heap_end - size and block != last_miss:
+                blocks.append(block)
+                left_bytes -= size
+                padding = -block % _PAGE_BYTES
+                madvise(block + padding, (size - padding) // _PAGE_BYTES * _PAGE_BYTES, _MADV_DONTNEED)
+            else:
+                free(block)
+                size, last_miss = size * 7 // 8, block
+            yield
+        while blocks:
+            free(blocks.pop())
+            yield
+    finally:
+        for block in blocks:
+            free(block)
 
 
 def disable_huge_pages() -> bool:

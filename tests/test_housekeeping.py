@@ -83,7 +83,7 @@ def test_one_idle_client_does_not_keep_the_others(
     still_time.pass_ms(11_000)
     disconnect = _failing_for(clients[1].session, bench.server.reactor.disconnect)
     monkeypatch.setattr(bench.server.reactor, "disconnect", disconnect)
-    Cron(bench.server)._drop_idle_clients()
+    bench.server.sessions.tick()
     for client in clients:
         client.read()
     assert [client.closed for client in clients] == [True, False, True, True]

@@ -20,11 +20,11 @@ from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
 from cluster.node.memory.trimming import Trimmer
+from cluster.node.monitoring.stalls import StallDetector
 from cluster.node.persistence.failing_disk import FailingDisk
 from cluster.persistence.child import collect_orphans
 
 if TYPE_CHECKING:
-    from cluster.node.clients.connection import Client
     from cluster.node.clients.timers import Timer
     from cluster.node.server import Server
 
@@ -65,7 +65,7 @@ class Cron:
             (100, self._limit_tracking),
             (100, server.memory_limit.tick),
             (100, self._reclaim),
-            (1000, self._drop_idle_clients),
+            (1000, server.sessions.tick),
             (100, server.saving.check_save_points),
             (100, server.shutdown_snapshot.check),
             (100, server.erase_guard.tick),
@@ -102,7 +102,9 @@ class Cron:
 
     async def run(self) -> None:
         """Run the jobs until this task is cancelled."""
+        stalls = StallDetector(self._server.latency)
         while True:
+            stalls.set_enabled(MACHINE.process.owns_interpreter and self._server.settings.latency_monitor_threshold > 0)
             self._server.event_loop.is_idle = self._may_idle()
             period_ms = IDLE_PERIOD_MS if self._server.event_loop.is_idle else self._period_ms()
             with trio.CancelScope(deadline=next_beat(trio.current_time(), period_ms)) as self._wait:
@@ -243,32 +245,20 @@ class Cron:
         meters["input_repl"].sample(statistics.net_repl_input_bytes, now_ms)
         meters["output_repl"].sample(statistics.net_repl_output_bytes, now_ms)
 
-    def _drop_idle_clients(self) -> None:
-        server = self._server
-        now_ms = clock.monotonic_ms()
-        for client in list(server.sessions.by_id.values()):
-            if client.replica is None and not client.is_master_link:
-                attempt(server.report_exception, self._drop_if_idle, client, now_ms)
-
-    def _drop_if_idle(self, client: Client, now_ms: int) -> None:
-        """Disconnect a client that has been idle for too long, or has not read its replies."""
-        server = self._server
-        seconds = server.settings.timeout
-        client.large_value_bytes //= 2
-        waits = client.blocked is not None or client.subscriptions is not None or client.is_monitor
-        if seconds and not waits and now_ms - client.last_active_ms > seconds * 1000:
-            server.log.verbose("Closing idle client")
-            server.reactor.disconnect(client)
-        elif client.unsent_bytes and server.sessions.exceeds_output_limit(client, now_ms):
-            server.reactor.output.drop_for_its_output(client)
-
     def _reclaim(self) -> None:
         """Free the memory of deleted large values, a little in each event-loop iteration."""
         if RECLAIMER.drain(_RECLAIM_US) and not (self._reclaiming and self._reclaiming.is_pending):
             self._reclaiming = self._server.timers.call_at(clock.monotonic_ms() + _RECLAIM_PAUSE_MS, self._reclaim)
 
     def _trim(self) -> None:
-        self._trimmer.tick(self._server.keyspace.table_bytes() + RECLAIMER.pending_bytes())
+        if self._trimmer.tick(self._server.keyspace.table_bytes() + RECLAIMER.pending_bytes()):
+            self._trim_slice()
+
+    def _trim_slice(self) -> None:
+        began_us = clock.monotonic_us()
+        if self._trimmer.run_slice():
+            self._server.timers.call_at(clock.monotonic_ms() + _RECLAIM_PAUSE_MS, self._trim_slice)
+        self._server.latency.note(b"allocator-trim", clock.monotonic_us() - began_us)
 
     def _note_memory(self) -> None:
         """Measure used memory, to note its peak, if data or traffic may have raised it.

@@ -113,6 +113,11 @@ class BlockingTable:
     def __bool__(self) -> bool:
         return bool(self.waiters)
 
+    @property
+    def attached_key_count(self) -> int:
+        """The number of keys whose deletion would unblock a client."""
+        return len(self._attached)
+
     # Waiting --------------------------------------------------------------------------------------------------
 
     def wait(self, waiter: KeyWaiter, deadline_ms: int | None) -> None:

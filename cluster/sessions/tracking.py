@@ -109,6 +109,9 @@ class TrackingTable:
         """Number of ids in ``keys``."""
         self._key_bytes = 0
         self.prefixes: dict[bytes, _Broadcast] = {}
+        self._prefix_lengths: dict[int, int] = {}
+        """The number of prefixes of each length. A changed key needs one lookup per length, not one per prefix."""
+        self._changed_prefixes: set[bytes] = set()
         self.pending: list[bytes | None] = []
         """Keys that the running command invalidated for its own client, in order; None stands for all keys."""
         self._current: Session | None = None
@@ -131,7 +134,10 @@ class TrackingTable:
         wanted.grants = grants_of(client.user)
         client.tracking = wanted
         for prefix in wanted.prefixes:
-            self.prefixes.setdefault(prefix, _Broadcast()).clients[client] = None
+            if prefix not in self.prefixes:
+                self.prefixes[prefix] = _Broadcast()
+                self._prefix_lengths[len(prefix)] = self._prefix_lengths.get(len(prefix), 0) + 1
+            self.prefixes[prefix].clients[client] = None
         self.clients[client] = None
         self._keyspace.observe(self.key_changed)
 
@@ -145,6 +151,9 @@ class TrackingTable:
             del broadcast.clients[client]
             if not broadcast.clients:
                 del self.prefixes[prefix]
+                self._changed_prefixes.discard(prefix)
+                if others := self._prefix_lengths.pop(len(prefix)) - 1:
+                    self._prefix_lengths[len(prefix)] = others
         del self.clients[client]
         self._stop_if_idle()
 
@@ -232,8 +241,11 @@ class TrackingTable:
             # As in Redis, broadcasting clients are told of changes by their own scripts, even with NOLOOP.
             has_no_changer = database.keyspace.is_housekeeping or self._server.scripting.current is not None
             changer = None if has_no_changer else self._current
-            for prefix, broadcast in self.prefixes.items():
-                if key.startswith(prefix):
+            for length in self._prefix_lengths:
+                prefix = key[:length]
+                broadcast = self.prefixes.get(prefix)
+                if broadcast is not None:
+                    self._changed_prefixes.add(prefix)
                     broadcast.keys[key] = changer
                     broadcast.locations.add((database.index, key))
         holders = self.keys.pop(key, None)
@@ -322,13 +334,15 @@ class TrackingTable:
 
     def broadcast(self) -> None:
         """Send the changed keys to the clients of each prefix. Call it before the event loop sleeps."""
-        for prefix in sorted(self.prefixes):
+        if not self._changed_prefixes:
+            return
+        changed, self._changed_prefixes = self._changed_prefixes, set()
+        for prefix in sorted(changed):
             broadcast = self.prefixes[prefix]
-            if broadcast.keys:
-                changes = _Changes(broadcast.keys, broadcast.locations)
-                broadcast.keys, broadcast.locations = {}, set()
-                for client in tuple(broadcast.clients):
-                    self._send_changes(client, changes)
+            changes = _Changes(broadcast.keys, broadcast.locations)
+            broadcast.keys, broadcast.locations = {}, set()
+            for client in tuple(broadcast.clients):
+                self._send_changes(client, changes)
 
     def _send_changes(self, client: Session, changes: _Changes) -> None:
         record = client.tracking

@@ -7,7 +7,6 @@ clusterReplyShards, addReplyClusterLinksDescription and CLUSTER INFO in cluster.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -18,7 +17,6 @@ from cluster.net.hosts import is_loopback
 from cluster.resp.encode import Encoder, array, bulk, integer
 from cluster.sessions.redirections import as_told_to, has_foreign_data, loopback_stand_in
 from cluster.sessions.session import Session
-from cluster.slots.ranges import SlotRange, bitmap_to_ranges
 from cluster.slots.routing import EndpointType, client_port, preferred_endpoint
 
 if TYPE_CHECKING:
@@ -79,16 +77,16 @@ class Reporter:
 
         Like a slot without an owner, a slot whose owner has no address is left out.
         """
-        return array([self._slot_run(run, owner) for run, owner in self._runs() if owner.has_address])
-
-    def _runs(self) -> Iterator[tuple[SlotRange, Node]]:
-        """Return the ranges of slots that have the same owner, in ascending order."""
-        runs = [(run, node) for node in self.state.nodes.values() for run in bitmap_to_ranges(node.slots)]
-        return iter(sorted(runs, key=lambda entry: entry[0]))
-
-    def _slot_run(self, run: SlotRange, owner: Node) -> bytes:
-        nodes = [owner, *filter(self._is_available, replicas_of(owner, self.compat_mode))]
-        return array([integer(run.start), integer(run.end), *map(self._endpoint, nodes)])
+        by_start: dict[int, bytes] = {}
+        for owner in self.state.nodes.values():
+            if owner.slot_count and owner.has_address:
+                nodes = [owner, *filter(self._is_available, replicas_of(owner, self.compat_mode))]
+                header, endpoints = b"*%d\r\n" % (2 + len(nodes)), b"".join(map(self._endpoint, nodes))
+                edges = sorted(owner.slot_edges)
+                for index in range(0, len(edges), 2):
+                    start, end = edges[index], edges[index + 1] - 1
+                    by_start[start] = b"".join([header, integer(start), integer(end), endpoints])
+        return array([by_start[start] for start in sorted(by_start)])
 
     def _is_available(self, replica: Node) -> bool:
         """Return False for a replica that failed, has no address, or has not finished its first sync."""

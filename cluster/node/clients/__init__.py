@@ -3,7 +3,7 @@
 * Socket I/O: reactor.py (start here), output.py, poller.py, bus_input.py.
 * Connection life cycle: listening.py, accepting.py, connection.py, sessions.py, disconnects.py, user_changes.py.
 * Scheduling: time_slices.py, run_queue.py, timers.py, pauses.py.
-* Support for commands: client_list.py, monitor.py, migrate_connections.py.
+* Support for commands: client_list.py, totals.py, monitor.py, migrate_connections.py.
 
 Requests run in time slices of 50 ms, so that a busy node still answers on the cluster bus. When a slice expires,
 clients with remaining requests, including those just unblocked, join the run queue, and the bus and the cron run. Input

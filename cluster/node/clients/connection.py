@@ -27,9 +27,12 @@ class Client(Session):
 
     __slots__ = (
         "closed",
+        "counted_bytes",
+        "counted_states",
         "encryption",
         "fd",
         "held_bytes",
+        "is_counted",
         "is_polling_paused",
         "is_proxied",
         "is_unix",
@@ -43,6 +46,7 @@ class Client(Session):
         "soft_limit_since_ms",
         "unsent",
         "unsent_bytes",
+        "usage_bytes",
         "wants_write",
         "write_scheduled",
     )
@@ -78,6 +82,12 @@ class Client(Session):
         self.closed = False
         self.soft_limit_since_ms: int | None = None
         """The time since which the output exceeds the soft limit of client-output-buffer-limit; None if it does not."""
+        self.is_counted = False
+        """True while ``counted_bytes`` and ``counted_states``, its share of the totals (totals.py), are up to date."""
+        self.counted_bytes = 0
+        self.counted_states = 0
+        self.usage_bytes = 0
+        """The memory that counts towards maxmemory-clients."""
 
     def is_local(self) -> bool:
         if self.is_proxied:
@@ -89,4 +99,7 @@ class Client(Session):
 
     def output_bytes(self) -> int:
         """Return the number of bytes that wait to be sent."""
-        return self.unsent_bytes + self.held_bytes + sum(map(len, self.out))
+        size = self.unsent_bytes + self.held_bytes
+        for reply in self.out:
+            size += len(reply)
+        return size

@@ -19,6 +19,7 @@ from cluster.machine import MACHINE
 from cluster.node.clients.connection import Client
 from cluster.node.clients.poller import READ, WRITE
 from cluster.node.clients.run_queue import DEFERRED
+from cluster.node.clients.totals import ClientTotals
 
 if TYPE_CHECKING:
     from cluster.node.clients.reactor import Reactor
@@ -37,6 +38,7 @@ class Output:
     def __init__(self, server: Server, reactor: Reactor) -> None:
         self._server = server
         self._reactor = reactor
+        self._totals: ClientTotals = server.sessions.totals
         self._send_reply: Callable[[int, list[bytes]], int] = MACHINE.network.send_reply
         self._send: Callable[[int, bytes], int] = MACHINE.network.send
         self.scheduled: list[Client] = []
@@ -45,6 +47,8 @@ class Output:
 
     def schedule_write(self, client: Client) -> None:
         """Schedule the client's output to be sent before the loop sleeps."""
+        if client.is_counted:
+            self._totals.mark(client)
         if client.write_scheduled or client.closed:
             return
         client.write_scheduled = True
@@ -167,10 +171,12 @@ class Output:
             client.out.clear()
             client.unsent.clear()
             client.unsent_bytes = 0
+            self._totals.mark(client)
 
     def _keep_unsent(self, client: Client, data: bytes, sent: int) -> None:
         client.unsent.append(memoryview(data)[sent:])
         client.unsent_bytes = len(data) - sent
+        self._totals.mark(client)
         client.wants_write = True
         self._update_events(client)
         self._check_output_limit(client)
@@ -188,6 +194,7 @@ class Output:
                 self._encrypt_output(client, size)
                 return
         client.unsent_bytes += size
+        self._totals.mark(client)
         if has_big_value:
             client.must_queue_output = client.uses_tls
             client.unsent.extend(out)
@@ -254,6 +261,7 @@ class Output:
         sent_bytes = SEND_BYTES_MAX - allowed
         self._count_sent(client, sent_bytes)
         client.unsent_bytes -= sent_bytes
+        self._totals.mark(client)
         if sent_bytes and client.replica is None:  # A replica shows that it is alive only by what it sends.
             client.last_active_ms = self._server.event_loop.now_ms  # A client that reads a long reply is not idle.
         if bool(unsent) != client.wants_write:

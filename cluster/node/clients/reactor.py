@@ -7,8 +7,7 @@ trio tasks (bus, replication link, cron) run. Commands never await, so execution
 A trio task for each client would serve about half as many requests per second as one task that waits for one epoll set.
 
 After an iteration, the reactor "lingers": it polls directly for up to LINGER_S, because waiting through trio takes
-about as long as serving a request. It does not linger while another task has work to do, nor with maxmemory-clients,
-for which it must know when nothing was ready.
+about as long as serving a request. It does not linger while another task has work to do.
 
 A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without that, it would
 wake up for every few commands, and need more time for that than to run them. It never delays a read while the socket
@@ -41,6 +40,7 @@ from cluster.node.clients.output import Output
 from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
 from cluster.node.clients.run_queue import DEFERRED
 from cluster.node.clients.time_slices import NEVER_NS
+from cluster.node.monitoring.stalls import REACTOR_TASK
 from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:
@@ -66,6 +66,8 @@ Each yield costs as much as several requests.
 """
 SHORT_TIME_SLICE_NS: Final = 2_000_000
 """The time slice while another trio task is known to have work."""
+_LATENCY_NS_MIN: Final = 1_000_000
+"""The lowest latency-monitor-threshold."""
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 
@@ -169,6 +171,7 @@ class Reactor:
     async def run(self) -> None:
         """Serve until cancelled."""
         self._token = trio.lowlevel.current_trio_token()
+        trio.lowlevel.current_task().name = REACTOR_TASK
         while True:
             self._serving = trio.CancelScope()
             with self._serving:
@@ -193,9 +196,13 @@ class Reactor:
         while True:
             if not events and not is_run_queue_next:
                 is_run_queue_next = run_queue.has_clients
-                lingers = self._may_linger and not (self.busy_tasks or client_limit.limit_bytes or is_run_queue_next)
+                lingers = self._may_linger and not (self.busy_tasks or is_run_queue_next)
+                if lingers and client_limit.limit_bytes:  # _run_iteration must know whether the ready list was empty.
+                    events = poll(0, EVENTS_MAX)
+                    self._served_fd = self._served_fd if events else -1
                 # The clients in the run queue may be ready too, and must not hide the others.
-                events = poll(LINGER_S if lingers else 0, EVENTS_MAX + len(self) if is_run_queue_next else EVENTS_MAX)
+                events_max = EVENTS_MAX + len(self) if is_run_queue_next else EVENTS_MAX
+                events = events or poll(LINGER_S if lingers else 0, events_max)
                 self._may_linger = False
                 if self._delayed_fd >= 0:
                     events = self._end_read_delay(events, lingered=lingers)
@@ -223,6 +230,8 @@ class Reactor:
                     is_run_queue_next = self._serve_run_queue() and run_queue.has_clients
                 ended_ns = clock_ns()
                 statistics.time_iteration(ended_ns - began_ns, statistics.commands - commands)
+                if ended_ns - began_ns >= _LATENCY_NS_MIN:
+                    self._server.latency.note_remainder(b"event-loop", (ended_ns - began_ns) // 1000)
             if ended_ns - slice_began_ns > self._slice_ns:
                 time_slices.end(ended_ns)
                 await trio.lowlevel.checkpoint()

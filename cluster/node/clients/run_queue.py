@@ -57,6 +57,7 @@ class RunQueue:
     def add(self, client: Client) -> None:
         """Defer the requests in a client's ``queued``."""
         client.blocked = DEFERRED
+        self._server.sessions.totals.mark(client)
         (self._urgent if _is_urgent(client) else self._others).append(client)
         self.has_clients = True
         self._server.reactor.wake()
@@ -77,6 +78,7 @@ class RunQueue:
             client = clients.popleft()
             if client.blocked is DEFERRED and not client.closed:
                 client.blocked = None
+                server.sessions.totals.mark(client)
                 server.dispatcher.resume(client, together=True)
         self.has_clients = bool(self._urgent or self._others)
         return are_urgent

@@ -9,10 +9,12 @@ import socket
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
+from cluster.housekeeping import attempt
 from cluster.node.clients.accepting import address_of
 from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
 from cluster.node.clients.run_queue import DEFERRED
+from cluster.node.clients.totals import ClientTotals
 from cluster.resp.encode import error
 from cluster.resp.parser import ParserLimits
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session
@@ -40,6 +42,7 @@ class Sessions:
     def __init__(self, server: Server) -> None:
         self._server = server
         self.by_id: dict[int, Client] = {}
+        self.totals: ClientTotals = ClientTotals()
         self.parser_limits: ParserLimits = ParserLimits(max_bulk_bytes=server.settings.proto_max_bulk_len)
         self._last_id = 0
         self._resuming: list[Session] = []
@@ -56,6 +59,7 @@ class Sessions:
         client.created_ms = client.last_active_ms = clock.monotonic_ms()
         self.set_authenticated(client, authenticated=server.acl.default.needs_no_password)
         self.by_id[client.id] = client
+        self.totals.add(client)
         server.statistics.connections_received += 1
         return client
 
@@ -63,6 +67,7 @@ class Sessions:
         """Remove the session from every table, after the reactor closed its connection."""
         server = self._server
         self.by_id.pop(client.id, None)
+        self.totals.remove(client)
         if server.client_limit.limit_bytes:
             server.client_limit.forget(client)
         self.cancel_wait(client)
@@ -88,6 +93,24 @@ class Sessions:
             self._server.reactor.output.end_after_output(session)  # type: ignore[arg-type]
         else:
             self._server.reactor.disconnect(session)  # type: ignore[arg-type]
+
+    def tick(self) -> None:
+        """Disconnect the clients that are idle for too long or do not read their replies. Called once a second."""
+        now_ms, timeout_ms = clock.monotonic_ms(), self._server.settings.timeout * 1000
+        self.totals.input_peak.begin_period()
+        self.totals.output_peak.begin_period()
+        for client in list(self.by_id.values()):
+            if client.replica is not None or client.is_master_link:
+                continue
+            client.large_value_bytes //= 2
+            if client.unsent_bytes or client.held_bytes or client.parser.pending:
+                self.totals.mark(client)  # Its buffers count for the new period's peaks.
+            waits = client.blocked is not None or client.subscriptions is not None or client.is_monitor
+            if timeout_ms and not waits and now_ms - client.last_active_ms > timeout_ms:
+                self._server.log.verbose("Closing idle client")
+                attempt(self._server.report_exception, self._server.reactor.disconnect, client)
+            elif client.unsent_bytes and self.exceeds_output_limit(client, now_ms):
+                attempt(self._server.report_exception, self._server.reactor.output.drop_for_its_output, client)
 
     def set_authenticated(self, session: Session, *, authenticated: bool) -> None:
         """Log a client in or out as ``session.user``, which must be set before. This also sets the parser's limits."""
@@ -117,14 +140,20 @@ class Sessions:
     def block(self, session: Session, blocked: BlockedState) -> None:
         """Block a client: its further requests are queued until :meth:`unblock`."""
         session.blocked = blocked
+        self._mark(session)
         if blocked.deadline_ms is not None:
             blocked.timer = self._server.timers.call_at(blocked.deadline_ms, lambda: self._time_out(session, blocked))
+
+    def _mark(self, session: Session) -> None:
+        if isinstance(session, Client):
+            self.totals.mark(session)
 
     def cancel_wait(self, session: Session) -> None:
         """End the wait of a client that leaves, without a reply. A client in the run queue keeps its place."""
         if session.blocked is DEFERRED:
             return
         blocked, session.blocked = session.blocked, None
+        self._mark(session)
         if blocked is not None:
             blocked.cancel()
 
@@ -162,6 +191,7 @@ class Sessions:
             if server.settings.slowlog_log_slower_than == 0:  # The duration excludes the wait.
                 server.slow_log.add(session, session.request, 0)
         session.blocked = _RESUMING
+        self._mark(session)
         session.request = None
         self._resuming.append(session)
         if reply is not None:
@@ -177,6 +207,7 @@ class Sessions:
             for session in resuming:
                 if session.blocked is _RESUMING:
                     session.blocked = None
+                    self._mark(session)
                     self._server.dispatcher.resume(session)  # type: ignore[arg-type]
 
     def unblock_all(self) -> None:

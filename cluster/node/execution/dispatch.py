@@ -82,6 +82,8 @@ class Dispatcher:
         server = self._server
         client.last_active_ms = server.event_loop.now_ms
         client.received_bytes += len(data)
+        if client.is_counted:
+            server.sessions.totals.mark(client)
         parser = client.parser
         if self._conditions.limits_memory:
             earlier_bytes = parser.buffered_bytes + parser.argument_bytes if parser.pending else 0

@@ -4,8 +4,9 @@
 the client's usage before each request. It is also updated when input stays unfinished or output unsent, and once a
 second. Clients are evicted before keys.
 
-``_total`` is the sum of ``_noted``, which has all normal and Pub/Sub clients. Clients with CLIENT NO-EVICT count, but
-are not evicted. The connections to the master and to replicas neither count nor are evicted.
+``_total`` is the sum of ``usage_bytes`` over all normal and Pub/Sub clients. Clients with CLIENT NO-EVICT count, but
+are not evicted. The connections to the master and to replicas neither count nor are evicted. As in Redis, clients are
+kept in buckets by the power of two of their size, so that an eviction does not have to compare them all.
 
 Without a limit, there is no overhead. With a limit, the usage of one client is computed for each request.
 
@@ -17,7 +18,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
-from cluster.housekeeping import attempt
 from cluster.node.memory.meter import CLIENT_BYTES, names_bytes
 from cluster.resp.encode import framed_bytes, request_bytes
 
@@ -31,26 +31,32 @@ _SMALL_REQUEST_BYTES: Final = 512
 """The room for a request and its reply that always counts. So a small request does not change the sum."""
 _BIG_ARGUMENT_BYTES: Final = 32 * 1024
 """From this size on, Redis turns the query buffer itself into the argument. It is empty then (PROTO_MBULK_BIG_ARG)."""
+_FRAMING_BYTES_MAX: Final = 8
+"""The most that RESP adds to the header or to one argument of a small request."""
+_CANDIDATES: Final = 64
+"""The number of clients in the highest bucket of which the largest is evicted."""
 
 
 class ClientUsage:
     """The memory of one client by purpose."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, ready_bytes: int = -1) -> None:
+        """``ready_bytes`` is the size of ``client.out``, if the caller knows it."""
         parser, request, blocked = client.parser, client.request, client.blocked
         self.input: int = parser.buffered_bytes
         self.arguments: int = parser.argument_bytes
         # Redis's query buffer has the running request. It does not have a blocked one, but the requests behind that.
         if blocked is not None:
             first = 1 if blocked.kind == "postponed" else 0
-            self.input += sum(map(_buffered_bytes, list(client.queued)[first:]))
+            if client.queued:
+                self.input += sum(map(_buffered_bytes, list(client.queued)[first:]))
         elif request is not None:
             self.input += _buffered_bytes(request)
         if request is not None:
             self.arguments += _total_length(request)
         transaction = client.transaction or client.executing
         self.transaction: int = 0 if transaction is None else transaction.queued_bytes()
-        self.ready: int = _total_length(client.out)
+        self.ready: int = ready_bytes if ready_bytes >= 0 else _total_length(client.out)
         """Replies of the current event-loop iteration."""
         self.unsent: int = client.unsent_bytes
         self.stream = 0 if client.replica is None else client.server.replication.feed.stream_bytes_for(client.replica)
@@ -63,6 +69,21 @@ class ClientUsage:
         """The sum, ``tot-mem`` in CLIENT LIST."""
         small = max(self.input + self.arguments + self.ready, _SMALL_REQUEST_BYTES)
         return CLIENT_BYTES + small + self.transaction + self.unsent + self.stream + self.other
+
+
+def usage_bytes(client: Client, ready_bytes: int) -> int:
+    """Return ``ClientUsage.total`` of a client that is not a replica, with a fast path for ordinary requests."""
+    in_transaction = client.transaction is not None or client.executing is not None
+    if in_transaction or client.blocked is not None or client.parser.pending:
+        return ClientUsage(client, ready_bytes).total
+    size, request = ready_bytes, client.request
+    if request is not None:
+        arguments = _total_length(request)
+        if size + 2 * arguments + _FRAMING_BYTES_MAX * (len(request) + 1) > _SMALL_REQUEST_BYTES:
+            size += arguments + (
+                request_bytes(request) if arguments < _BIG_ARGUMENT_BYTES else _buffered_bytes(request)
+            )
+    return CLIENT_BYTES + max(size, _SMALL_REQUEST_BYTES) + client.unsent_bytes + names_bytes(client)
 
 
 def _total_length(chunks: list[bytes]) -> int:
@@ -86,9 +107,13 @@ class ClientLimit:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._noted: dict[Client, int] = {}
+        self._buckets: list[dict[Client, None]] = [{} for _ in range(65)]
+        """The counted clients, by the bit length of their usage."""
         self._total = 0
         self._served_last: Client | None = None
+        self._summed_replies = 0
+        self._summed_bytes = 0
+        """The size of that client's first ``_summed_replies`` replies, so that a pipeline adds up each only once."""
         self._was_over = False
         """The limit was exceeded at the last check with no client left to evict. This is logged once."""
         self.limit_bytes = 0
@@ -102,32 +127,44 @@ class ClientLimit:
         self.limit_bytes = wanted if wanted >= 0 else settings.maxmemory * -wanted // 100
         if self.limit_bytes:
             self.limit_bytes = max(self.limit_bytes, _LIMIT_MIN_BYTES)
-        self._noted.clear()
-        self._served_last = None
-        self._total = 0
-        if self.limit_bytes:
-            self.note_all()
+        for bucket in self._buckets:
+            for client in list(bucket):
+                self.forget(client)
+        self.note_all()
 
     def note(self, client: Client) -> None:
         """Update a client's usage. If the sum exceeds the limit, have clients evicted before the loop sleeps."""
-        if self.limit_bytes and client.replica is None and not client.is_master_link and not client.closed:
-            size = ClientUsage(client).total
-            growth = size - self._noted.get(client, 0)
-            if growth:
-                self._total += growth
-                self._noted[client] = size
+        if self.limit_bytes:
+            self._note(client, _total_length(client.out))
+
+    def _note(self, client: Client, ready_bytes: int) -> None:
+        if client.replica is None and not client.is_master_link and not client.closed:
+            size = usage_bytes(client, ready_bytes)
+            if size != client.usage_bytes:
+                self._resize(client, size)
             if self._total > self.limit_bytes:
                 self._server.reactor.request_flush()
+
+    def _resize(self, client: Client, size: int) -> None:
+        before, client.usage_bytes = client.usage_bytes, size
+        self._total += size - before
+        if size ^ before > size & before:  # Their highest bits differ.
+            self._buckets[before.bit_length()].pop(client, None)
+            if size:
+                self._buckets[size.bit_length()][client] = None
 
     def note_all(self) -> None:
         """Update the usage of all clients. Called once a second, and when a limit is set."""
         if self.limit_bytes:
             for client in list(self._server.sessions.by_id.values()):
-                attempt(self._server.report_exception, self.note, client)
+                try:
+                    self.note(client)
+                except Exception:
+                    self._server.report_exception()
 
     def forget(self, client: Client) -> None:
         """Stop counting a client, because it has disconnected or become a replica."""
-        self._total -= self._noted.pop(client, 0)
+        self._resize(client, 0)
         if self._served_last is client:
             self._served_last = None
 
@@ -140,24 +177,42 @@ class ClientLimit:
         """
         last = self._served_last
         if last is not None and last is not client:
-            if self._server.sessions.exceeds_hard_limit(last, last.output_bytes()):
-                self._server.reactor.output.drop_for_its_output(last)
+            size, server = last.output_bytes(), self._server
+            if size >= server.conditions.unlimited_output_bytes and server.sessions.exceeds_hard_limit(last, size):
+                server.reactor.output.drop_for_its_output(last)
             else:
                 self.note(last)
-        self._served_last = client
-        self.note(client)
-        self.enforce()
+        if last is not client or len(client.out) < self._summed_replies:
+            self._served_last = client
+            self._summed_replies = self._summed_bytes = 0
+        while self._summed_replies < len(client.out):
+            self._summed_bytes += len(client.out[self._summed_replies])
+            self._summed_replies += 1
+        self._note(client, self._summed_bytes)
+        if self._total > self.limit_bytes:
+            self.enforce()
         if client.closed:
             raise CommandError(b"ERR client evicted")
 
+    def _victim(self) -> Client | None:
+        for bucket in reversed(self._buckets):
+            candidates: list[Client] = []
+            for client in reversed(bucket):
+                if not client.no_evict:
+                    candidates.append(client)
+                    if len(candidates) == _CANDIDATES:
+                        break
+            if candidates:
+                return max(candidates, key=lambda candidate: candidate.usage_bytes)
+        return None
+
     def enforce(self) -> None:
-        """Disconnect clients, the largest first, until the rest are within the limit."""
+        """Disconnect clients, the largest first, until the rest are within the limit. Runs before replies are sent."""
+        self._summed_replies = self._summed_bytes = 0
         if not self.limit_bytes or self._total <= self.limit_bytes:
             return
         server = self._server
-        candidates = sorted([client for client in self._noted if not client.no_evict], key=self._noted.__getitem__)
-        while self._total > self.limit_bytes and candidates:
-            client = candidates.pop()
+        while self._total > self.limit_bytes and (client := self._victim()) is not None:
             server.log.notice(f"Evicting client: {server.sessions.describe(client)}")
             server.statistics.evicted_clients += 1
             self.forget(client)

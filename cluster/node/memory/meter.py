@@ -49,7 +49,7 @@ class MemoryMeter:
         self.program_bytes = max(MACHINE.process.resident_bytes()[1] - self.startup_bytes, 0)
 
     def used_bytes(self) -> int:
-        """Return the used memory, and update the peak. The time for this grows with the number of connections."""
+        """Return the used memory, and update the peak."""
         server = self._server
         used = SERVER_BYTES + server.keyspace.table_bytes() + self.clients_bytes() + self.links_bytes()
         used += server.replication.feed.buffer_bytes + server.aof.buffer_bytes + server.tracking.memory_bytes
@@ -75,21 +75,9 @@ class MemoryMeter:
 
     def clients_bytes(self) -> int:
         """Return the memory that clients other than replicas keep from one event-loop iteration to the next."""
-        size = 0
-        for client in self._server.sessions.by_id.values():
-            if client.replica is not None:
-                continue
-            size += CLIENT_BYTES + client.unsent_bytes + names_bytes(client)
-            if client.parser.pending:
-                size += client.parser.buffered_bytes + client.parser.argument_bytes
-            if client.transaction is not None:
-                size += client.transaction.queued_bytes() + _QUEUED_BYTES * len(client.transaction.queue)
-            if client.partial_value is not None:
-                size += client.partial_value.memory_bytes()
-            if client.blocked is not None:
-                for request in [client.request or [], *client.queued]:
-                    size += sum(map(len, request))
-        return size
+        totals = self._server.sessions.totals
+        totals.update()
+        return totals.memory_bytes
 
     def links_bytes(self) -> int:
         """Return the memory of the buffers of the cluster bus."""
@@ -106,12 +94,30 @@ class MemoryMeter:
         system.release_free_memory()
 
 
+def retained_bytes(client: Client) -> int:
+    """Return the memory that a client keeps from one event-loop iteration to the next."""
+    size = CLIENT_BYTES + client.unsent_bytes + names_bytes(client)
+    if client.parser.pending:
+        size += client.parser.buffered_bytes + client.parser.argument_bytes
+    if client.transaction is not None:
+        size += client.transaction.queued_bytes() + _QUEUED_BYTES * len(client.transaction.queue)
+    if client.partial_value is not None:
+        size += client.partial_value.memory_bytes()
+    if client.blocked is not None:
+        for request in [client.request or [], *client.queued]:
+            for word in request:
+                size += len(word)
+    return size
+
+
 def names_bytes(client: Client) -> int:
     """Return the memory of a client's own names, watched keys, subscriptions, tracked prefixes and awaited keys."""
     size = len(client.name) + len(client.lib_name) + len(client.lib_version)
     size += _NAME_BYTES * len(client.watching) + client.watched_bytes
     if client.subscriptions is not None:
-        size += _NAME_BYTES * sum(map(len, client.subscriptions.names.values())) + client.subscriptions.text_bytes
+        size += client.subscriptions.text_bytes
+        for names in client.subscriptions.names.values():
+            size += _NAME_BYTES * len(names)
     if client.tracking is not None:
         size += _NAME_BYTES * len(client.tracking.prefixes) + client.tracking.prefix_bytes
     if client.blocked is not None:

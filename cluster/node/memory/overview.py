@@ -72,13 +72,13 @@ class MemoryOverview:
         process, anonymous = MACHINE.process.resident_bytes()
         self.allocator = AllocatorView(used + meter.program_bytes, anonymous or used, process or used)
         self.startup = min(meter.startup_bytes, used)
-        self.replica_count = len([client for client in sessions.values() if client.replica is not None])
+        self.clients = meter.clients_bytes()
+        self.replica_count = server.sessions.totals.replicas
         self.client_count = len(sessions) - self.replica_count
         shared = server.replication.feed.buffer_bytes
         # The backlog and all replicas share one buffer. The part beyond the backlog's size is kept for slow replicas.
         self.replicas = max(shared - server.settings.repl_backlog_size, 0) if self.replica_count else 0
         self.backlog = shared - self.replicas
-        self.clients = meter.clients_bytes()
         self.cluster_links = meter.links_bytes()
         self.indexes = meter.indexes_bytes()
         shows_all = server.settings.compat_mode.shows_emptied_databases

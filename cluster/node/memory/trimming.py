@@ -3,7 +3,7 @@
 Python returns the memory of small objects by itself. C's allocator keeps that of larger ones until it is asked.
 :class:`Trimmer` asks when the resident memory that holds no data has grown by much.
 
-Trimming blocks the server for longer the more free blocks there are. It takes at most a fiftieth of the time.
+Trimming runs in slices of a millisecond, and takes at most a twentieth of the time overall.
 
 Only whole pages return, and nothing is moved: a page stays while one key is on it.
 
@@ -13,6 +13,7 @@ Units: bytes; monotonic µs.
 from __future__ import annotations
 
 import gc
+from collections.abc import Iterator
 from typing import Final
 
 from cluster import clock, system
@@ -21,7 +22,8 @@ from cluster.machine import MACHINE
 _WORTH_BYTES: Final = 4 << 20
 _WORTH_SHARE: Final = 16
 """Trimming begins when the spare memory has grown by 4 MB, and by a sixteenth of the data."""
-_TIME_SHARE: Final = 50
+_TIME_SHARE: Final = 20
+_SLICE_US: Final = 1000
 
 
 class Trimmer:
@@ -35,17 +37,39 @@ class Trimmer:
         self._needs_final_trim = False
         """True until one more trim after the data has stopped shrinking. The last deleted keys can free most pages."""
         self._earliest_us = 0
+        self._steps: Iterator[None] | None = None
+        """The rest of the running trim."""
 
-    def tick(self, data_bytes: int) -> None:
-        """Trim if that is worth it. Called once a second, with the memory of keys and values, deleted ones included."""
+    def tick(self, data_bytes: int) -> bool:
+        """Begin a trim if that is worth it, and return whether one has begun.
+
+        Called once a second, with the memory of keys and values, deleted ones included.
+        """
+        if self._steps is not None:
+            return False
         is_shrinking, self._data_bytes = data_bytes < self._data_bytes, data_bytes
         spare_bytes = MACHINE.process.resident_bytes()[1] - data_bytes
         self._spare_bytes = min(self._spare_bytes, spare_bytes)
         has_grown = spare_bytes - self._spare_bytes > max(_WORTH_BYTES, data_bytes // _WORTH_SHARE)
+        now_us = clock.monotonic_us()
+        if not (has_grown or (self._needs_final_trim and not is_shrinking)) or now_us < self._earliest_us:
+            return False
+        gc.collect()  # Empties Python's free lists, which hold on to pages. Nearly all objects are frozen.
+        self._steps = system.release_free_memory_in_steps()
+        self._earliest_us = now_us
+        self._needs_final_trim = has_grown
+        return True
+
+    def run_slice(self) -> bool:
+        """Continue the running trim, and return whether it needs another slice."""
+        steps, self._steps = self._steps, None  # An exception ends the trim.
+        assert steps is not None
         began_us = clock.monotonic_us()
-        if (has_grown or (self._needs_final_trim and not is_shrinking)) and began_us >= self._earliest_us:
-            gc.collect()  # Empties Python's free lists, which hold on to pages. Nearly all objects are frozen.
-            system.release_free_memory()
-            self._earliest_us = began_us + (clock.monotonic_us() - began_us) * _TIME_SHARE
-            self._spare_bytes = MACHINE.process.resident_bytes()[1] - data_bytes
-            self._needs_final_trim = has_grown
+        for _ in steps:
+            if clock.monotonic_us() - began_us >= _SLICE_US:
+                self._steps = steps
+                self._earliest_us += _SLICE_US * _TIME_SHARE
+                return True
+        # This uses the data size from before the trim, so keys that were deleted meanwhile can cause another one.
+        self._spare_bytes = MACHINE.process.resident_bytes()[1] - self._data_bytes
+        return False

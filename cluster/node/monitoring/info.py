@@ -152,38 +152,25 @@ def _server(server: Server, text: list[str]) -> None:
 
 def _clients(server: Server, text: list[str]) -> None:
     compat_mode = server.settings.compatible_with
-    connected = blocked = timed = subscribed = watching = input_bytes = output_bytes = 0
-    for client in server.sessions.by_id.values():
-        if client.replica is not None:
-            continue
-        connected += 1
-        input_bytes = max(input_bytes, client.parser.buffered_bytes)
-        output_bytes = max(output_bytes, client.output_bytes())
-        if client.blocked is not None:
-            blocked += int(client.is_blocked())
-            timed += int(client.blocked.deadline_ms is not None)
-        if client.subscriptions is not None:
-            subscribed += 1
-        if client.watching:
-            watching += 1
+    totals = server.sessions.totals
+    totals.update()
     text.append(
-        f"connected_clients:{connected}\r\n"
+        f"connected_clients:{len(server.sessions.by_id) - totals.replicas}\r\n"
         f"cluster_connections:{server.bus.connection_count() if server.bus is not None else 0}\r\n"
         f"maxclients:{server.settings.maxclients}\r\n"
-        f"client_recent_max_input_buffer:{input_bytes}\r\n"
-        f"client_recent_max_output_buffer:{output_bytes}\r\n"
-        f"blocked_clients:{blocked}\r\n"
+        f"client_recent_max_input_buffer:{totals.input_peak.size_bytes}\r\n"
+        f"client_recent_max_output_buffer:{totals.output_peak.size_bytes}\r\n"
+        f"blocked_clients:{totals.blocked}\r\n"
         f"tracking_clients:{len(server.tracking.clients)}\r\n"
     )
     if compat_mode in IN_NEWER:
-        text.append(f"pubsub_clients:{subscribed}\r\nwatching_clients:{watching}\r\n")
-    text.append(f"clients_in_timeout_table:{timed}\r\n")
+        text.append(f"pubsub_clients:{totals.subscribed}\r\nwatching_clients:{totals.watching}\r\n")
+    text.append(f"clients_in_timeout_table:{totals.with_timeout}\r\n")
     if compat_mode in IN_NEWER:
-        on_nokey = sum(any(each.if_gone for each in of_key) for of_key in server.blocking.waiters.values())
         text.append(
             f"total_watched_keys:{server.watches.key_count}\r\n"
             f"total_blocking_keys:{len(server.blocking.waiters)}\r\n"
-            f"total_blocking_keys_on_nokey:{on_nokey}\r\n"
+            f"total_blocking_keys_on_nokey:{server.blocking.attached_key_count}\r\n"
         )
     if server.plain is not None:
         text.append(_lines(server.plain.admission.info()))

@@ -1,7 +1,7 @@
 """The latency monitor: the slow events that LATENCY reports (latency.c).
 
-The events ``command``, ``fast-command``, ``fork`` and ``expire-cycle`` are recorded if they took at least
-latency-monitor-threshold. Only the worst sample of a second is kept, and the last 160 samples of an event.
+An event is recorded if it took at least latency-monitor-threshold. Only the worst sample of a second is kept, and the
+last 160 samples of an event.
 
 Units: Unix seconds and milliseconds.
 """
@@ -38,6 +38,7 @@ class LatencyMonitor:
         self._settings = settings
         self._statistics = statistics
         self.events: dict[bytes, Spikes] = {}
+        self._recorded_us = 0
 
     def note(self, event: bytes, duration_us: int) -> None:
         """Record an event's duration if it reaches the threshold. Events of the AOF also count for INFO debug."""
@@ -47,6 +48,7 @@ class LatencyMonitor:
         duration_ms = duration_us // 1000
         if not threshold_ms or duration_ms < threshold_ms:
             return
+        self._recorded_us += duration_us
         spikes = self.events.setdefault(event, Spikes())
         spikes.worst_ms = max(spikes.worst_ms, duration_ms)
         spikes.total_ms += duration_ms
@@ -56,6 +58,14 @@ class LatencyMonitor:
             spikes.samples[-1][1] = max(spikes.samples[-1][1], duration_ms)
         else:
             spikes.samples.append([second, duration_ms])
+
+    def note_remainder(self, event: bytes, duration_us: int) -> None:
+        """Record the part of a stall that the events since the last call do not explain.
+
+        For example, an event-loop iteration of 130 ms with a recorded command of 100 ms counts as 30 ms.
+        """
+        self.note(event, duration_us - self._recorded_us)
+        self._recorded_us = 0
 
     def reset(self, event: bytes | None = None) -> int:
         """Remove one event, in upper or lower case, or all events; return how many were removed."""

@@ -100,11 +100,12 @@ class Admission:
 
     def info(self) -> list[tuple[str, int]]:
         """Return the fields for INFO clients."""
-        proxied = sum(client.is_proxied for client in self._server.sessions.by_id.values())
+        totals = self._server.sessions.totals
+        totals.update()
         return [
             ("plain_waiting_clients", len(self._queue) + len(self._openings)),
             ("plain_relayed_clients", len(self._port.closing.relays)),
-            ("plain_clients_from_relays", proxied),
+            ("plain_clients_from_relays", totals.proxied),
         ]
 
     def has_room(self, others: int) -> bool:

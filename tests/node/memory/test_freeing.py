@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -91,12 +93,43 @@ def test_the_allocator_is_trimmed_after_a_large_fall_and_at_its_end(
     resident = 30
     trims: list[int] = []
     monkeypatch.setattr(system, "resident_bytes", lambda: (0, resident * MEGABYTE))
-    monkeypatch.setattr(system, "release_free_memory", lambda: trims.append(second))
+    monkeypatch.setattr(system, "release_free_memory_in_steps", lambda: iter(()))
     trimmer = Trimmer()
     resident = 130
-    for second, data in enumerate([100, 99, 100, 50, 2, 1, 0, 0, 0, 0]):  # noqa: B007 - The lambda reads it.
-        trimmer.tick(data * MEGABYTE)
+    for second, data in enumerate([100, 99, 100, 50, 2, 1, 0, 0, 0, 0]):
+        if trimmer.tick(data * MEGABYTE):
+            trims.append(second)
+            assert not trimmer.run_slice()
     assert trims == [3, 4, 7]
+
+
+def test_a_trim_runs_in_slices(monkeypatch: pytest.MonkeyPatch, still_time: FakeClock) -> None:
+    monkeypatch.setattr(system, "release_free_memory_in_steps", lambda: map(still_time.pass_ms, [1] * 3))
+    trimmer = Trimmer()
+    monkeypatch.setattr(system, "resident_bytes", lambda: (0, 1 << 40))
+    assert trimmer.tick(0)
+    assert not trimmer.tick(0)
+    assert [trimmer.run_slice() for _ in range(4)] == [True, True, True, False]
+
+
+FRAGMENTED_HEAP = """
+from cluster import system
+values = [b"x" * (6000 + number % 7) for number in range(8000)]
+values = values[:4000:10] + values[-1:]
+sizes = [system.resident_bytes()[1]]
+for _ in system.release_free_memory_in_steps():
+    values.append(b"x" * (600 + len(sizes) % 7))
+    sizes.append(system.resident_bytes()[1])
+assert not any(value.strip(b"x") for value in values)
+print(sizes[0] - sizes[-1], max(before - after for before, after in zip(sizes, sizes[1:])))
+"""
+
+
+@pytest.mark.linux
+def test_free_memory_returns_in_small_steps_that_spare_live_values() -> None:
+    total, largest_step = map(int, subprocess.check_output([sys.executable, "-c", FRAGMENTED_HEAP]).split())
+    assert total > 32 * MEGABYTE
+    assert largest_step < total / 4
 
 
 @pytest.mark.linux
