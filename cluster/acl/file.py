@@ -36,7 +36,7 @@ def configuration_line(user: User) -> bytes:
     Redis writes ``~it's*`` without quotes and then refuses to start with that file.
     """
     words = user_line(user).split(b" ")
-    return b" ".join([quote(word) if b"'" in word or b'"' in word else word for word in words])
+    return b" ".join([quote(word) if not word or b"'" in word or b'"' in word else word for word in words])
 
 
 def parse_users(acl: AccessControl, text: bytes, path: bytes) -> list[User]:

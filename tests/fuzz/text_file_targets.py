@@ -83,7 +83,8 @@ class _Config(Config):
         self.module_settings.clear()
         self._user_lines = _USER_LINES
         _USER_LINES._settings = self.settings
-        _USER_LINES._names.clear()
+        _USER_LINES.in_main_file.clear()
+        _USER_LINES.external.clear()
         self._save_seen = self._in_file = False
         self._include_depth = self._includes = 0
 

@@ -80,7 +80,9 @@ def test_each_reads_what_the_other_has_saved(tmp_path: Path) -> None:
             source.call("ACL", "SETUSER", "alice", *rules)
             source.call("CONFIG", "REWRITE")
             conf = next(source.directory.glob("*.conf")).read_bytes()
-        assert [line for line in conf.splitlines(keepends=True) if line.startswith(b"user ")] == lists[writer, reader]
+        saved = [line for line in conf.splitlines(keepends=True) if line.startswith(b"user ")]
+        implied = [b"user default on nopass ~* &* +@all\n"] if writer is OurNode else []
+        assert saved + implied == lists[writer, reader]
         assert b"".join(lists[writer, reader]) == text
 
 

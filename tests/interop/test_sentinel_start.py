@@ -119,6 +119,7 @@ def test_the_file_is_rewritten_as_redis_does_it() -> None:
                 assert sentinel.call("SENTINEL", "FLUSHCONFIG") == b"OK"
             text = (sentinel.directory / "redis.conf").read_text()
             texts.append(sorted_tail(text.replace(str(sentinel.directory), "DIR").replace(str(sentinel.port), "PORT")))
+    texts[0].remove("user default on nopass ~* &* +@all")  # It would override a requirepass that is added later.
     assert texts[0] == texts[1]
 
 

@@ -92,14 +92,22 @@ class HarnessClient:
 class ServerHarness:
     """The server in the test's process. Keyword arguments are attributes of Settings."""
 
-    def __init__(self, **settings: Any) -> None:
+    def __init__(self, config_path: str | None = None, overrides: bytes = b"", **settings: Any) -> None:
+        """With ``config_path``, apply that file and the command line's ``overrides``, as a starting node does."""
         # The slow log counts as used memory, which tests compare exactly.
         values = Settings(logfile=os.devnull, set_proc_title=False, slowlog_log_slower_than=_AMPLE_S * 10**6)
         for name, value in settings.items():
             assert hasattr(values, name), name
             setattr(values, name, value)
+        config = Config(values, Log(values))
+        if config_path is not None:
+            config.read(config_path, overrides=overrides)
         directory = os.getcwd()
-        self.server = Server(Config(values, Log(values)), Log(values))
+        self.server = Server(config, Log(values))
+        if config_path is not None:
+            for old, new in values.rename_command:
+                self.server.commands.rename(old, new)
+            self.server.access.load_at_start()
         assert os.getcwd() == directory
         values.dir = settings.get("dir", directory)  # Config has set the working directory, which all tests share.
         self.server.time_slices.query_slice_ms = _AMPLE_S * 1000

@@ -19,7 +19,7 @@ from cluster.admin.connection import info_fields
 from cluster.admin.inspection import one_sided
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
 from cluster.admin.inspection.doctor_differences import differences
-from cluster.admin.inspection.doctor_notices import index_builds, lost_shards, unconfigured_users
+from cluster.admin.inspection.doctor_notices import ignored_passwords, index_builds, lost_shards, unconfigured_users
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting, redis_cli, shell_line
@@ -372,6 +372,7 @@ _EXAMINATIONS = (
     _unexamined,
     differences,
     unconfigured_users,
+    ignored_passwords,
     _bus,
     _resources,
 )

@@ -62,6 +62,7 @@ class Diagnostics:
     refusals: Mapping[str, str] = attrs.field(factory=dict)  # Such as "users" → the node's error.
     wanted_replicas: int = 0  # Its cluster-replicas, if it has cluster-members.
     certificate_left_s: int | None = None  # The time until its first certificate expires; None if it reports none.
+    shares_users: bool = False  # Only nodes with requirepass are asked.
 
     def text(self, field: str) -> str:
         """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
@@ -123,7 +124,13 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         refusals=refusals,
         wanted_replicas=_wanted_replicas(node.link),
         certificate_left_s=_certificate_left_s(node.link, info),
+        shares_users=bool(settings.get("requirepass")) and _shares_users(node.link),
     )
+
+
+def _shares_users(link: Link) -> bool:
+    choice = read_setting(link, "cluster-share-users")
+    return choice == "yes" or (choice == "auto" and bool(read_setting(link, "cluster-members")))
 
 
 def _wanted_replicas(link: Link) -> int:

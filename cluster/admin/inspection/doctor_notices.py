@@ -1,8 +1,9 @@
-"""The findings of ``doctor`` that nodes report themselves: lost shards, outdated ``user`` lines, and index builds."""
+"""The findings of ``doctor`` that nodes report themselves: lost shards, ignored credentials, and index builds."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from hashlib import sha256
 from typing import Final
 
 from cluster.admin.command_table import PROGRAM
@@ -46,3 +47,19 @@ def unconfigured_users(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             f"the shared user {name} is still in effect as it was configured, but no node has that line",
             "send one node ACL DELUSER to delete the user, or ACL SETUSER to change or keep it",
         )
+
+
+def ignored_passwords(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    """Find the nodes whose default user does not have the password of ``requirepass``."""
+    advice = "delete the line 'user default' in its configuration and restart it, or set the password in that line"
+    for report in reports:
+        password, rules = report.settings.get("requirepass"), (report.users or {}).get("default", "").split()
+        if not password or "on" not in rules:
+            continue
+        text = f"{report.node.address} ignores requirepass"
+        remedy = "set the default user's password in its aclfile" if report.settings.get("aclfile") else advice
+        hashed = sha256(password.encode("utf-8", "surrogateescape")).hexdigest()
+        if "nopass" in rules:
+            yield Finding(Severity.ERROR, f"{text}: clients need no password", remedy)
+        elif f"#{hashed}" not in rules and not report.shares_users:  # A shared password is changed on one node only.
+            yield Finding(Severity.WARNING, f"{text}: its default user has another password", remedy)

@@ -11,15 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.acl.checks import Reason
-from cluster.acl.errors import DefinitionError, RuleError
-from cluster.acl.file import configuration_line, parse_users, users_text
+from cluster.acl.errors import DefinitionError
+from cluster.acl.file import parse_users, users_text
 from cluster.acl.log import LogEntry
-from cluster.acl.selectors import c_string, has_blanks
-from cluster.acl.users import User, merge_selectors
+from cluster.acl.users import User
 from cluster.errors import CommandError, ConfigError
 from cluster.files.atomic_files import Replacement, Step
 from cluster.machine import MACHINE
-from cluster.node.config.hidden_passwords import shown_rule
+from cluster.node.config.saved_users import configured_user, ignored_password_warning, lines_to_save
 from cluster.resp.encode import OK
 from cluster.sessions.channels import Kind
 from cluster.settings import decode_text, encode_text
@@ -179,6 +178,8 @@ class UserChanges:
                 self._acl.replace_all(self._read_file())
             except DefinitionError as refusal:
                 raise ConfigError(f"Aborting Redis startup because of ACL errors: {_text(refusal.message)}") from None
+        if warning := ignored_password_warning(self._acl.default, settings):
+            log.warning(warning)
         self._saved = self._lines()
 
     def has_unsaved_changes(self) -> bool:
@@ -194,24 +195,11 @@ class UserChanges:
 
     def _load_configured(self, words: list[bytes]) -> None:
         """Create the user of one ``user`` line. Raises DefinitionError."""
-        name, *rest = words
-        if has_blanks(name):
-            raise DefinitionError(b"Spaces not allowed in ACL usernames")
-        user = self._acl.new_user(name)
-        if name == self._acl.default.name:
-            self._acl.apply(user, b"reset")
-        for rule in merge_selectors(rest):
-            try:
-                self._acl.apply(user, rule)
-            except RuleError as refusal:
-                raise DefinitionError(
-                    b"Error loading ACL rule '%b' for the user named '%b': %b"
-                    % (shown_rule(c_string(rule)), name, str(refusal).encode())
-                ) from None
+        user = configured_user(self._acl, words)
         if not user.enabled:
             self._server.log.notice(
-                f"The user '{_text(name)}' is disabled (there is no 'on' modifier in the user description). Make sure "
-                "this is not a configuration error."
+                f"The user '{_text(user.name)}' is disabled (there is no 'on' modifier in the user description). "
+                "Make sure this is not a configuration error."
             )
         self._acl.add(user)
 
@@ -261,9 +249,11 @@ class UserChanges:
             raise CommandError(_NO_FILE)
 
     def _rewrite(self, conf: ConfText) -> None:
-        """Write a ``user`` line for each user (CONFIG REWRITE), unless the users are in an ACL file."""
-        for user in [] if self._server.settings.aclfile else self._acl.users():
-            conf.put(b"user", configuration_line(user), force=True)
+        """Write the ``user`` lines (CONFIG REWRITE), unless the users are in an ACL file."""
+        conf.mark(b"user")
+        if not self._server.settings.aclfile:
+            for line in lines_to_save(self._acl, self._server.config):
+                conf.put(b"user", line, force=True)
 
 
 def _lost_channels(user: User, before: User) -> bool:

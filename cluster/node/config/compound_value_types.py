@@ -77,6 +77,10 @@ class SavePoints(Kind):
         # next start the server would refuse it.
         return [(b"%b %d %d" % (name, point.seconds, max(point.changes, 0)), True) for point in value]
 
+    def explicit_lines(self, name: bytes, value: list[SavePoint]) -> list[bytes]:
+        """Return a single line, because ``save`` lines after an ``include`` replace one another."""
+        return [name + b"".join(line.removeprefix(name) for line in super().explicit_lines(name, value))]
+
 
 class OutputBufferLimits(Kind):
     """``client-output-buffer-limit <class> <hard> <soft> <seconds> ...``; other classes keep their limits."""
@@ -176,7 +180,10 @@ class EventClasses(Kind):
         return (letters + ("m" if value & NOTIFY_KEY_MISS else "")).encode()
 
     def rewrite(self, name: bytes, value: int, default: int) -> list[RewriteLine]:
-        return [(b"%b %b" % (name, quote(self.show(value))), value != default)]
+        letters = self.show(value)
+        if value & EVENT_CLASSES["n"] and b"n" not in letters:
+            letters += b"n"
+        return [(b"%b %b" % (name, quote(letters)), value != default)]
 
 
 class Addresses(Kind):
@@ -251,6 +258,9 @@ class Master(Kind):
 
     def rewrite(self, name: bytes, value: MasterAddress | None, default: MasterAddress | None) -> list[RewriteLine]:
         return [(b"%b %b %d" % (name, _word(value.host), value.port), True)] if value else []
+
+    def explicit_lines(self, name: bytes, value: MasterAddress | None) -> list[bytes]:
+        return super().explicit_lines(name, value) if value else [name + b" no one"]
 
 
 class Percentiles(Kind):

@@ -38,7 +38,7 @@ from cluster.node.config.directives import (
 from cluster.node.config.file import ConfigLine
 from cluster.node.config.hidden_passwords import is_secret
 from cluster.node.config.rewrite import ConfText, replace_file
-from cluster.node.config.user_lines import UserLines
+from cluster.node.config.user_lines import Source, UserLine, UserLines
 from cluster.node.config.value_types import RewriteLine, c_text
 from cluster.node.monitoring.log import Log
 from cluster.resp.parser import split_inline
@@ -81,6 +81,13 @@ class Config:
         """The directives of modules that have no effect, such as ``module.name`` and ``search-workers``."""
         self.after_rewrite: list[Callable[[], None]] = []
         """The functions that CONFIG REWRITE calls when the new file is on disk."""
+        self.external_users: dict[bytes, UserLine] = {}
+        """The users that included files and the command line define."""
+        self._included: dict[Directive, Any] = {}
+        """The values that included files have set at the start."""
+        self._passwords: set[str] = set()
+        """The values of all ``requirepass`` lines, while the configuration is read."""
+        self._source = Source.MAIN_FILE
         self._on_command_line: set[bytes] = set()
         self._at_next_start: dict[Directive, Any] = {}  # The former values of the directives that CONFIG SET has named.
         self.rewriters: list[Callable[[ConfText], None]] = []
@@ -128,13 +135,29 @@ class Config:
             self._read_text(self._file_text(self.path) if self.path else b"", from_stdin, overrides)
         except ConfigError as error:
             raise config_file.with_version(error, self.settings.compat_mode) from None
-        self._user_lines = None
+        self._finish_users()
         self._warn_of_dropped_members()
         self._on_command_line = {line.arguments[0] for line in config_file.directives(overrides)}
         for attribute, default in (VALKEY_DEFAULTS if self.settings.compat_mode.has_valkey_defaults else {}).items():
             setattr(self._defaults, attribute, default)
             if attribute not in self._configured:
                 setattr(self.settings, attribute, default)
+
+    def _finish_users(self) -> None:
+        """Choose the ``user`` lines that count, and warn of overridden users and passwords."""
+        if self._passwords - {"", self.settings.requirepass}:
+            self.log.warning("WARNING: requirepass is given with different values, and only the last one counts.")
+        self._passwords.clear()
+        users, self._user_lines = self._user_lines, None
+        if users is None:
+            return
+        self.settings.user += users.effective()
+        self.external_users = users.external
+        for name, line in users.external.items():
+            if name in users.in_main_file:
+                self.log.warning(
+                    f"WARNING: {self.path} overrides the user {decode_text(name)!r} of {line.source.value}."
+                )
 
     def _warn_of_dropped_members(self) -> None:
         """Name the entries that a later line has replaced. If lines added up, no line could shorten the list."""
@@ -146,6 +169,8 @@ class Config:
             )
 
     def _read_text(self, text: bytes, from_stdin: bool = False, overrides: bytes = b"") -> None:
+        source = Source.INCLUDE if self._include_depth else Source.MAIN_FILE
+        last_of_file = text.rstrip().count(b"\n") + 1 if text else 0
         if from_stdin:
             self.log.warning("Reading config from stdin")
             try:
@@ -162,6 +187,7 @@ class Config:
             if line.arguments[0] == b"include" and len(line.arguments) == 2:
                 self._include(line)
                 continue
+            self._source = source if line.number <= last_of_file else Source.COMMAND_LINE
             try:
                 self._apply(line)
             except ConfigError as refusal:
@@ -178,6 +204,8 @@ class Config:
         self._includes += 1
         if self._includes > INCLUDES_MAX:
             raise config_file.fatal(f"more than {INCLUDES_MAX} include lines", line)
+        if not os.path.isabs(line.arguments[1]):  # The next start must reach this line in the same directory.
+            self._included[BY_NAME[b"dir"]] = self.settings.dir
         self._include_depth += 1
         self._read_text(self._file_text(decode_text(c_text(line.arguments[1]))))
         self._include_depth -= 1
@@ -203,6 +231,10 @@ class Config:
                 arguments = split_inline(c_text(arguments[0])) or []
             self._assign(directive, arguments)
             self._configured.add(directive.attribute)
+            if self._source is Source.INCLUDE:
+                self._included[directive] = getattr(self.settings, directive.attribute)
+            if directive.name == "requirepass":
+                self._passwords.add(self.settings.requirepass)
             if directive.name == "cluster-members":
                 self._listed_members |= dict.fromkeys(self.settings.cluster_members)
         elif (name in RETIRED or name in OF_REDIS_8_8) and len(arguments) == 1:
@@ -235,8 +267,7 @@ class Config:
     def _add_user(self, arguments: list[bytes]) -> None:
         if self._user_lines is None:
             self._user_lines = UserLines(self.settings)
-        self._user_lines.check(arguments)
-        self.settings.user.append(arguments)
+        self._user_lines.add(arguments, self._source)
 
     def _queue_module(self, arguments: list[bytes]) -> None:
         self.settings.loadmodule.append(arguments)
@@ -390,6 +421,10 @@ class Config:
             if getattr(self.settings, directive.attribute) != value
         )
 
+    def is_reset_by_command_line(self, name: str) -> bool:
+        """Return whether the command line undoes a CONFIG SET at the next start, despite CONFIG REWRITE."""
+        return not self._on_command_line.isdisjoint((name.encode(), b"include")) and name in self.unsaved()
+
     def _appendonly_in_file(self) -> bool | None:
         """Return the value in the file as it is now. None: it has none, or another place may override that value."""
         if self.path is None or b"appendonly" in self._on_command_line or b"include" in self._on_command_line:
@@ -478,7 +513,9 @@ class Config:
         replace_file(self.path, self._rewritten(force_all))
         overridden = self._on_command_line
         self._at_next_start = {
-            directive: old for directive, old in self._at_next_start.items() if directive.name.encode() in overridden
+            directive: old
+            for directive, old in self._at_next_start.items()
+            if directive.name.encode() in overridden or (b"include" in overridden and directive in self._included)
         }
         for note in self.after_rewrite:
             note()
@@ -492,19 +529,38 @@ class Config:
         for directive in TABLE:
             option = directive.name.encode()
             conf.mark(option)
-            for line, force in self._lines(directive):
-                conf.put(option, line, force=force)
+            if self._is_saved(directive):
+                lines = self._lines_beside_includes(directive, conf) if conf.has_includes else self._lines(directive)
+                for line, force in lines:
+                    conf.put(option, line, force=force)
         if self.settings.aclfile:
             conf.mark(b"user")  # The ACL file has the users.
         for rewriter in self.rewriters:
             rewriter(conf)
         return conf.render()
 
+    def _is_saved(self, directive: Directive) -> bool:
+        if directive.name == "replicaof":
+            return not self.settings.cluster_enabled  # In a cluster, nodes.conf names each replica's master.
+        return not (directive.name == "save" and self.sentinel_mode)
+
+    def _lines_beside_includes(self, directive: Directive, conf: ConfText) -> list[RewriteLine]:
+        """Return the lines for a file with ``include``, and tell ``conf`` if they must follow the last one.
+
+        If an included file has ``appendonly yes``, then ``appendonly no`` needs a line although it is the default.
+        """
+        option, value = directive.name.encode(), getattr(self.settings, directive.attribute)
+        is_included, adds_up = directive in self._included, directive.name == "save"
+        must_override = is_included and (adds_up or self._included[directive] != value)
+        if must_override:
+            conf.move_after_includes(option, keeps_earlier=directive.name == "dir")
+        if must_override or adds_up:
+            return [(line, True) for line in directive.kind.explicit_lines(option, value)]
+        if is_included and directive.flags & Flag.SENSITIVE:  # A copy would override the next password in that file.
+            return [(line, False) for line, _force in self._lines(directive)]
+        return self._lines(directive)
+
     def _lines(self, directive: Directive) -> list[RewriteLine]:
-        if directive.name == "save" and self.sentinel_mode:
-            return []
-        if directive.name == "replicaof" and self.settings.cluster_enabled:
-            return []  # In a cluster, nodes.conf names each replica's master.
         value, default = getattr(self.settings, directive.attribute), getattr(self._defaults, directive.attribute)
         if directive.attribute in self._set_by_modules:  # Without a line, the argument would win at the next start.
             return [(line, True) for line, _force in directive.kind.rewrite(directive.name.encode(), value, default)]

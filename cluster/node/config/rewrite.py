@@ -81,6 +81,18 @@ class ConfText:
                 self.signed = True
             self.lines.append(line)
 
+    @property
+    def has_includes(self) -> bool:
+        return b"include" in self._reusable
+
+    def move_after_includes(self, option: bytes, *, keeps_earlier: bool) -> None:
+        """Make :meth:`put` write ``option`` below the last ``include``, where no included file overrides it."""
+        old = self._reusable.get(option)
+        while old and old[0] < self._reusable[b"include"][-1]:
+            index = old.popleft()
+            if not keeps_earlier:
+                self.lines[index] = b""
+
     def mark(self, option: bytes) -> None:
         """Mark ``option`` as written: :meth:`render` drops its old lines that were not replaced."""
         self._handled.add(option)

@@ -2,13 +2,18 @@
 
 The server creates the users later. The check applies the rules to a temporary user, and accepts unknown commands, which
 the server refuses later. One :class:`UserLines` checks all lines, because its catalog of commands takes time to build.
+
+A user may be defined once in the main file, and once in an included file or on the command line. The main file wins,
+because CONFIG REWRITE can change only that. Redis writes such duplicates too, and then refuses to start.
 """
 
 from __future__ import annotations
 
+import enum
 import os
-from collections.abc import Sequence
+from typing import Final, NamedTuple
 
+from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.catalog import Catalog
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.users import User, merge_selectors
@@ -17,6 +22,24 @@ from cluster.node.config.hidden_passwords import shown_rule
 from cluster.sessions.registry import read_records
 from cluster.settings import Settings
 
+DELETED: Final = b"reset"
+"""As a line's only rule in the main file, it deletes a user that is defined elsewhere."""
+
+
+class Source(enum.Enum):
+    """Where a configuration line comes from. Standard input counts as the command line."""
+
+    MAIN_FILE = "the main file"
+    INCLUDE = "an included file"
+    COMMAND_LINE = "the command line"
+
+
+class UserLine(NamedTuple):
+    """The arguments of a ``user`` line, and their source."""
+
+    words: list[bytes]
+    source: Source
+
 
 class UserLines:
     """The check of all ``user`` lines of a configuration."""
@@ -24,17 +47,28 @@ class UserLines:
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._catalog = Catalog(read_records, settings.compat_mode)
-        self._names: set[bytes] = set()
+        self.in_main_file: dict[bytes, UserLine] = {}
+        self.external: dict[bytes, UserLine] = {}
 
-    def check(self, arguments: Sequence[bytes]) -> None:
-        """Check ``user <arguments>``. Raises ConfigError with the reason.
+    def effective(self) -> list[list[bytes]]:
+        """Return the arguments of the lines from which the server creates its users."""
+        return [
+            words
+            for name, (words, source) in (self.external | self.in_main_file).items()
+            if not (words[1:] == [DELETED] and source is Source.MAIN_FILE and name in self.external)
+            or name == DEFAULT_NAME
+        ]
+
+    def add(self, arguments: list[bytes], source: Source) -> None:
+        """Check and record ``user <arguments>``. Raises ConfigError with the reason.
 
         Operators search for the texts of Redis, so its two mistakes are kept. It names the word two places before the
         wrong one, as if the line had neither ``user`` nor a name. An unclosed parenthesis gets the reason of an unknown
         command.
         """
         name, *words = arguments
-        if name in self._names:
+        known = self.in_main_file if source is Source.MAIN_FILE else self.external
+        if name in known:
             raise _refused(name, "Duplicate user found. A user can only be defined once in config files")
         line = [b"user", *arguments]
         all_channels = self._settings.acl_pubsub_default == "allchannels"
@@ -51,7 +85,7 @@ class UserLines:
                 continue
             except RuleError as refusal:
                 raise _refused(line[index], str(refusal)) from None
-        self._names.add(name)
+        known[name] = UserLine(arguments, source)
 
 
 def _refused(word: bytes, reason: str) -> ConfigError:

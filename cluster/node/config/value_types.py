@@ -118,6 +118,11 @@ class Kind(ABC):
         """Return the lines that CONFIG REWRITE puts into the file."""
         return [(b"%b %b" % (name, self.show(value)), value != default)]
 
+    def explicit_lines(self, name: bytes, value: Any) -> list[bytes]:
+        """Return lines that set ``value`` after an ``include``, even if it is the default or means "not set"."""
+        lines = [line for line, _force in self.rewrite(name, value, value)]
+        return lines or [b"%b %b" % (name, quote(self.show(value)))]
+
 
 class Switch(Kind):
     """A choice of yes or no."""

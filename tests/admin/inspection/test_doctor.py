@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 import attrs
 import pytest
 
+from cluster.acl.passwords import hash_password
 from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
@@ -448,3 +449,24 @@ def test_a_node_that_no_member_lists_is_named() -> None:
         attrs.evolve(fact, rows=tuple(row for row in fact.rows if row.node_id != new.node.node_id)) for fact in members
     ]
     assert examine([new, *members])[0].text.startswith(f"{new.node.address} lists other nodes, but none")
+
+
+@pytest.mark.parametrize(
+    ("rules", "shares_users", "severity"),
+    [
+        ("on nopass", False, Severity.ERROR),
+        (f"on #{hash_password(b'old').decode()}", False, Severity.WARNING),
+        (f"on #{hash_password(b'old').decode()}", True, None),
+        (f"on #{hash_password(b'sesame').decode()}", False, None),
+        ("off", False, None),
+    ],
+)
+def test_an_ignored_requirepass_is_found(rules: str, shares_users: bool, severity: Severity | None) -> None:
+    settings = {"requirepass": "sesame", "masterauth": "sesame"}
+    facts = [
+        attrs.evolve(fact, settings=settings, users={"default": rules}, shares_users=shares_users)
+        for fact in facts_of(healthy())
+    ]
+    found = [finding for finding in examine(facts) if "ignores requirepass" in finding.text]
+    assert [finding.severity for finding in found] == ([severity] * len(facts) if severity else [])
+    assert "sesame" not in repr(found)

@@ -96,7 +96,6 @@ def test_rewrite_writes_users_as_they_are(in_directory: Path) -> None:
         assert lines == [
             b"user bob off ~a resetchannels -@all +get",
             b"port 1",
-            b"user default on nopass ~* &* +@all",
         ]
 
 

@@ -293,3 +293,37 @@ def test_the_new_file_is_on_disk_before_it_replaces_the_old(
     replace_file(str(in_directory / "x.conf"), b"new")
 
     assert order == ["fsync x.conf", "rename", f"fsync {in_directory.name[:6]}"]
+
+
+@pytest.mark.parametrize(
+    ("included", "name", "value"),
+    [
+        ("appendonly yes", "appendonly", False),
+        ("timeout 1", "timeout", 2),
+        ("masterauth a", "masterauth", ""),
+        ("bind 127.0.0.1", "bind", ["*", "-::*"]),
+        ("replicaof a 1", "replicaof", None),
+        ("save 1 1", "save", []),
+    ],
+)
+def test_a_new_value_overrides_an_included_file(in_directory: Path, included: str, name: str, value: object) -> None:
+    path = in_directory / "x.conf"
+    (in_directory / "common.conf").write_text(included)
+    config = configured(path, f"{included}\ninclude common.conf\n")
+    config.note(name, value)
+
+    config.rewrite()
+
+    assert configured(path, path.read_text()).get([b"*"]) == config.get([b"*"])
+
+
+def test_a_relative_include_is_found_after_dir_has_changed(in_directory: Path) -> None:
+    path = in_directory / "x.conf"
+    (in_directory / "data").mkdir()
+    (in_directory / "common.conf").write_text("hz 20")
+    config = configured(path, f"enable-protected-configs yes\ndir {in_directory}\ninclude common.conf\n")
+    config.set([(b"dir", b"data")])
+
+    config.rewrite()
+
+    assert configured(path, path.read_text()).get([b"*"]) == config.get([b"*"])

@@ -1,0 +1,85 @@
+"""Converts between ACL users and the ``user`` lines of redis.conf.
+
+CONFIG REWRITE writes no line for a user that the next start creates anyway, from ``requirepass`` or an included file.
+Such a line would override later edits: with Redis's ``user default on nopass ...``, a server stays open after the
+operator has added ``requirepass``.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from cluster.acl.access import DEFAULT_NAME, AccessControl
+from cluster.acl.errors import DefinitionError, RuleError
+from cluster.acl.file import configuration_line, user_line
+from cluster.acl.selectors import c_string, has_blanks
+from cluster.acl.users import User, merge_selectors
+from cluster.node.config.hidden_passwords import shown_rule
+from cluster.node.config.user_lines import DELETED, Source
+from cluster.resp.quoting import quote
+from cluster.settings import Settings
+
+if TYPE_CHECKING:
+    from cluster.node.config.live import Config
+
+
+def configured_user(acl: AccessControl, words: Sequence[bytes]) -> User:
+    """Return the user of one ``user`` line. Raises DefinitionError."""
+    name, *rest = words
+    if has_blanks(name):
+        raise DefinitionError(b"Spaces not allowed in ACL usernames")
+    user = acl.new_user(name)
+    if name == DEFAULT_NAME:
+        acl.apply(user, b"reset")
+    for rule in merge_selectors(rest):
+        try:
+            acl.apply(user, rule)
+        except RuleError as refusal:
+            raise DefinitionError(
+                b"Error loading ACL rule '%b' for the user named '%b': %b"
+                % (shown_rule(c_string(rule)), name, str(refusal).encode())
+            ) from None
+    return user
+
+
+def lines_to_save(acl: AccessControl, config: Config) -> Iterator[bytes]:
+    """Yield the ``user`` lines with which the next start creates the present users."""
+    for user in acl.users():
+        if not _is_implied(acl, config, user):
+            yield configuration_line(user)
+    for name in config.external_users:
+        if acl.find(name) is None:
+            yield b"user %b %b" % (quote(name), DELETED)
+
+
+def _is_implied(acl: AccessControl, config: Config, user: User) -> bool:
+    if external := config.external_users.get(user.name):
+        try:  # The next start may have another command line.
+            return external.source is Source.INCLUDE and _is_same(user, configured_user(acl, external.words))
+        except DefinitionError:
+            return False
+    if user is not acl.default or config.is_reset_by_command_line("requirepass"):
+        return False
+    implied = acl.unrestricted_user(DEFAULT_NAME)
+    if config.settings.requirepass:
+        implied.apply(b">" + os.fsencode(config.settings.requirepass))
+    return _is_same(user, implied)
+
+
+def _is_same(first: User, second: User) -> bool:
+    """Compare two users. ``sanitize-payload`` is the default behaviour, and any ``user default`` line adds it."""
+    return len({user_line(user).replace(b" sanitize-payload ", b" ") for user in (first, second)}) == 1
+
+
+def ignored_password_warning(default: User, settings: Settings) -> str:
+    """Return the log line for a ``requirepass`` that the definition of the default user overrides, or nothing."""
+    if not settings.requirepass or (not default.nopass and default.accepts_password(os.fsencode(settings.requirepass))):
+        return ""
+    source = "the ACL file" if settings.aclfile else "the line 'user default' of the configuration"
+    effect = " Clients need NO PASSWORD." if default.needs_no_password else ""
+    advice = (
+        "Set the default user's password there" if settings.aclfile else "Delete that line or set the password in it"
+    )
+    return f"WARNING: requirepass is ignored, because {source} overrides it.{effect} {advice}."
