@@ -352,6 +352,9 @@ _ATOMIC_MIGRATIONS: Final = (
     b"cluster|migrateslots",
     b"cluster|syncslots",
 )
+_PROPAGATED_BESIDE_WRITES: Final = frozenset(
+    b"select multi exec ping replconf publish spublish pfcount cluster|setslot cluster|syncslots".split()
+)
 
 
 class CommandTable:
@@ -359,6 +362,7 @@ class CommandTable:
 
     def __init__(self, rows: Iterable[Command]) -> None:
         self.by_name: dict[bytes, Command] = {row.name: row for row in rows}
+        self._by_original_name: dict[bytes, Command] = dict(self.by_name)
         # Names are looked up as clients write them: GET and get are found here, Get only by ``find``.
         self.by_spelling: dict[bytes, Command] = dict(self.by_name)
         self.by_spelling.update((name.upper(), row) for name, row in self.by_name.items())
@@ -381,7 +385,21 @@ class CommandTable:
         mode.
         """
         others = self.of_other_compat_modes
-        return self.resolve(argv) or others.get(argv[0].lower()) or others.get(b"|".join(argv[:2]).lower())
+        row = self.resolve(argv) or others.get(argv[0].lower()) or others.get(b"|".join(argv[:2]).lower())
+        return row or self._resolve_renamed(argv)
+
+    def _resolve_renamed(self, argv: list[bytes]) -> Command | None:
+        """Return the row of a renamed or disabled command, if servers propagate it under its original name.
+
+        For example, an expiry is logged as DEL even if clients have no DEL. Commands that are never propagated, such as
+        CONFIG and EVAL, stay disabled for a master too.
+        """
+        row = self._by_original_name.get(argv[0].lower())
+        if row is not None and row.subcommands is not None and len(argv) > 1:
+            row = row.subcommands.get(argv[1].lower())
+        if row is None or row.name == b"migrate":
+            return None
+        return row if row.is_write or row.name in _PROPAGATED_BESIDE_WRITES else None
 
     def all_rows(self) -> Iterable[Command]:
         """Iterate over commands and their subcommands."""
@@ -430,9 +448,9 @@ class CommandTable:
 
     def _add_subcommand(self, row: Command) -> None:
         container_name, _, subname = row.name.partition(b"|")
-        for container in self.by_name.values():
-            if container.name == container_name and container.subcommands is not None:
-                container.subcommands[subname] = row
+        container = self._by_original_name.get(container_name)
+        if container is not None and container.subcommands is not None:
+            container.subcommands[subname] = row
 
     def rename(self, old: bytes, new: bytes) -> None:
         """Apply the rename-command directive; an empty ``new`` removes the command. Unknown names are ignored."""

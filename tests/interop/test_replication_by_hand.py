@@ -153,10 +153,9 @@ BAD_SNAPSHOTS = [b"no snapshot at all", EMPTY_RDB[:12], b"REDIS0099" + EMPTY_RDB
 
 @pytest.mark.parametrize("nonsense", BAD_SNAPSHOTS)
 @pytest.mark.parametrize("mode", ["disabled", "swapdb"])
-def test_a_snapshot_that_cannot_be_loaded_leaves_nothing_half_loaded(
+def test_a_snapshot_that_cannot_be_loaded_leaves_the_old_data(
     nonsense: bytes, mode: str, start: Start, by_hand: HandMaster
 ) -> None:
-    """With a file, the old data is deleted before the load. With a second data set in memory, the old data stays."""
     replica = start("ours", repl_diskless_load=mode)
     replica.call("SET", "old", "data")
     replica.call("REPLICAOF", "127.0.0.1", by_hand.port)
@@ -165,7 +164,7 @@ def test_a_snapshot_that_cannot_be_loaded_leaves_nothing_half_loaded(
     by_hand.accept()
     place = "disk" if mode == "disabled" else "socket"
     assert f"Failed trying to load the MASTER synchronization DB from {place}" in replica.log_text()
-    assert replica.call("DBSIZE") == (0 if mode == "disabled" else 1)
+    assert replica.call("DBSIZE") == 1
     by_hand.full_sync(2000)
     link_is(replica, "up")
     assert replica.call("DBSIZE") == 0
@@ -297,3 +296,38 @@ def test_what_a_master_sent_last_is_not_lost_with_it(ask_role: bool, start: Star
             eventually(lambda: replication(replica)["master_link_status"] == "down")
         assert connection.call("REPLICAOF", "NO", "ONE") == b"OK"
         assert connection.call("DBSIZE") == count
+
+
+def stream_of(text: str) -> bytes:
+    return b"".join(encode(*command.split()) for command in text.split(";"))
+
+
+def test_writes_to_a_missing_database_are_skipped(start: Start, by_hand: HandMaster) -> None:
+    """The database is selected by the snapshot, inside a transaction, and before a partial resync."""
+    replica = start("ours")
+    replica.call("REPLICAOF", "127.0.0.1", by_hand.port)
+    by_hand.accept()
+    by_hand.full_sync(0, EMPTY_RDB[:9] + b"\xfa\x0erepl-stream-db\x0220" + EMPTY_RDB[9:])
+    by_hand.send(stream_of("SET x 1; SELECT 0; SET a 1; MULTI; SET b 1; SELECT 20; FLUSHDB; EXEC; SET y 1"))
+    eventually(lambda: replica.call("GET", "b") == b"1", ignore=(ReplyError,))
+    by_hand.accept()
+    by_hand.send(b"+CONTINUE\r\n" + stream_of("SET z 1; SELECT 0; SET c 1"))
+    eventually(lambda: replica.call("GET", "c") == b"1")
+    assert sorted(replica.call("KEYS", "*")) == [b"a", b"b", b"c"]
+    assert replication(replica)["replica_failed_command"] == "select"
+
+    by_hand.send(stream_of("SELECT 20; FLUSHALL"))
+    eventually(lambda: replica.call("DBSIZE") == 0)
+
+
+def test_a_master_can_use_disabled_writes_but_no_other_disabled_command(start: Start, by_hand: HandMaster) -> None:
+    replica = start("ours", rename_command=[f"{name} ''" for name in ("DEL", "MULTI", "SELECT", "CONFIG", "EVAL")])
+    replica.call("REPLICAOF", "127.0.0.1", by_hand.port)
+    by_hand.accept()
+    by_hand.full_sync(0)
+    by_hand.send(stream_of("SELECT 0; SET a 1; MULTI; DEL a; EXEC; CONFIG SET hz 5; EVAL return 0; SET b 1"))
+    eventually(lambda: replica.call("KEYS", "*") == [b"b"], ignore=(ReplyError,))
+    assert replication(replica)["replica_failed_command"] == "config"
+    assert "unknown command 'EVAL'" in replica.log_text()
+    with pytest.raises(ReplyError, match="unknown command"):
+        replica.call("DEL", "b")

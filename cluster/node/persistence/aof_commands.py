@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 SHOWN_ERROR_BYTES = 4096
+_NAME_A_DATABASE = (b"select", b"move", b"copy", b"swapdb")
+"""The commands whose failure ends the load. After a failed SELECT 20, a FLUSHDB would empty database 0."""
 
 
 class AofSession(Session):
@@ -132,6 +134,11 @@ class LoggedCommands:
         server = self._server
         name = _shown(cmd.name)
         text = _shown(message[:SHOWN_ERROR_BYTES])
+        if cmd.name in _NAME_A_DATABASE:
+            raise Refused(
+                f"FATAL: The append only file {self._name} uses a database that this server lacks ('{name}': {text}). "
+                "Start with the former number of databases. Before you lower it, empty the others and run BGREWRITEAOF."
+            )
         server.statistics.internal_errors += 1
         server.aof.failed_command = cmd.name
         server.log.warning(

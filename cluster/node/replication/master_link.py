@@ -502,10 +502,8 @@ class ReplicaLink:
         session.user = server.acl.superuser
         session.write_scheduled = True  # The master gets no replies, so the reactor must not send them.
         server.sessions.set_authenticated(session, authenticated=True)
-        if 0 <= master.database < len(server.keyspace.databases):
-            session.db = server.keyspace.databases[master.database]
         self._session = session
-        self._stream = MasterStream(server, session)
+        self._stream = MasterStream(server, session, master.database)
         server.conditions.refresh()
 
     async def _apply(self) -> None:

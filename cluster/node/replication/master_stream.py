@@ -3,6 +3,9 @@
 Exactly the bytes that were run are forwarded: whole commands and whole transactions. A command that fails here counts
 as applied, as in Redis, because the master has run it. In a durable shard it ends the link.
 
+Writes to a database that this node lacks are skipped and count as failed. Redis runs them in the database that was
+selected before, so that SELECT 20 and FLUSHDB empty database 0 of a replica with 16 databases.
+
 Source: networking.c (commandProcessed for CLIENT_MASTER).
 """
 
@@ -12,9 +15,10 @@ from typing import TYPE_CHECKING
 
 from cluster import clock
 from cluster.durability.failed_commands import changes_data
+from cluster.errors import DB_INDEX_OUT_OF_RANGE
 from cluster.node.monitoring.log import panic
 from cluster.replication.stream import StreamError, StreamParser
-from cluster.sessions.registry import Flag
+from cluster.sessions.registry import Command, Flag
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -28,12 +32,14 @@ _BATCH_MAX = 64
 _SHOWN_STREAM_BYTES = 256
 _ONLY_ABOUT_ROLES = (b"cluster setslot", b"cluster failover")
 """Commands of a Valkey master that change no data. A replica refuses them if it does not know a node yet."""
+_IGNORE_SELECTED_DATABASE = (b"flushall", b"swapdb", b"publish", b"spublish", b"function", b"script", b"cluster")
+_INDEX_DIGITS_MAX = 10
 
 
 class MasterStream:
     """The stream of one established link. ``session`` is the master's session, with which commands run."""
 
-    def __init__(self, server: Server, session: Client) -> None:
+    def __init__(self, server: Server, session: Client, database: int = 0) -> None:
         self._server = server
         self._session = session
         self._parser = StreamParser()
@@ -41,6 +47,13 @@ class MasterStream:
         """The command that waits for the end of a pause, and with it the rest of the stream."""
         self.asked_ms = 0
         """When the master last asked for the offset, because a client waits for it (WAIT)."""
+        self._missing_database = 0
+        """The database that the stream has selected if this node lacks it, else 0."""
+        self._has_reported_skip = False
+        if database >= len(server.keyspace.databases):
+            self._missing_database = database
+        elif database > 0:
+            session.db = server.keyspace.databases[database]
 
     @property
     def is_held(self) -> bool:
@@ -76,7 +89,7 @@ class MasterStream:
         server.conditions.obey_master(True)
         try:
             while True:
-                if runs_batches and self._held is None:
+                if runs_batches and self._held is None and not self._missing_database:
                     is_time_over = self._run_batch(deadline_ns)
                     if self._session.closed:
                         return False
@@ -148,13 +161,16 @@ class MasterStream:
         return self._server.pauses.holds(may_replicate=cmd is not None and cmd.is_may_replicate)
 
     def _applied(self, pieces: list[bytes]) -> None:
+        database = self._missing_database or self._session.db.index
         for data in pieces:
-            self._server.replication.engine.applied(data, self._session.db.index, len(pieces) == 1)
+            self._server.replication.engine.applied(data, database, len(pieces) == 1)
 
     def _run(self, argv: list[bytes]) -> None:
         server = self._server
         session = self._session
-        cmd = server.commands.by_spelling.get(argv[0])
+        cmd = server.commands.by_spelling.get(argv[0]) or server.commands.resolve_replicated(argv)
+        if cmd is not None and (self._missing_database or cmd.name == b"select") and self._skips(cmd, argv):
+            return
         if cmd is not None and cmd.name in (b"replconf", b"multi") and session.transaction is None:
             # Count the commands before this one as applied: REPLCONF GETACK reports their offset, and the rest of a
             # transaction may arrive much later.
@@ -172,6 +188,20 @@ class MasterStream:
         if session.last_command == b"exec" and failures != statistics.error_replies + statistics.internal_errors:
             self._note_gap(b"exec")  # The errors of its commands are inside its reply.
         session.out.clear()
+
+    def _skips(self, cmd: Command, argv: list[bytes]) -> bool:
+        """Track SELECT, also inside a transaction. Return True if the command needs a database that this node lacks."""
+        if cmd.name == b"select" and len(argv) == 2 and argv[1].isdigit() and len(argv[1]) <= _INDEX_DIGITS_MAX:
+            index = int(argv[1])
+            self._missing_database = index if index >= len(self._server.keyspace.databases) else 0
+            return self._missing_database != 0
+        if not (cmd.is_write or cmd.has_keys) or cmd.name.partition(b"|")[0] in _IGNORE_SELECTED_DATABASE:
+            return False
+        if not self._has_reported_skip:
+            self._has_reported_skip = True
+            self._server.log.warning(f"This replica lacks database {self._missing_database}, and skips its writes.")
+            self._report([b"SELECT"], b"-" + DB_INDEX_OUT_OF_RANGE)
+        return True
 
     def _report(self, argv: list[bytes], reply: bytes) -> None:
         """Log that a command of the master failed here, or panic if propagation-error-behavior says so.

@@ -30,6 +30,7 @@ from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
+from cluster.node.replication.snapshot_check import SLICE_KEYS, SLICE_NS, SnapshotCheck
 from cluster.node.time_share import TimeShare
 from cluster.persistence.rdb_reader import SHORT_READ, Progress, RdbParser
 from cluster.persistence.snapshot import SAVED_POSITION_FIELD, load_file
@@ -39,8 +40,7 @@ from cluster.scripting.functions import Collection
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-SLICE_NS = 4_000_000
-SLICE_KEYS = 1000
+_LOAD_FAILED = "Failed trying to load the MASTER synchronization DB from disk"
 
 
 class ReceiveError(Exception):
@@ -95,19 +95,20 @@ def new_receiver(server: Server, keep_alive: Callable[[], None], *, directly: bo
 
 
 class FileReceiver:
-    """A receiver that stores the snapshot in ``temp-<time>.<pid>.rdb``, then loads that file."""
+    """A receiver that stores the snapshot in ``temp-<time>.<pid>.rdb`` and checks it, then loads that file."""
 
     def __init__(self, server: Server, keep_alive: Callable[[], None]) -> None:
         self._server = server
         self._keep_alive = keep_alive
         self._file: _TemporaryFile | None = _TemporaryFile(server.settings.dir, server.erase_guard.make_room)
         self._loading = False
+        self._check: SnapshotCheck | None = None
 
     async def begin(self, size_bytes: int | None) -> None:
-        """Do nothing: the old data stays until the file is complete."""
+        self._check = SnapshotCheck(self._server, size_bytes, self._keep_alive)
 
     async def write(self, data: bytes) -> None:
-        assert self._file is not None
+        assert self._file is not None and self._check is not None
         try:
             self._file.write(data)
         except OSError as problem:
@@ -115,11 +116,15 @@ class FileReceiver:
                 "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA "
                 f"synchronization: {problem.strerror}"
             ) from None
+        await self._check.feed(data)
 
     async def finish(self) -> Loaded:
         server = self._server
         file = self._file
-        assert file is not None
+        assert file is not None and self._check is not None
+        if (failure := await self._check.finish()) is not None:
+            raise ReceiveError(f"{_LOAD_FAILED}: {failure}")
+        self._check = None  # Frees the parser's buffer.
         server.replication.engine.begin_load(is_received=True)
         _stop_saving(server, to_disk=True)
         step = "Failed trying to sync the temp DB to disk in MASTER <-> REPLICA synchronization"
@@ -142,11 +147,12 @@ class FileReceiver:
             server.loader.begin_loading(file.size_bytes)
             server.loader.drop_data()
             server.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
-            step = "Failed trying to load the MASTER synchronization DB from disk"
+            step = _LOAD_FAILED
             parser = await self._load(path)
         except OSError as problem:
             raise ReceiveError(f"{step}: {problem.strerror}") from None
-        except RdbError as problem:
+        except RdbError as problem:  # The check stores no keys, so it misses a duplicate.
+            remove_quietly(server.saving.path())  # The node could not start from this file.
             raise ReceiveError(f"{step}: {problem}") from None
         self._loading = False
         server.loader.end_loading()
@@ -339,16 +345,16 @@ def _take_aux_fields(server: Server, parser: RdbParser) -> Loaded:
     if engine is not None and not engine.state.rules.commits_slots:
         text = (aux.get(OPEN_SLOTS_FIELD) or aux.get(NOTED_SLOTS_FIELD, b"")).decode("latin-1")
         engine.operations.follow_snapshot(text, clock.monotonic_ms())
-    return Loaded(_stream_database(server, parser), aux.get(SAVED_POSITION_FIELD, b"").decode("latin-1"))
+    return Loaded(_stream_database(parser), aux.get(SAVED_POSITION_FIELD, b"").decode("latin-1"))
 
 
-def _stream_database(server: Server, parser: RdbParser) -> int:
+def _stream_database(parser: RdbParser) -> int:
     """Return the database that is selected in the stream at the snapshot's offset."""
     try:
         database = int(parser.aux.get(b"repl-stream-db", b"0"))
     except ValueError:
         return 0
-    return database if 0 <= database < len(server.keyspace.databases) else 0
+    return max(database, 0)
 
 
 class _TemporaryFile:

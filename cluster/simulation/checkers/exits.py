@@ -27,20 +27,10 @@ class Exits(Rule):
         if node.process.exit_code in (0, -signal.SIGKILL):
             return
         output = node.process.console.text.decode(errors="replace")
-        has_met_damage = not node.has_started and (self._removes_snapshot(node, output) or _closes_hole(node, output))
+        has_met_damage = not node.has_started and _closes_hole(node, output)
         if node.is_durable or not (has_met_damage or _has_met_bad_disk(node, output)):
             self.world.fail(f"{node} has exited with {node.process.exit_code}: {output[-300:]}")
         self.world.scheduler.after(RESTART_MS, lambda: None if node in self.world.away else node.start_when_down())
-
-    def _removes_snapshot(self, node: Node, output: str) -> bool:
-        """Delete a snapshot that was corrupted in transit.
-
-        As in Redis, it is renamed into place before it is loaded.
-        """
-        is_damaged = node.ip in self.world.bus.got_damaged_snapshot and "RDB CRC error" in output
-        if is_damaged:
-            node.disk.write(node.server.saving.path(), None)
-        return is_damaged
 
 
 def _has_met_bad_disk(node: Node, output: str) -> bool:

@@ -51,7 +51,6 @@ class Bus:
         """The greatest additional delay of a link. Each direction of each link has its own: see :meth:`skew`."""
         self.damages_snapshot_to: set[str] = set()
         """The addresses of the replicas whose next snapshot gets a wrong byte."""
-        self.got_damaged_snapshot: set[str] = set()
         self._unfinished: dict[Endpoint, bytes] = {}
         """The first part of a packet for whose rest the connection has had no room."""
         self._records: dict[Endpoint, Records] = {}
@@ -93,7 +92,6 @@ class Bus:
     def _tamper(self, end: Endpoint, data: bytes) -> Iterator[tuple[bytes, int]]:
         if self.damages_snapshot_to and end.peer and end.peer.host.ip in self.damages_snapshot_to and b"-bits" in data:
             self.damages_snapshot_to.remove(end.peer.host.ip)
-            self.got_damaged_snapshot.add(end.peer.host.ip)
             data = data.replace(b"-bits", b"-bitz", 1)  # The name of a field that no reader needs.
         for kind, packet in packets_in(end, data) if self.late_ms or self.duplicated_percent else ((-1, data),):
             is_doubled = kind >= 0 and self._world.rng.randrange(100) < self.duplicated_percent

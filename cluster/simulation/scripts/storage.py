@@ -195,9 +195,9 @@ _CHAINS: Final = (
 
 _LOADS: Final = (
     """
-    # A replica that has dropped its data for a damaged snapshot is not elected.
-    damage-snapshot node3; new-history node0; until node3 loading; kill|cut-power node0
-    wait 2500; expect node3 not-master
+    # A replica that gets a damaged snapshot keeps its data, and can replace its master.
+    damage-snapshot node3; new-history node0; expect-log node3 CRC 3000; kill|cut-power node0
+    expect-service slot0 6000
     """,
     """
     # A replica that has all of a snapshot can replace its master after the load.

@@ -156,3 +156,20 @@ def test_any_commands_in_any_order(loader: ServerHarness, commands: list[tuple[s
     result, _left = load(loader, data, truncated=True)
 
     assert result in LoadResult
+
+
+@pytest.mark.parametrize("command", ["SELECT 20", "MOVE a 20", "COPY a b DB 20", "SWAPDB 0 20"])
+def test_a_database_that_the_server_lacks_ends_the_load(loader: ServerHarness, command: str) -> None:
+    data = encode("SET", "a", 1) + encode(*command.split()) + encode("FLUSHDB")
+    assert load(loader, data, truncated=True) == (LoadResult.FAILED, data)
+
+
+def test_disabled_commands_that_the_node_logs_itself_are_loaded(tmp_path: Path) -> None:
+    """CLUSTER RESET logs FLUSHALL, and an expiry logs DEL."""
+    (tmp_path / "appendonlydir").mkdir()
+    with ServerHarness(dir=str(tmp_path)) as bench:
+        bench.server.commands.rename(b"flushall", b"")
+        bench.server.commands.rename(b"del", b"remove")
+        data = encode("SET", "a", 1) + encode("FLUSHALL") + encode("MSET", "b", 1, "c", 1) + encode("DEL", "b")
+        assert load(bench, data, truncated=False) == (LoadResult.OK, data)
+        assert bench.connect().ask("KEYS", "*") == encode("c")

@@ -1,4 +1,4 @@
-"""Tests of the receivers of a snapshot, where a client's command falls between two of their steps."""
+"""Tests of the receivers of a snapshot: unreadable snapshots, and commands between two of their steps."""
 
 from __future__ import annotations
 
@@ -36,6 +36,7 @@ def test_a_file_of_the_old_data_that_begins_while_the_snapshot_is_synced_is_give
         async with trio.open_nursery() as nursery:
             monkeypatch.setattr(server, "nursery", nursery, raising=False)
             receiver = snapshot_receiver.FileReceiver(server, lambda: None)
+            await receiver.begin(None)
             await receiver.write(EMPTY_SNAPSHOT)
             await receiver.finish()
 
@@ -61,3 +62,50 @@ def test_only_a_durable_member_keeps_its_empty_data_set_through_an_interrupted_l
     receiver.abandon()
 
     assert (state.data_set_number == before) is is_durable
+
+
+UNREADABLE = {
+    "version": b"REDIS0040\xff" + bytes(8),
+    "type": b"REDIS0010\x00\x01k\x01v\x70\x01k\xff" + bytes(8),
+    "database": b"REDIS0010\xfe\x14\x00\x01k\x01v\xff" + bytes(8),
+    "library": b"REDIS0010\xf5\x0c#!js name=a\n\xff" + bytes(8),
+    "checksum": EMPTY_SNAPSHOT[:-1] + b"x",
+    "truncated": EMPTY_SNAPSHOT[:-1],
+}
+
+
+@pytest.mark.parametrize("snapshot", UNREADABLE.values(), ids=list(UNREADABLE))
+def test_an_unreadable_snapshot_replaces_neither_data_nor_file(bench: ServerHarness, snapshot: bytes) -> None:
+    client = bench.connect()
+    bench.server.settings.rdb_key_save_delay = 0
+    client.pipeline(("SET", "old", 1), ("SAVE",))
+    files = {path: path.read_bytes() for path in Path().iterdir()}
+    receiver = snapshot_receiver.FileReceiver(bench.server, lambda: None)
+
+    async def receive() -> None:
+        await receiver.begin(None)
+        for byte in snapshot:
+            await receiver.write(bytes([byte]))
+        await receiver.finish()
+
+    with pytest.raises(snapshot_receiver.ReceiveError):
+        trio.run(receive)
+    receiver.abandon()
+
+    assert client.ask("KEYS", "*") == b"*1\r\n$3\r\nold\r\n"
+    assert {path: path.read_bytes() for path in Path().iterdir()} == files
+
+
+def test_a_load_that_fails_late_leaves_incomplete_data_and_no_file(bench: ServerHarness) -> None:
+    """Incomplete data keeps the emptied replica from being elected."""
+    state = bench.server.replication.state
+    state.has_complete_data = True
+    receiver = snapshot_receiver.FileReceiver(bench.server, lambda: None)
+    trio.run(receiver.begin, None)
+    trio.run(receiver.write, EMPTY_SNAPSHOT[:9] + b"\x00\x01k\x01v" * 2 + EMPTY_SNAPSHOT[9:])
+
+    with pytest.raises(snapshot_receiver.ReceiveError, match="duplicated key"):
+        trio.run(receiver.finish)
+    receiver.abandon()
+
+    assert not state.has_complete_data and not Path("dump.rdb").exists()

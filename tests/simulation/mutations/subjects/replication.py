@@ -94,7 +94,10 @@ MUTATIONS = [
         "        self.state.has_complete_data = False\n        self._discard_cached_master()",
         "        self._discard_cached_master()",
         "a replica that has dropped its data for a snapshot counts as complete",
-        "replica-loading",
+        test=(
+            "tests/node/replication/test_snapshot_receiver.py::"
+            "test_a_load_that_fails_late_leaves_incomplete_data_and_no_file"
+        ),
     ),
     Mutation(
         "replicas-keep-the-old-data",
