@@ -11,6 +11,7 @@ See rewriteAppendOnlyFile, rewriteAppendOnlyFileRio in aof.c. Log texts are Redi
 
 from __future__ import annotations
 
+import heapq
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby, islice
@@ -89,16 +90,39 @@ def _rewrite_sorted_set(key: bytes, value: SortedSetValue) -> Iterator[Sequence[
 
 
 def _rewrite_stream(key: bytes, value: StreamValue) -> Iterator[Sequence[bytes]]:
-    if value.length:
-        for entry_id, pairs in value.entries():
-            yield b"XADD", key, id_text(entry_id), *pairs
-    else:
+    """XCLAIM ignores a pending id whose entry is deleted. Such ids get placeholder entries until they are claimed."""
+    pending_ids = {pending.entry_id for group in value.groups.values() for pending in group.pending.ascending()}
+    deleted = sorted(entry_id for entry_id in pending_ids if value.find(entry_id) is None)
+    placeholders: Iterable[tuple[int, Sequence[bytes]]] = ((entry_id, (b"", b"")) for entry_id in deleted)
+    for entry_id, pairs in heapq.merge(value.entries(), placeholders):
+        yield b"XADD", key, id_text(entry_id), *pairs
+    if deleted:
+        # Newer servers limit a group's ENTRIESREAD to ENTRIESADDED.
+        added = max(value.entries_added, value.length + len(deleted))
+        yield b"XSETID", key, id_text(max(value.last_id, deleted[-1])), b"ENTRIESADDED", b"%d" % added
+        yield from _rewrite_groups(key, value)
+        yield from _remove_placeholders(key, value, deleted)
+    elif not value.length:
         # An entry that is trimmed at once creates an empty stream.
         yield b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"
     yield (
         *(b"XSETID", key, id_text(value.last_id)),
         *(b"ENTRIESADDED", b"%d" % value.entries_added, b"MAXDELETEDID", id_text(value.max_deleted_id)),
     )
+    if not deleted:
+        yield from _rewrite_groups(key, value)
+
+
+def _remove_placeholders(key: bytes, value: StreamValue, ids: list[int]) -> Iterator[Sequence[bytes]]:
+    # Unlike XDEL, trimming leaves the greatest deleted id as it is. XSETID cannot set that id back to 0-0.
+    first_id = next((entry_id for entry_id, _pairs in value.entries()), None)
+    yield (b"XTRIM", key, b"MAXLEN", b"0") if first_id is None else (b"XTRIM", key, b"MINID", id_text(first_id))
+    for entry_id in ids:
+        if first_id is not None and entry_id > first_id:
+            yield b"XDEL", key, id_text(entry_id)
+
+
+def _rewrite_groups(key: bytes, value: StreamValue) -> Iterator[Sequence[bytes]]:
     for name, group in sorted(value.groups.items()):
         yield b"XGROUP", b"CREATE", key, name, id_text(group.last_id), b"ENTRIESREAD", b"%d" % group.entries_read
         for consumer in sorted(group.consumers.values(), key=lambda each: each.name):

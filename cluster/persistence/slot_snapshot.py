@@ -6,9 +6,7 @@ them, except for those of added types. Expired keys are included: their deletion
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import groupby
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import attrs
@@ -16,10 +14,8 @@ import hiredis
 
 from cluster.errors import HashslotError
 from cluster.keyspace.keyspace import Keyspace
-from cluster.keyspace.streams import StreamValue
-from cluster.native.kernel import id_text
 from cluster.persistence.added_types import AddedType, added_type_of
-from cluster.persistence.aof_base_writer import commands_of, write_table
+from cluster.persistence.aof_base_writer import write_table
 from cluster.persistence.slot_parts import parts_of_slots
 from cluster.slots.ranges import bits_to_slots
 
@@ -56,52 +52,14 @@ def write_slots(keyspace: Keyspace, order: SlotSnapshotRequest, write: Callable[
             if index != selected:
                 selected = index
                 write(_encode((b"SELECT", b"%d" % index)))
-            if order.lacked_types or StreamValue in map(type, values.values()):
-                yield from _write_rare_types(values, expiries, order, write)
+            if order.lacked_types:
+                _check_types(values, order.lacked_types)
             yield from write_table(values, expiries, write, one_by_one=bool(order.key_save_delay_us))
     if selected:
         write(_encode((b"SELECT", b"0")))
 
 
-def _write_rare_types(
-    values: dict[bytes, Any], expiries: dict[bytes, int], order: SlotSnapshotRequest, write: Callable[[bytes], object]
-) -> Iterator[int]:
-    """Write and remove the values for which the commands of an append-only file do not suffice."""
-    for key, value in list(values.items()):
-        if (kind := added_type_of(value)) is not None and kind in order.lacked_types:
+def _check_types(values: dict[bytes, Any], lacked_types: frozenset[AddedType]) -> None:
+    for key, value in values.items():
+        if (kind := added_type_of(value)) is not None and kind in lacked_types:
             raise UnfitValue(type_refusal(key, kind))
-        if type(value) is StreamValue and (deleted := _deleted_but_pending(value)):
-            for words in _stream_commands(key, values.pop(key), expiries.get(key), deleted):
-                write(_encode(tuple(words)))
-            yield 1
-
-
-def _deleted_but_pending(stream: StreamValue) -> list[int]:
-    """Return the ids that a group has pending, and whose entries are deleted."""
-    ids = sorted(pending.entry_id for group in stream.groups.values() for pending in group.pending.ascending())
-    return [entry_id for entry_id, _repeats in groupby(ids) if stream.find(entry_id) is None]
-
-
-def _stream_commands(
-    key: bytes, stream: StreamValue, expire_ms: int | None, deleted: list[int]
-) -> Iterator[Sequence[bytes]]:
-    """Yield the commands for a stream with deleted entries that are pending.
-
-    XCLAIM ignores such ids. They therefore get entries, which are removed after the claims.
-    """
-    stand_ins: Iterable[tuple[int, Sequence[bytes]]] = ((entry_id, (b"", b"")) for entry_id in deleted)
-    for entry_id, pairs in heapq.merge(stream.entries(), stand_ins):
-        yield b"XADD", key, id_text(entry_id), *pairs
-    set_id: Sequence[bytes] = ()
-    for words in commands_of(key, stream, expire_ms):
-        if words[0] == b"XSETID":
-            set_id = words
-        elif words[0] != b"XADD":
-            yield words
-    # Unlike XDEL, trimming leaves the greatest deleted id as it is. XSETID cannot set that id back to 0-0.
-    first_id = next((entry_id for entry_id, _pairs in stream.entries()), None)
-    yield (b"XTRIM", key, b"MAXLEN", b"0") if first_id is None else (b"XTRIM", key, b"MINID", id_text(first_id))
-    for entry_id in deleted:
-        if first_id is not None and entry_id > first_id:
-            yield b"XDEL", key, id_text(entry_id)
-    yield set_id
