@@ -24,7 +24,7 @@ class Evidence(enum.Enum):
     NONE = Weight.NONE, "no other node is known to have them"
 
     DROPPED_WRITES = Weight.LOSS, "the master's history lacks some of their writes"
-    EMPTY_MASTER = Weight.LOSS, "the master has neither keys nor any history"
+    EMPTY_MASTER = Weight.LOSS, "the master has started without data or history"
     SEIZED_SLOTS = Weight.LOSS, "another shard has taken their slots while this master was serving them"
 
     FINISHED_MIGRATION = Weight.PROOF, "a move has ended, and the other shard has them"

@@ -164,6 +164,8 @@ class OldData:
 
     def _evidence_without_history(self, head: SnapshotHead) -> Evidence:
         guard = self._server.erase_guard
+        if self._server.replication.state.master_is_empty:  # It has said so, although it may have new keys by now.
+            return Evidence.EMPTY_MASTER
         if guard.history_tracker.is_replica_without_record:
             return Evidence.NO_RECORD
         if (evidence := guard.former_master.evidence()) is not Evidence.NONE:

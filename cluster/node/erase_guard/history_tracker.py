@@ -88,9 +88,9 @@ class HistoryTracker:
         return self._lacks_record and self.is_as_loaded
 
     def note_housekeeping(self, changes: int) -> None:
-        """Note ledger entries, or deletions of keys that have migrated away.
+        """Note ledger entries, updates of shared libraries, or deletions of keys that have migrated away.
 
-        A master whose files predate a migration repeats these before it serves. Its successor has already made the same
+        A master that starts from old files repeats these before it serves. Its successor has already made the same
         changes, so the loaded data keeps its position; otherwise it would seem to have writes that the successor lacks.
         """
         cluster = self._server.cluster

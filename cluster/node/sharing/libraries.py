@@ -101,6 +101,7 @@ class SharedLibraries(SharedKind):
             server = self._server
             self._store.replace_all(wanted)
             server.keyspace.count_changes(len(commands))
+            server.erase_guard.history_tracker.note_housekeeping(len(commands))
             for command in commands:
                 server.keyspace.propagate(0, Housekeeping(command))
             if server.keyspace.effects and not server.dispatcher.is_in_transaction:

@@ -63,6 +63,19 @@ def test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing(files: s
     assert (file.state, file.missing) == (State.MISSING, 0)
 
 
+def test_a_master_that_restarts_empty_raises_an_alarm_although_it_has_new_keys() -> None:
+    scene = Scene.of_replication("snapshot")
+    master, replica = scene.shard
+    master.kill()
+    master.disk.replace_files(DIR, {})
+    master.start()
+    scene.until(lambda: master.has_started)
+
+    master.command("SET", "later", "x")
+
+    assert only_file(scene, replica).state is State.MISSING
+
+
 def test_an_unknown_history_only_warns_although_keys_are_missing() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
