@@ -17,6 +17,7 @@ from cluster.bootstrap.waiting import LOST_MASTERS
 from cluster.causes import Cause
 from cluster.durability.bootstrap import OwnShard
 from cluster.failover import election
+from cluster.failover.newer_data import lead_of
 from cluster.gossip import address_verification, links, membership, outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
@@ -297,9 +298,9 @@ class Reconciler:
         if not self._orphaned_ms:
             self._orphaned_ms = ctx.now_ms
             outgoing.pong_replicas_of_my_shard(ctx)
-        mine = (myself.is_nofailover, -ctx.local_node.replication_offset(), myself.node_id)
+        mine = (myself.is_nofailover, 0, myself.node_id)
         rivals = [node for node in master.replicas if not node.is_myself and table.is_heard(ctx, node)]
-        rank = sum((node.is_nofailover, -node.repl_offset, node.node_id) < mine for node in rivals)
+        rank = sum((node.is_nofailover, -lead_of(ctx, node), node.node_id) < mine for node in rivals)
         is_due = ctx.age_ms(self._orphaned_ms) >= HEARING_MS + rank * TURN_MS
         if is_due and ctx.age_ms(self._forced_ms) >= (len(rivals) + 2) * TURN_MS:
             self._forced_ms = ctx.now_ms - ctx.rng.randrange(TURN_MS)  # Elections of several shards spoil each other.

@@ -20,11 +20,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.failover import election
-from cluster.failover.failback import Files
+from cluster.failover.data_files import Files
+from cluster.failover.newer_data import order_of
 from cluster.gossip import outgoing
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.nodes import Node, has_flag
 from cluster.gossip.wire.messages import Header, MessageFlags, MessageType
+from cluster.replication.history import Order
 
 REPEAT_MS: Final = 500
 """The time between two messages in which a master vouches."""
@@ -75,6 +77,9 @@ class ClusterShutdown:
         if master is None or ctx.state.rules.is_durable or local_node.has_missed_command():
             return False
         if not local_node.has_synchronised() or not election.has_data_of_shard(ctx):
+            return False
+        # A master that has restarted since the link broke may count its offset from 0 again.
+        if master.history and order_of(master, local_node.replication_history()) not in (Order.SAME, Order.BEHIND):
             return False
         has_offset = local_node.replication_offset() >= master.repl_offset
         if myself.waits_to_stop:

@@ -31,6 +31,7 @@ from typing import Final
 
 from cluster.causes import Cause, Loss, Trigger
 from cluster.failover import manual, vote_denials
+from cluster.failover.newer_data import lead_of, order_of
 from cluster.gossip import outgoing, promotions
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
@@ -40,6 +41,7 @@ from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.ownership import stale_keys
 from cluster.gossip.state import Backup, CantFailover, ElectionState, Todo
 from cluster.gossip.wire.messages import EMPTY, NO_MESSAGE_FLAGS, Message, MessageFlags, MessageType
+from cluster.replication.history import Order
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 
@@ -185,7 +187,16 @@ def drop_foreign_keys(ctx: Context) -> None:
 def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
     is_proven = ctx.state.backup is Backup.SURE or ctx.state.is_confirmed_by_quorum
-    return is_proven or (not ctx.has_foreign_data() and ctx.local_node.has_complete_data(ctx.now_ms))
+    is_complete = ctx.local_node.has_complete_data(ctx.now_ms) or _has_writes_that_master_lacks(ctx)
+    return is_proven or (not ctx.has_foreign_data() and is_complete)
+
+
+def _has_writes_that_master_lacks(ctx: Context) -> bool:
+    """Return whether the master yields to this replica's history. Files without keys count as complete only then."""
+    master = ctx.state.myself.master
+    if master is None or Condition.LACKS_DATA not in master.condition:
+        return False
+    return order_of(master, ctx.local_node.replication_history()) in (Order.BEHIND, Order.DIVERGED)
 
 
 def warn_of_loss(ctx: Context) -> None:
@@ -202,11 +213,10 @@ def warn_of_loss(ctx: Context) -> None:
 def my_rank(ctx: Context) -> int:
     """Return the number of electable replicas of the same master that have processed more of its stream."""
     myself = ctx.state.myself
-    my_offset = ctx.local_node.replication_offset()
     siblings = [] if myself.master is None else _siblings(ctx, myself.master)
-    rank = sum(node.repl_offset > my_offset for node in siblings)
+    rank = sum(lead_of(ctx, node) > 0 for node in siblings)
     if ctx.settings.compat_mode.ranks_replicas_by_id:
-        rank += sum(node.repl_offset == my_offset and node.node_id < myself.node_id for node in siblings)
+        rank += sum(lead_of(ctx, node) == 0 and node.node_id < myself.node_id for node in siblings)
     return rank
 
 
@@ -227,7 +237,23 @@ def _has_reason(ctx: Context, master: Node, is_manual: bool) -> bool:
         return False
     if ctx.state.myself.is_master or not ctx.state.needs_master:
         return False
-    return is_manual or (is_down(ctx, master) and not ctx.settings.cluster_replica_no_failover)
+    if is_manual:
+        return True
+    return (
+        is_down(ctx, master)
+        and not ctx.settings.cluster_replica_no_failover
+        and not _stops_with_older_data(ctx, master)
+    )
+
+
+def _stops_with_older_data(ctx: Context, master: Node) -> bool:
+    """Return whether this replica only runs because of its shutdown delay, and lacks writes of its stopped master.
+
+    An operator stops master A, and then its stale replica B. If B were elected during the delay, it would erase A's
+    newer data after the restart.
+    """
+    both_stop = ctx.state.myself.waits_to_stop and master.is_stopping
+    return both_stop and order_of(master, ctx.local_node.replication_history()) is Order.AHEAD
 
 
 def _problem_with_data(ctx: Context, is_manual: bool) -> CantFailover:
@@ -337,11 +363,11 @@ def _is_first_replica(ctx: Context, master: Node) -> bool:
     siblings = _siblings(ctx, master)
     if siblings and ctx.local_node.is_in_sync() and not master.is_unreachable:
         return False  # The master may still send, so offsets that nodes report at different times say nothing.
-    mine = (-ctx.local_node.replication_offset(), bool(ctx.state.failing_files), ctx.state.myself.node_id)
+    mine = (0, bool(ctx.state.failing_files), ctx.state.myself.node_id)
     # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.
     return all(
         (node.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_SYNC in node.condition)
-        and mine < (-node.repl_offset, Condition.HAS_BAD_DISK in node.condition, node.node_id)
+        and mine < (-lead_of(ctx, node), Condition.HAS_BAD_DISK in node.condition, node.node_id)
         for node in siblings
     )
 

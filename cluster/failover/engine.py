@@ -22,8 +22,9 @@ from collections.abc import Iterable, Sequence
 from cluster.errors import CommandError
 from cluster.failover import election, epochs, graceful_shutdown, manual, replica_migration, voting
 from cluster.failover.cluster_shutdown import ClusterShutdown
+from cluster.failover.data_files import NO_FILES, Files
 from cluster.failover.empty_foreign_master import EmptyForeignMaster
-from cluster.failover.failback import NO_FILES, Failback, Files
+from cluster.failover.failback import Failback
 from cluster.failover.lost_data_wait import LostDataWait
 from cluster.failover.minority_failover import MinorityFailover
 from cluster.failover.operations import ClusterOperations
@@ -266,16 +267,15 @@ class ClusterEngine:
         ctx.now_ms = now_ms
         self._cluster_shutdown.note_start(self.loaded_files)
         if ctx.hooks.wanted_rules().can_lose_data:
-            rivals = self._failback.note_start(self.loaded_files)
-            self._lost_data_wait.begin(self.loaded_files, rivals)
+            self._failback.note_start(self.loaded_files)
+            self._lost_data_wait.begin(self.loaded_files)
         if state.myself.is_replica:
             self._recognise_foreign_data()
             stale_keys.note_backup(ctx)
             self._gossip.start_replication()
             return ctx.take_local()
         populated = ctx.local_node.populated_slots()
-        files = self.loaded_files
-        stale_keys.note_start(ctx, populated, is_backup=files.is_copy and not files.is_leftover)
+        stale_keys.note_start(ctx, populated, is_backup=self.loaded_files.is_restored)
         accounted_for = state.recent_migrations.moving | state.recent_migrations.undeleted
         for slot in populated:
             owner = state.owners[slot]

@@ -10,8 +10,7 @@ the shutdown decides.
 
 Files count as a backup if they differ from the digests that the shutdown saved in nodes.conf, or if that file still
 shows A as a master and so was restored too. An empty data set never counts. A node with a backup does not replicate,
-and needs a majority of votes to become master. A backup that comes too late is saved to another file with a warning, as
-are files that merely look like a backup because a crash leaves no digests.
+and needs a majority of votes to become master. A backup that comes too late is saved to another file with a warning.
 """
 
 from __future__ import annotations
@@ -19,10 +18,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-import attrs
-
 from cluster.causes import Cause
 from cluster.failover import election, manual
+from cluster.failover.data_files import Files
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import LogLevel, SaveDroppedBackup, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
@@ -37,31 +35,8 @@ RETRY_MS: Final = 500
 
 A random time up to twice as much is added, because masters can be restored together.
 """
-
-
-@attrs.frozen
-class Files:
-    """The snapshot or the append-only file of a node."""
-
-    content: str = ""
-    """A digest of the content."""
-    stamp: str = ""
-    """A digest of the content and of the time at which it was written."""
-    is_current: bool = False
-    """At a stop: the files have the present data."""
-    has_writes: bool = False
-    """At a start: an append-only file of a data set that has been written to."""
-    was_emptied: bool = False
-    """At a start: files whose keys were deleted or have expired. They show that only up to their offset."""
-    is_leftover: bool = False
-    """At a start: a snapshot that no operator has just put in place, as one that is older than nodes.conf."""
-    lacks_later_writes: bool = False
-    """At a start: a snapshot for a missing append-only file that had the later writes, or without save points."""
-    is_copy: bool = False
-    """At a start: the times of the files suggest that they were copied here. This never makes a node erase keys."""
-
-
-NO_FILES: Final = Files()
+BY_CONTENT: Final = "0"
+"""The last word of a stop record. Without it, the record is of Hashslot 0.3, whose digests can include timestamps."""
 
 
 class Failback:
@@ -73,49 +48,40 @@ class Failback:
         """The master of this shard, since it has announced its stop."""
         self._began_ms = 0
         self._was_down_briefly = False
-        self._has_loaded_copy = False
+        self._is_restored = False
         self._next_election_ms = 0
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.on_config.append(lambda _sender, _header: self._advance())
         ctx.hooks.on_tick.append(self._advance)
 
     def note_stop(self, files: Iterable[Files], *, was_master: bool) -> None:
-        """Record the files with which this node stops, if its shard is in a failback window."""
+        """Record the files with which this node stops, if it can fail back."""
         ctx, state = self._ctx, self._ctx.state
         if was_master and state.myself.is_replica and state.rules.can_lose_data:
             state.failback_master_id = state.failback_master_id or state.myself.node_id
-        if state.failback_master_id and state.backup is not Backup.SURE and not state.lacks_data:
-            # An operator can put an outdated file back in place to restore it. Only its time shows that.
-            digests = [file.content if file.is_current else file.stamp for file in files]
-            state.stop_record = ",".join([str(state.to_unix_ms(ctx.now_ms)), *digests])
+        if state.failback_master_id == state.myself.node_id and state.backup is not Backup.SURE:
+            digests = [file.content for file in files]
+            state.stop_record = ",".join([str(state.to_unix_ms(ctx.now_ms)), *digests, BY_CONTENT])
             ctx.todo(SAVE_FSYNC)
 
-    def note_start(self, loaded: Files) -> list[Node]:
-        """Find out whether ``loaded`` is a backup. If it is an outdated snapshot, return the nodes with newer data."""
+    def note_start(self, loaded: Files) -> None:
+        """Find out whether ``loaded`` is a backup."""
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         stopped, *digests = state.stop_record.split(",")
-        is_replaced = bool(digests) and loaded.content not in digests and loaded.stamp not in digests
+        self._began_ms, self._is_restored = ctx.now_ms, loaded.is_restored
         has_keys = not ctx.local_node.is_database_empty()
-        self._began_ms = ctx.now_ms
-        self._has_loaded_copy = loaded.is_copy
-        is_failback_master = myself.is_replica and bool(digests) and state.failback_master_id == myself.node_id
-        if is_failback_master:
+        if has_keys and myself.is_replica and digests and state.failback_master_id == myself.node_id:
             down_ms = state.to_unix_ms(state.health_clock.started_ms) - int(stopped)
             self._was_down_briefly = down_ms <= ctx.node_timeout_ms
-        if has_keys and is_replaced and is_failback_master:
-            state.backup = Backup.SURE
-            return []
-        if has_keys and is_failback_master and loaded.is_copy and not self._was_down_briefly:
-            self._save_copy()  # The whole directory can be from an earlier stop.
+            is_replaced = loaded.content not in digests
+            if BY_CONTENT in digests and (is_replaced or loaded.is_restored):
+                state.backup = Backup.SURE
+                return
+            if is_replaced and myself.persistence_level != persistence_levels.SAVES_NOTHING:
+                self._save_copy()
         if has_keys and myself.is_master and myself.slot_count and myself.replicas:
             state.backup = Backup.POSSIBLE
         self._forget_stop()
-        if is_replaced or loaded.content in digests:
-            return []
-        is_unwanted = loaded.is_leftover and (
-            myself.persistence_level == persistence_levels.SAVES_NOTHING or loaded.lacks_later_writes
-        )
-        return [node for node in myself.replicas if is_unwanted or node.node_id == state.failback_master_id]
 
     def _forget_stop(self) -> None:
         state = self._ctx.state
@@ -204,7 +170,7 @@ class Failback:
             )
             ctx.emit(SaveDroppedBackup())
             manual.reset(ctx)
-        elif self._has_loaded_copy:
+        elif self._is_restored:
             self._save_copy()
         self._end()
         ctx.emit(StartReplication(master.ip, master.port))

@@ -1,29 +1,29 @@
-"""Makes a master that restarts without its data hand over to a replica that still has it.
+"""Makes a starting master yield to a replica that has newer data.
 
-In Redis such a master serves at once, and its replicas replicate the empty data set. Here it answers CLUSTERDOWN and
-refuses PSYNC until it has heard its replicas. It asks a replica with keys, however old, to take over (as in
-graceful_shutdown.py) and votes for it, so this also works in a cluster of one shard.
+Suppose that master A saves, accepts more writes, crashes and is restarted at once. In Redis it serves the old snapshot,
+and replica B resyncs from it. Here A refuses B's PSYNC until B has reported its replication history. If B is ahead, A
+answers CLUSTERDOWN, asks B to take over (as in graceful_shutdown.py) and votes for it, so this also works in a cluster
+of one shard. A does not wait for an absent replica, but one that returns before the first write still takes over. A
+master whose data an operator has restored or rolled back yields to no replica.
 
-A master lacks data if it has loaded no key. In three cases it lacks data only if a replica has a greater offset: its
-files show that clients deleted all keys (persistence/write_marker.py); it has no persistence and loaded a snapshot from
-its time as a replica; or it is in a failback window (failback.py) and its snapshot may be older than the former
-master's.
-
-The master waits one node timeout for an unresponsive replica, but no longer than Redis's startup delay for one that was
-already FAIL. A replica that returns before the first write still takes over. FLUSHALL and FLUSHDB end the wait.
+A master that *expects* a replica to have more, above all because it has no keys itself, goes further. It waits one node
+timeout for that replica, or Redis's startup delay if it was already FAIL. And if the histories prove nothing, as with
+a Redis replica, it yields to keys with a greater offset. FLUSHALL and FLUSHDB end the wait.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.failover.failback import Files
+from cluster.failover.data_files import NO_FILES, Files, Provenance
+from cluster.failover.newer_data import order_of
 from cluster.gossip import outgoing, persistence_levels
 from cluster.gossip.effects import LogLevel, RefuseReplicas, SendFailoverCommand
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.wire.messages import EMPTY, MessageType
+from cluster.replication.history import Order
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the failover request."""
@@ -42,13 +42,13 @@ class LostDataWait:
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
         self._began_ms = 0
-        """The time of the start; 0: this node does not lack data."""
+        self._loaded = NO_FILES
         self._loaded_offset = 0
-        self._has_log = False
-        self._lacks_later_writes = False
-        """True if the snapshot stands for a missing append-only file, and no operator has put it in place."""
-        self._rivals: list[Node] = []
-        """The replicas whose data may be newer than the snapshot. Empty if this master has no keys."""
+        self._loaded_history = ""
+        self._has_keys = False
+        self._failback_master_id = ""
+        self._changes = 0
+        """The number of changes before this master began to serve, such as the deletion of migrated keys."""
         self._former_masters: list[Node] = []
         """The masters without slots in this shard. They can return with data, and become replicas."""
         self._failed: set[Node] = set()
@@ -62,19 +62,22 @@ class LostDataWait:
         ctx.hooks.on_tick.append(self.advance)
         ctx.hooks.on_config.append(lambda _sender, _header: self.advance())
 
-    def begin(self, loaded: Files, rivals: list[Node]) -> None:
-        """Start to wait if this master lacks data. ``rivals`` may have newer data than its snapshot."""
-        ctx, myself = self._ctx, self._ctx.state.myself
-        if loaded.has_writes and not loaded.was_emptied:
-            return  # The append-only file has the data, even if no key of it is left.
-        self._loaded_offset, self._has_log = ctx.local_node.replication_offset(), loaded.has_writes
-        self._lacks_later_writes = loaded.lacks_later_writes and not loaded.is_copy
-        self._began_ms = ctx.now_ms
+    def begin(self, loaded: Files) -> None:
+        """Start to compare the loaded data with that of the replicas."""
+        ctx, myself, local_node = self._ctx, self._ctx.state.myself, self._ctx.local_node
+        self._has_keys = not local_node.is_database_empty()
+        if self._has_keys and loaded.provenance.is_deliberate:
+            return
+        self._loaded, self._changes = loaded, local_node.change_count()
+        self._loaded_offset, self._loaded_history = local_node.replication_offset(), local_node.replication_history()
+        self._began_ms, self._failback_master_id, ctx.state.compares_data = (
+            ctx.now_ms,
+            ctx.state.failback_master_id,
+            True,
+        )
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
         self._former_masters = [node for node in idle if node.shard_id == myself.shard_id and node is not myself]
         self._failed = {node for node in ctx.state.nodes.values() if node.is_fail}
-        # An empty master waits for all replicas. A snapshot without an offset cannot be compared with any.
-        self._rivals = rivals if self._loaded_offset and not ctx.local_node.is_database_empty() else []
         self.advance()  # That ends the wait at once if this node has no reason for it.
 
     def trust(self) -> None:
@@ -94,14 +97,16 @@ class LostDataWait:
 
     def advance(self) -> None:
         """Keep waiting, ask a replica to take over, or begin to serve."""
-        if not self._began_ms:
+        if not self._ctx.state.compares_data:
             return
         ctx, myself = self._ctx, self._ctx.state.myself
+        if not ctx.state.health_clock.has_been_ok or ctx.state.lacks_data:
+            self._changes = ctx.local_node.change_count()
         awaited = [node for node in myself.replicas if self._may_have_more(node)]
         awaited += [node for node in self._former_masters if self._may_follow(node)]
         if not self._is_needed() or self._has_own_data() or not ctx.state.rules.can_lose_data:
             awaited = []
-        present = [node for node in awaited if not self._is_gone(node)]
+        present = [node for node in awaited if self._delays_service(node) and not self._is_gone(node)]
         if ctx.state.lacks_data and awaited and not present:
             ctx.log(
                 LogLevel.WARNING,
@@ -112,24 +117,51 @@ class LostDataWait:
         if ctx.state.lacks_data != bool(present):
             ctx.state.lacks_data = bool(present)
             health.update_health(ctx)
-        if not awaited:
-            self._began_ms = 0
-        heard = [node for node in present if node.repl_offset_ms and node.link is not None and node.is_replica]
+        ctx.state.compares_data = bool(awaited)
+        heard = [node for node in present if _has_reported(node) and node.link is not None]
         if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
             self._request_failover(heard)
 
     def _is_needed(self) -> bool:
         return self._ctx.state.myself.is_master and self._ctx.state.needs_master
 
-    def _may_have_more(self, replica: Node) -> bool:
-        """Return False if ``replica`` surely has nothing that this master lacks."""
-        if self._rivals and replica not in self._rivals:
-            return False
-        if not replica.repl_offset_ms:
+    def _expects_more(self, node: Node) -> bool:
+        """Return whether the files themselves suggest that ``node`` has data which they lack."""
+        loaded = self._loaded
+        if loaded.has_writes:
+            return loaded.was_emptied
+        if not self._has_keys:
             return True
+        if loaded.is_current or not self._loaded_offset or not node.is_replica:
+            return False
+        saves_nothing = self._ctx.state.myself.persistence_level == persistence_levels.SAVES_NOTHING
+        return saves_nothing or loaded.lacks_later_writes or node.node_id == self._failback_master_id
+
+    def _delays_service(self, awaited: Node) -> bool:
+        return _has_reported(awaited) or self._expects_more(awaited)
+
+    def _may_have_more(self, replica: Node) -> bool:
+        """Return whether this master must yield to ``replica``, or cannot tell yet."""
+        is_expected = self._expects_more(replica)
+        if self._loaded.provenance is Provenance.UNKNOWN and not is_expected:
+            return False  # The files may be a backup.
+        if not _has_reported(replica):
+            return True
+        match order_of(replica, self._loaded_history):
+            case Order.AHEAD:
+                return self._has_keys or Condition.HAS_KEYS in replica.condition
+            case Order.SAME | Order.BEHIND:
+                return False
+            case Order.DIVERGED if self._has_keys:
+                return False
+        return is_expected and self._seems_ahead(replica)
+
+    def _seems_ahead(self, replica: Node) -> bool:
+        """Return whether a replica has keys, and an offset that does not show them to be older."""
         # A replica that has loaded an append-only file reports 0. Its keys can be newer than an emptied snapshot, and
         # than one that stands for a missing append-only file.
-        is_comparable = bool(replica.repl_offset or self._has_log or (self._rivals and not self._lacks_later_writes))
+        loaded = self._loaded
+        is_comparable = replica.repl_offset or loaded.has_writes or (self._has_keys and not loaded.lacks_later_writes)
         if is_comparable and replica.repl_offset <= self._loaded_offset:
             return False
         if replica.persistence_level == persistence_levels.UNKNOWN:
@@ -137,9 +169,9 @@ class LostDataWait:
         return Condition.HAS_KEYS in replica.condition
 
     def _may_follow(self, former: Node) -> bool:
-        """Return whether a former master can still become a replica of this empty one."""
+        """Return whether a former master can still become a replica of this one."""
         ctx = self._ctx
-        if self._rivals or not former.is_master or former.slot_count or former.node_id not in ctx.state.nodes:
+        if not former.is_master or former.slot_count or former.node_id not in ctx.state.nodes:
             return False
         return not former.answered_link_created_ms or ctx.age_ms(former.answered_link_created_ms) < FOLLOW_MS
 
@@ -150,11 +182,12 @@ class LostDataWait:
         return self._ctx.age_ms(since_ms) > self._ctx.node_timeout_ms
 
     def _has_own_data(self) -> bool:
-        """Return whether this master has keys without rivals, or clients have changed the data since the start."""
+        """Return whether clients have changed the data since the start."""
         local_node = self._ctx.local_node
-        if not self._rivals:
-            return local_node.was_flushed() or not local_node.is_database_empty()
-        return local_node.was_flushed() or local_node.replication_offset() > self._loaded_offset
+        is_changed = (
+            local_node.change_count() != self._changes if self._has_keys else not local_node.is_database_empty()
+        )
+        return is_changed or local_node.was_flushed()
 
     def _refuse(self, refusal: RefuseReplicas) -> None:
         if refusal != self._refusal:
@@ -166,12 +199,17 @@ class LostDataWait:
         ctx = self._ctx
         if ctx.now_ms < self._next_request_ms:
             return
-        chosen = max(
-            replicas, key=lambda node: (-(self._tried.count(node) // 2), not node.is_nofailover, node.repl_offset)
-        )
+
+        def preference(node: Node) -> tuple[int, ...]:
+            newer = sum(order_of(other, node.history or "") is Order.AHEAD for other in replicas)
+            return -(self._tried.count(node) // 2), not node.is_nofailover, -newer, node.repl_offset
+
+        chosen = max(replicas, key=preference)
         if health.has_heard_majority(ctx):
             if chosen not in self._tried:
                 text = f"This master has started without its data. Replica {chosen.node_id} takes over if it has keys."
+                if self._has_keys:
+                    text = f"This master has started with older data than replica {chosen.node_id}, which takes over."
                 ctx.log(LogLevel.WARNING, text)
             self._tried.append(chosen)
             self._next_request_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
@@ -179,3 +217,9 @@ class LostDataWait:
                 ctx.emit(SendFailoverCommand(chosen.node_id))
             else:
                 outgoing.send(ctx, (chosen.link,), outgoing.build_header(ctx, MessageType.MFSTART), EMPTY)
+
+
+def _has_reported(node: Node) -> bool:
+    """Return whether a replica has sent its history, or has shown by its answer or its kind that it sends none."""
+    sends_none = node.answered_ms > 0 or node.persistence_level == persistence_levels.UNKNOWN
+    return node.is_replica and node.repl_offset_ms > 0 and (node.history is not None or sends_none)

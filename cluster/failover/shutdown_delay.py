@@ -14,12 +14,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.failover.newer_data import order_of
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.gossip.state import Todo
+from cluster.replication.history import Order
 from cluster.settings import Settings
 
 DEFAULT_S: Final = 7
@@ -55,6 +57,7 @@ class ShutdownDelay:
         self._ctx = ctx
         self._began_ms = ctx.now_ms = now_ms
         self._offset = ctx.local_node.replication_offset()
+        self._history = ctx.local_node.replication_history()
         self.reason = LISTENING
         """Why this node serves on; empty when it may stop."""
         self.is_cluster_shutdown = False
@@ -137,6 +140,8 @@ class ShutdownDelay:
             return False
         if node.is_master:
             return node is ctx.state.myself.master and Condition.LACKS_DATA not in node.condition
+        if order_of(node, self._history) is Order.BEHIND:
+            return False  # Its offset may be the greater one, but of an earlier history.
         return not node.has_no_data and node.repl_offset >= min(self._offset, ctx.local_node.replication_offset())
 
     def _runs(self, node: Node) -> bool:

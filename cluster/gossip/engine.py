@@ -224,6 +224,8 @@ class GossipEngine:
             sender.set_flag(NodeFlags.NOFAILOVER, not sender.is_nofailover)
         if header.type is MessageType.PING and membership.update_address(ctx, sender, link, header):
             ctx.todo(SAVE_UPDATE)
+        if body.history is not None or (sender.history is not None and not outgoing.asks_history(ctx)):
+            sender.history, sender.history_offset = body.history, header.repl_offset
         self._take_config(link, sender, header)
         if ctx.state.importing and ctx.state.not_claimed:
             open_slots.take_released_slots(ctx, sender, asked_ms)

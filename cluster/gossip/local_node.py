@@ -14,6 +14,12 @@ class LocalNode(Protocol):
     def replication_offset(self) -> int:
         """Return the replication offset in bytes: what a master has produced, or what a replica has processed."""
 
+    def replication_history(self) -> str:
+        """Return the text form of the data set's replication history. It is empty after a missed command."""
+
+    def change_count(self) -> int:
+        """Return a number that grows with each write, but not with expiry or eviction."""
+
     def is_replicating(self) -> bool:
         """Return whether a master's address is set (``masterhost``), even if the link to it is down."""
 

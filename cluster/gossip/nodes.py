@@ -44,13 +44,14 @@ class Condition(enum.IntFlag):
     HAS_KEYS = 1  # A replica that has keys of its shard.
     # A replica that may replace its crashed master before the node timeout (failure_detection/crashes.py).
     WAS_IN_SYNC = 2
-    LACKS_DATA = 4  # A master that has started without its data (failover/lost_data_wait.py).
+    LACKS_DATA = 4  # A master that has started without its latest data (failover/lost_data_wait.py).
     HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/failback.py).
     # A master whose replicas are in sync, although some cannot report that (failure_detection/crashes.py).
     REPLICAS_IN_SYNC = 16
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
     HAS_BAD_DISK = 64  # A node that cannot write one of its files.
     SHARES_RECORDS = 128  # A node that shares users, functions or indexes (cluster/sharing).
+    ASKS_HISTORY = 256  # A node that wants the replication histories of its shard (failover/newer_data.py).
 
 
 NO_FLAGS: Final = NodeFlags(0)
@@ -208,6 +209,10 @@ class Node:
     """The id of that replica."""
     repl_offset: int = 0
     repl_offset_ms: int = 0
+    history: str | None = field(default=None, repr=False)
+    """The replication history that it has last reported at this node's request, or None."""
+    history_offset: int = 0
+    """Its ``repl_offset`` in that report."""
     former_offset: int = 0
     """For this node's master: an offset that it reported well before ``repl_offset`` (failure_detection/crashes.py)."""
     orphaned_since_ms: int = 0

@@ -16,7 +16,16 @@ from typing import Final
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import Send
 from cluster.gossip.engine_context import Context
-from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_CONDITION, Condition, Extensions, Link, Node, NodeFlags
+from cluster.gossip.nodes import (
+    BUS_PORT_INCREMENT,
+    NO_CONDITION,
+    Condition,
+    Extensions,
+    Link,
+    Node,
+    NodeFlags,
+    has_flag,
+)
 from cluster.gossip.state import Backup, ClusterState
 from cluster.gossip.wire.messages import (
     NO_MESSAGE_FLAGS,
@@ -96,11 +105,24 @@ def short_id(node_id: str) -> int:
     return zlib.crc32(node_id.encode())
 
 
+def asks_history(ctx: Context) -> bool:
+    """Return whether this node may soon have to decide which node of its ordinary shard has the newest data."""
+    state = ctx.state
+    is_unlinked = state.myself.master is not None and not ctx.local_node.is_in_sync()
+    return (is_unlinked or state.compares_data or state.myself.waits_to_stop) and not state.rules.is_durable
+
+
+def _gets_history(ctx: Context, peer: Node) -> bool:
+    return has_flag(peer.condition, Condition.ASKS_HISTORY) != 0 and peer.shard_id == ctx.state.myself.shard_id
+
+
 def _my_condition(ctx: Context) -> Condition:
     state, master = ctx.state, ctx.state.myself.master
     condition = NO_CONDITION if state.backup is Backup.NONE else Condition.HOLDS_BACKUP
     if state.durable_members:
         condition |= Condition.IS_DURABLE
+    if asks_history(ctx):
+        condition |= Condition.ASKS_HISTORY
     if state.shares_records:
         condition |= Condition.SHARES_RECORDS
     if state.failing_files:
@@ -250,15 +272,18 @@ def _gossip_for(ctx: Context, peer: Node | None, entries: tuple[GossipEntry, ...
     """Return the body of a PING, PONG or MEET, with the extensions that ``peer`` reads (extensions.py)."""
     myself = ctx.state.myself
     hostname = myself.hostname or None
+    history: str | None = None
+    if peer is not None and _gets_history(ctx, peer):
+        history = "" if ctx.has_foreign_data() else ctx.local_node.replication_history()
     if peer is None or peer.reads is Extensions.REDIS_7:
-        return Gossip(entries, hostname, (), times)
+        return Gossip(entries, hostname, (), times, history=history)
     profile = myself.profile if peer.reads is Extensions.VALKEY else Profile(myself.profile.nodename)
     shard_id = myself.shard_id if myself.master is None else ""  # Peers give a replica the id of its master.
     forgotten: tuple[tuple[str, int], ...] = ()
     if ctx.state.forgotten and ctx.settings.compat_mode.spreads_forget:
         left = [(node_id, (until_ms - ctx.now_ms) // 1000) for node_id, until_ms in ctx.state.forgotten.items()]
         forgotten = tuple(entry for entry in left if entry[1] > 0)[-FORGOTTEN_MAX:]
-    return Gossip(entries, hostname, (), times, shard_id, profile, forgotten)
+    return Gossip(entries, hostname, (), times, shard_id, profile, forgotten, history)
 
 
 def broadcast_pong(ctx: Context, *, with_gossip: bool = True) -> None:
@@ -270,7 +295,7 @@ def broadcast_pong(ctx: Context, *, with_gossip: bool = True) -> None:
     for node in ctx.state.nodes.values():
         if node.link is None or _is_left_out(node):
             continue
-        if not with_gossip or _shares_pong_table(ctx.state, node):
+        if (not with_gossip or _shares_pong_table(ctx.state, node)) and not _gets_history(ctx, node):
             groups.setdefault(node.reads, []).append(node)
         else:
             send_ping(ctx, node.link, MessageType.PONG)

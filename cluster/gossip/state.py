@@ -222,6 +222,8 @@ class ClusterState:
     """The files that this node cannot write. It reports Condition.HAS_BAD_DISK meanwhile."""
     shares_records: bool = False
     """True if this node reports Condition.SHARES_RECORDS."""
+    compares_data: bool = False
+    """True while this master, after its start, would still yield to a replica with newer data."""
     lacks_data: bool = False
     """True while this master waits for a replica that may have the data that it has lost."""
     backup: Backup = Backup.NONE

@@ -16,7 +16,7 @@ CAUSES: Final = {
     Cause.GRACEFUL_SHUTDOWN: "planned stop (the master passed its role on)",
     Cause.SHUTDOWN: "shutdown (the master stopped without passing its role on)",
     Cause.COMMAND: "command",
-    Cause.EMPTY_MASTER: "empty master (the master restarted without its data)",
+    Cause.EMPTY_MASTER: "empty master (the master restarted without its latest data)",
     Cause.RESTORE: "restore (a former master started with a backup, and took its role back)",
     Cause.EVEN_ZONES: "even zones (a returned node took the role, to spread the masters over the zones)",
     Cause.RESTART: "restart (the master of a durable shard restarted)",

@@ -48,7 +48,6 @@ class BootstrapAdapter:
         self._on_other_module = self._ctx.handlers[MessageType.MODULE]
         self._ctx.handlers[MessageType.MODULE] = self._on_module
         self._ctx.hooks.on_tick.append(self.tick)
-        server.replication.state.address_of_member = self._address_of
 
     def reason_to_wait(self) -> str | None:
         """Return why this node is no member, or None."""
@@ -91,16 +90,13 @@ class BootstrapAdapter:
         if replication.state.is_replaced and replication.state.link_up:
             replication.link_lost()  # The link was opened before a peer reported that this node has been replaced.
         for replica in replication.feed.replicas:
-            replica.member_ip = (self._address_of(replica.announced.node_id) or ("", 0))[0]
+            node = self._ctx.state.find(replica.announced.node_id)
+            replica.member_ip = "" if node is None else node.ip
         names, self.engine.discovery.lookups = self.engine.discovery.lookups, []
         for name in names:
             if name not in self._asked:
                 self._asked.add(name)
                 self._server.nursery.start_soon(self._look_up, name)
-
-    def _address_of(self, node_id: str) -> tuple[str, int] | None:
-        node = self._ctx.state.find(node_id)
-        return None if node is None else (node.ip, node.port)
 
     def _on_module(self, link: Link, sender: Node | None, message: Message) -> None:
         assert isinstance(message.body, Module)

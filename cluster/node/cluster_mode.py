@@ -18,12 +18,13 @@ import trio
 from cluster import clock
 from cluster.durability.engine import Durability
 from cluster.errors import ConfigError
+from cluster.failover.data_files import Provenance
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip import effects as local
 from cluster.gossip.effects import LocalEffect, LogLevel
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.nodes_conf.file import NodesConfFile
-from cluster.gossip.state import new_state
+from cluster.gossip.state import Backup, new_state
 from cluster.gossip.transport.bus import ClusterBus
 from cluster.gossip.transport.sockets import listen_everywhere
 from cluster.keyspace.effects import Housekeeping
@@ -84,6 +85,16 @@ class ClusterAdapter(ReplicationStatus):
 
     def was_flushed(self) -> bool:
         return self._server.keyspace.was_flushed
+
+    def change_count(self) -> int:
+        return self._server.erase_guard.history_tracker.version[1]
+
+    def replication_history(self) -> str:
+        return "" if self.has_missed_command() else str(self._server.erase_guard.history_tracker.present())
+
+    def address_of(self, node_id: str) -> tuple[str, int] | None:
+        node = None if self._server.cluster is None else self._server.cluster.find(node_id)
+        return None if node is None else (node.ip, node.port)
 
     def populated_slots(self) -> list[int]:
         """Return the slots that have keys, without those whose keys belong to an open atomic slot migration."""
@@ -166,11 +177,14 @@ class ClusterAdapter(ReplicationStatus):
         if self._server.migrations is not None:
             self._server.migrations.role_changes(is_master=False)
         self._server.blocking.redirect(at_once=True)  # Otherwise clients that wait for a key get an error.
+        self._server.erase_guard.history_tracker.leave_branch()
         self._server.replication.follow(host, port)
         self._server.conditions.refresh()
 
     def _stop_replication(self, *, saves: bool) -> None:
         self._server.replication.become_master(saves=saves)
+        if self._server.cluster is not None and self._server.cluster.backup is Backup.SURE:
+            self._server.own_files.note_failback()
         if self._server.migrations is not None:
             self._server.migrations.role_changes(is_master=True)
         self._server.conditions.refresh()
@@ -228,6 +242,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     engine = ClusterEngine(state, settings, host, server.rng, now_ms, clock.system_unix_ms(), server.report_exception)
     server.cluster = state
     server.engine = engine
+    server.replication.state.address_of_member = host.address_of
     secret = MACHINE.process.random_bytes(16).hex()
     host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secret))
     server.migrations = MigrationAdapter(server, engine.context, host.durable.engine)
@@ -262,17 +277,14 @@ def join_cluster(server: Server) -> None:
         server.shard.data_loaded()
         server.keyspace.was_flushed = False
         server.replication.engine.refuse_replicas(False, frozenset())
-        server.saving.saver.note_own_file()
         server.engine.loaded_files = loaded_files(server)
         if server.events is not None:
             server.events.note_start()
         if server.migrations is not None:
             # An operator may be restoring a backup from before a migration.
-            is_copy = server.engine.loaded_files.is_copy
+            is_own = server.own_files.provenance in (Provenance.OWN, Provenance.ROLLED_BACK)
             is_backup = _is_restored_master(server.engine)
-            server.migrations.engine.files_loaded(
-                lambda: not is_copy or save_replaced_data(server), is_backup=is_backup
-            )
+            server.migrations.engine.files_loaded(lambda: is_own or save_replaced_data(server), is_backup=is_backup)
         server.bus.data_loaded()
         if server.bootstrap is not None:
             server.bootstrap.tick()  # An empty node must refuse replicas from its first request on.
@@ -288,7 +300,7 @@ def _is_restored_master(engine: ClusterEngine) -> bool:
     """Return whether an operator has put files in place that can become the data of an ordinary shard."""
     state, files = engine.state, engine.loaded_files
     may_lead = state.myself.is_master or state.failback_master_id == state.myself.node_id
-    return files.is_copy and not files.is_leftover and may_lead and not state.rules.is_durable
+    return files.is_restored and may_lead and not state.rules.is_durable
 
 
 def leave_cluster(server: Server) -> None:

@@ -68,6 +68,7 @@ class Cron:
             (1000, server.sessions.tick),
             (100, server.saving.check_save_points),
             (100, server.shutdown_snapshot.check),
+            (100, server.own_files.tick),
             (100, server.erase_guard.tick),
             (1000, server.aof.retry_write),
             (100, FailingDisk(server).tick),

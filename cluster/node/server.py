@@ -48,6 +48,7 @@ from cluster.node.peer_requests import PeerRequests
 from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
 from cluster.node.persistence.backups import Backups
+from cluster.node.persistence.own_files import OwnFiles
 from cluster.node.persistence.shutdown_snapshot import ShutdownSnapshot
 from cluster.node.persistence.snapshot_loader import SnapshotLoader
 from cluster.node.persistence.snapshot_sender import SnapshotSender
@@ -208,6 +209,7 @@ class Server:
 
         # Files
         self.ledger_records: LedgerRecords = LedgerRecords(self)
+        self.own_files: OwnFiles = OwnFiles(self)
         self.saving: Snapshots = Snapshots(self)
         self.sender: SnapshotSender = SnapshotSender(self)
         self.loader: SnapshotLoader = SnapshotLoader(self)

@@ -13,7 +13,6 @@ contains.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
@@ -56,6 +55,8 @@ class SnapshotScheduler:
     """Returns the position of the data set in a durable shard, or nothing."""
     repl_history: Callable[[], str] = str
     """Returns the replication histories from which the data comes, or nothing."""
+    history_within_a_write: Callable[[], str] = str
+    """The same while a write is running that the stream does not have yet."""
     ledger: Callable[[], Sequence[Entry]] = tuple
     """Returns the entries about atomic slot migrations, which are part of every snapshot."""
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
@@ -64,6 +65,9 @@ class SnapshotScheduler:
     """Returns the offset of the replication stream, also while ``save_info`` returns None."""
     aof_stamp: Callable[[], str] = str
     """Returns the stamp by which a snapshot describes the append-only file beside it, or an empty string."""
+    run_id: Callable[[], str] = str
+    on_save_ended: Callable[[], None] = lambda: None
+    """Called after each attempt to write the snapshot file. A save can fail after it has replaced the file."""
 
     write_marker: WriteMarker = attrs.field(factory=WriteMarker)
     child: ChildProcess | None = None
@@ -89,8 +93,6 @@ class SnapshotScheduler:
     last_aof_cow_bytes: int = 0
     last_fork_us: int = 0
     total_forks: int = 0
-    _own_file: tuple[int, ...] | None = None
-    """The identity of the snapshot that this server has written or found at its start. None while that is unknown."""
 
     @property
     def directory(self) -> str:
@@ -101,21 +103,6 @@ class SnapshotScheduler:
     def rdb_child_is_running(self) -> bool:
         """True while a child writes a snapshot, to disk or to replicas."""
         return self.child is not None and self.child.kind is not ChildKind.AOF
-
-    def note_own_file(self) -> None:
-        """Note that the present ``dbfilename`` is this server's own: it has written, received or loaded the file."""
-        self._own_file = self._file_identity()
-
-    def was_file_replaced(self) -> bool:
-        """Return whether another program has replaced this server's snapshot file."""
-        return self._own_file is not None and self._file_identity() not in ((), self._own_file)
-
-    def _file_identity(self) -> tuple[int, ...]:
-        try:
-            status = MACHINE.files.stat(os.path.join(self.directory, self.settings.dbfilename))
-        except OSError:
-            return ()
-        return status.st_ino, status.st_size, status.st_mtime_ns
 
     def options(self, save_info: SaveInfo | None, **changes: Any) -> SnapshotOptions:
         """Return the options for a snapshot from the settings. ``save_info`` is its replication position."""
@@ -142,6 +129,9 @@ class SnapshotScheduler:
             **changes,
         )
 
+    def _for_next_file(self, options: SnapshotOptions) -> SnapshotOptions:
+        return attrs.evolve(options, aof_stamp=self.aof_stamp(), save_id=f"{self.run_id()} {self.files_begun + 1}")
+
     # Taking snapshots -------------------------------------------------------------------------------------------
 
     def save(self, *, has_position: bool = True) -> bool:
@@ -149,14 +139,15 @@ class SnapshotScheduler:
 
         Without ``has_position``, the snapshot names no position in the replication stream or in a durable shard.
         """
-        options = (
-            self.options(self.save_info()) if has_position else self.options(None, saved_position="", repl_history="")
-        )
-        options = attrs.evolve(options, aof_stamp=self.aof_stamp())
+        if has_position:
+            options = self.options(self.save_info())
+        else:
+            options = self.options(None, saved_position="", repl_history=self.history_within_a_write())
+        options = self._for_next_file(options)
         unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1
         is_saved = save_file(self.keyspace, self.directory, self.settings.dbfilename, options, unix_s, self.log)
-        self.note_own_file()  # A save can fail after it has replaced the file.
+        self.on_save_ended()
         if not is_saved:
             return False
         self.file_on_disk = self.files_begun
@@ -174,7 +165,7 @@ class SnapshotScheduler:
         now_unix_s = clock.system_unix_ms() // 1000
         self.dirty_before_bgsave = self.keyspace.dirty
         self.last_bgsave_try_unix_s = now_unix_s
-        options = self.options(save_info or self.save_info(), family=family, aof_stamp=self.aof_stamp())
+        options = self._for_next_file(self.options(save_info or self.save_info(), family=family))
         keyspace, directory, filename = self.keyspace, self.directory, self.settings.dbfilename
 
         def work(reporter: ChildReporter) -> bool:
@@ -184,7 +175,6 @@ class SnapshotScheduler:
         if child is None:
             self.last_bgsave_ok = False
             return False
-        self._own_file = None
         self._file_of_child = self.files_begun = self.files_begun + 1
         self.log("notice", f"Background saving started by pid {child.pid}")
         self.bgsave_started_unix_s = now_unix_s
@@ -272,7 +262,7 @@ class SnapshotScheduler:
         return child, ended
 
     def _disk_child_ended(self, child: ChildProcess, ended: ChildExit) -> None:
-        self.note_own_file()
+        self.on_save_ended()
         if ended.success:
             self.log("notice", "Background saving terminated with success")
             self.file_on_disk = self._file_of_child

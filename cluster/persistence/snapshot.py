@@ -59,6 +59,7 @@ LOAD_SLICE_KEYS: Final = 1000
 SAVED_POSITION_FIELD: Final = b"durable-bookmark"
 HISTORY_FIELD: Final = b"hashslot-origin"
 LEDGER_FIELD: Final = b"hashslot-moves"
+SAVE_FIELD: Final = b"hashslot-save"
 AOF_FIELD: Final = b"hashslot-aof"
 INDEXES_FIELD: Final = b"hashslot-indexes"
 """The commands that create search indexes and aliases: a line for each, with percent-encoded words."""
@@ -91,6 +92,8 @@ class SnapshotOptions:
     """The value of the write marker (write_marker.py), or None if the snapshot has none."""
     aof_stamp: str = ""
     """The append-only file that lies beside the snapshot (node/erase_guard/ignored_files.py)."""
+    save_id: str = ""
+    """The run id of the server and the number of this save (node/persistence/own_files.py)."""
     is_aof_base: bool = False
     functions: Sequence[bytes] = ()
     include_keys: bool = True
@@ -136,6 +139,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
     yield b"redis-bits", b"64"
     yield b"ctime", b"%d" % unix_s
     yield b"used-mem", b"%d" % options.used_memory_bytes
+    if options.save_id:
+        yield SAVE_FIELD, options.save_id.encode()
     if options.aof_stamp:
         yield AOF_FIELD, options.aof_stamp.encode()
     save_info = options.save_info

@@ -162,7 +162,7 @@ class ReplicationFeed:
     def proxy(self, data: bytes, is_whole: bool = True) -> None:
         """Pass on the bytes from the master that were executed here, unchanged. Does nothing without a backlog."""
         if self.backlog is not None and data:
-            if is_whole and self.state.rules.is_durable and WITHOUT_WRITES.fullmatch(data):
+            if is_whole and WITHOUT_WRITES.fullmatch(data):
                 self.state.resume_points.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)

@@ -1,5 +1,7 @@
 """The replication history of a data set: the replication ids that it descends from, and the offset reached in each.
 
+Every decision about which node has newer data calls :func:`compare`.
+
 Before a full sync, a replica compares its history with that of the master's snapshot. If its own is a prefix of the
 master's, the master has seen all its writes, and no safety snapshot is needed (cluster/node/erase_guard/). Redis's
 ``replid2`` is not enough for this: it holds one former id, and none after a restart from an append-only file. The
@@ -63,13 +65,14 @@ class ReplicationHistory:
 def parse_history(text: str) -> ReplicationHistory:
     """Parse the text form. Invalid text gives an empty history, which is unrelated to every other."""
     first, *others = text.split(" ", ANCESTORS_MAX + 1)[: ANCESTORS_MAX + 1]
-    position, ancestors = _parse_span(first), [span for word in others if (span := _parse_span(word)) is not None]
+    position, ancestors = parse_span(first), [span for word in others if (span := parse_span(word)) is not None]
     if len(ancestors) != len(others) or (position is None and first != _NO_POSITION):
         return ReplicationHistory()
     return ReplicationHistory(position, tuple(ancestors))
 
 
-def _parse_span(word: str) -> Span | None:
+def parse_span(word: str) -> Span | None:
+    """Parse one word of the text form, or return None."""
     match = _SPAN.fullmatch(word)
     return Span(match[1], int(match[2]), int(match[3])) if match else None
 

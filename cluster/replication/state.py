@@ -169,7 +169,7 @@ class ReplicationState:
     refuses_replicas: bool = False
     """True for a master in a cluster that has started without its data, while it waits for its replicas."""
     address_of_member: Callable[[str], tuple[str, int] | None] = lambda _node_id: None
-    """With ``cluster-members``: returns the address that the cluster has for a node id. A proxy hides it on a link."""
+    """Returns the address that the cluster has for a node id. A proxy hides it on a link."""
     refused_replicas: frozenset[tuple[str, int]] = frozenset()
     """The addresses of the replicas that may still have that data."""
     lost_writes: int = 0

@@ -22,7 +22,7 @@ TESTS: Final = {
     "cluster/durability/election.py": ["tests/durability/test_election_steps.py"],
     "cluster/failover/election.py": [
         f"tests/failover/test_{name}.py"
-        for name in ("election", "election_conditions", "election_rank", "foreign_data", "vote_denials")
+        for name in ("election", "election_conditions", "election_rank", "foreign_data", "newer_data", "vote_denials")
     ],
     "cluster/durability/lineage.py": ["tests/durability/test_lineage_steps.py"],
     "cluster/durability/takeover.py": ["tests/durability/test_takeover_steps.py"],

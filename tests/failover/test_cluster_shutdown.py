@@ -8,11 +8,12 @@ import pytest
 
 from cluster.failover import election
 from cluster.failover.cluster_shutdown import HELD_MS, REPEAT_MS, VALID_MS
-from cluster.failover.failback import Files
+from cluster.failover.data_files import Files
 from cluster.gossip.effects import Effect, SaveConfig, Send
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.wire.messages import MessageFlags, MessageType
 from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, third
+from tests.support.histories import history
 
 LEFT = (Files("1", is_current=True), Files("2"))
 
@@ -103,6 +104,18 @@ def test_after_a_signal_the_proof_needs_the_last_offset_of_the_master(flaw: dict
     bench.stop()
 
     assert bool(bench.state.in_sync_files) == (not flaw)
+
+
+@pytest.mark.parametrize(
+    ("of_master", "has_proof"), [("a:90", True), ("a:80", True), ("b:5 a:90", False), ("b:5", False)]
+)
+def test_an_offset_of_another_history_is_no_proof(of_master: str, has_proof: bool) -> None:
+    bench = Harness()
+    bench.data.offset, bench.data.history, bench.find("c").history = 90, str(history("a:90")), str(history(of_master))
+
+    bench.stop()
+
+    assert bool(bench.state.in_sync_files) is has_proof
 
 
 def test_a_member_of_a_durable_shard_has_no_proof() -> None:

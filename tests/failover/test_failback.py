@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import attrs
 import pytest
 
-from cluster.failover.failback import Files
+from cluster.failover.data_files import Files, Provenance
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication, StopReplication
 from cluster.gossip.nodes import ClusterHealth, Condition
@@ -15,7 +14,7 @@ from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, logged, of_kind, sent
 
 ALL_SLOTS = range(SLOT_COUNT)
-LEFT, TOUCHED, BACKUP = Files("aa", "a1", is_current=True), Files("aa", "a2"), Files("bb", "b1")
+LEFT, BACKUP = Files("aa", is_current=True), Files("bb")
 
 
 def stopped(left: Files = LEFT, *, forgets_stop: bool = False) -> EngineHarness:
@@ -72,15 +71,9 @@ def test_a_backup_may_include_nodes_conf() -> None:
     assert not takes_role_back(stopped(forgets_stop=True), BACKUP, failback_master=0), "a master that had crashed"
 
 
-def test_the_files_of_the_stop_are_no_backup_even_if_they_were_moved() -> None:
-    assert not takes_role_back(stopped(), LEFT)
-    assert not takes_role_back(stopped(), TOUCHED)
-
-
-def test_a_file_that_was_outdated_at_the_stop_is_a_backup_only_if_it_was_put_in_place_again() -> None:
-    outdated = Files("aa", "a1")
-    assert not takes_role_back(stopped(outdated), outdated)
-    assert takes_role_back(stopped(outdated), TOUCHED)
+@pytest.mark.parametrize("provenance", Provenance)
+def test_the_files_of_the_stop_are_a_backup_only_if_an_operator_has_chosen_them(provenance: Provenance) -> None:
+    assert takes_role_back(stopped(), Files("aa", provenance)) is (provenance is Provenance.RESTORED)
 
 
 @pytest.mark.parametrize("slots", [set(), {1}])
@@ -100,21 +93,12 @@ def test_a_backup_that_comes_after_the_failback_window_is_dropped_with_a_warning
     assert is_saved_first(bench)
 
 
-@pytest.mark.parametrize("is_copy", [False, True])
-def test_copied_files_are_saved_if_the_master_was_replaced_after_a_crash(is_copy: bool) -> None:
+@pytest.mark.parametrize("provenance", Provenance)
+def test_restored_files_are_saved_if_the_master_was_replaced_after_a_crash(provenance: Provenance) -> None:
     bench = stopped(forgets_stop=True)
 
-    assert not takes_role_back(bench, attrs.evolve(BACKUP, is_copy=is_copy), failback_master=0)
-    assert is_saved_first(bench) is is_copy
-
-
-@pytest.mark.parametrize(("is_copy", "down_ms"), [(True, TIMEOUT_MS + 1), (False, TIMEOUT_MS + 1), (True, 0)])
-def test_a_copy_of_the_directory_of_an_earlier_stop_is_saved(is_copy: bool, down_ms: int) -> None:
-    bench = stopped()
-    bench.now_ms += down_ms
-
-    assert not takes_role_back(bench, attrs.evolve(LEFT, is_copy=is_copy))
-    assert is_saved_first(bench) is (is_copy and down_ms > 0)
+    assert not takes_role_back(bench, Files("bb", provenance), failback_master=0)
+    assert is_saved_first(bench) is (provenance is Provenance.RESTORED)
 
 
 @pytest.mark.parametrize("down_ms", [TIMEOUT_MS, TIMEOUT_MS + 1])

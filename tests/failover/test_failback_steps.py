@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import attrs
 import pytest
 
-from cluster.failover.failback import RETRY_MS, Failback, Files
+from cluster.failover.data_files import Files
+from cluster.failover.failback import BY_CONTENT, RETRY_MS, Failback
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication
 from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node
@@ -15,8 +15,8 @@ from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, TIMEOUT_MS, logged, node_id, of_kind
 from tests.support.rule_harness import RuleHarness
 
-LEFT, OTHER = Files("aa", "a1", is_current=True), Files("bb", "b1")
-LONG_AGO = "1,aa"
+LEFT, OTHER = Files("aa", is_current=True), Files("bb")
+LONG_AGO = f"1,aa,{BY_CONTENT}"
 """The record of a stop that has left the files LEFT."""
 
 
@@ -69,7 +69,7 @@ def test_only_an_ordinary_master_that_has_passed_its_role_on_lends_it_and_record
     bench.role.note_stop([LEFT], was_master=was_master)
 
     assert bench.state.failback_master_id == (MY_ID if lends else "")
-    assert bench.state.stop_record.split(",")[1:] == (["aa"] if lends else [])
+    assert bench.state.stop_record.split(",")[1:] == (["aa", BY_CONTENT] if lends else [])
 
 
 def test_a_successor_that_stops_leaves_the_failback_window_with_the_first_failback_master() -> None:
@@ -80,10 +80,9 @@ def test_a_successor_that_stops_leaves_the_failback_window_with_the_first_failba
     assert bench.state.failback_master_id == node_id("b")
 
 
-@pytest.mark.parametrize(("backup", "lacks_data"), [(Backup.SURE, False), (Backup.NONE, True)])
-def test_a_stop_does_not_record_a_backup_or_lost_data_as_the_nodes_own_files(backup: Backup, lacks_data: bool) -> None:
+def test_a_stop_does_not_record_a_backup_as_the_nodes_own_files() -> None:
     bench = Harness(failback_master_id=MY_ID, stop_record=LONG_AGO)
-    bench.state.backup, bench.state.lacks_data = backup, lacks_data
+    bench.state.backup = Backup.SURE
 
     bench.role.note_stop([OTHER], was_master=False)
 
@@ -113,16 +112,18 @@ def test_other_files_are_surely_a_backup_only_on_a_replaced_failback_master_that
 
 
 @pytest.mark.parametrize(
-    ("failback_master_id", "slots", "is_saved"), [(MY_ID, {1}, True), (MY_ID, set(), False), (node_id("b"), {1}, False)]
+    ("loaded", "level", "is_saved"),
+    [(OTHER, 1, True), (LEFT, 1, False), (OTHER, persistence_levels.SAVES_NOTHING, False)],
 )
-def test_only_a_failback_master_with_keys_saves_a_copied_directory(
-    failback_master_id: str, slots: set[int], is_saved: bool
+def test_a_stop_record_of_0_3_starts_no_failback_because_it_can_include_timestamps(
+    loaded: Files, level: int, is_saved: bool
 ) -> None:
-    bench = Harness(failback_master_id=failback_master_id, stop_record=LONG_AGO)
-    bench.data.slots_with_keys = slots
+    bench = Harness(failback_master_id=MY_ID, stop_record="1,aa")
+    bench.myself.persistence_level = level
 
-    bench.role.note_start(attrs.evolve(LEFT, is_copy=True))
+    bench.role.note_start(loaded)
 
+    assert bench.state.backup is Backup.NONE
     assert bool(of_kind(bench.take(), SaveDroppedBackup)) is is_saved
 
 
@@ -143,44 +144,6 @@ def test_only_a_master_with_keys_that_can_have_been_replaced_may_have_a_backup(l
     bench.role.note_start(OTHER)
 
     assert bench.state.backup is (Backup.POSSIBLE if lacks == "nothing" else Backup.NONE)
-
-
-@pytest.mark.parametrize(
-    ("stop_record", "loaded", "rivals"),
-    [
-        pytest.param("", OTHER, "a", id="a crash"),
-        pytest.param("1,b1", OTHER, "a", id="a file that was outdated at the stop"),
-        pytest.param(LONG_AGO, LEFT, "", id="the data of the stop"),
-        pytest.param(LONG_AGO, OTHER, "", id="a backup"),
-    ],
-)
-def test_the_failback_master_may_have_newer_data_than_a_successor_with_an_outdated_snapshot(
-    stop_record: str, loaded: Files, rivals: str
-) -> None:
-    bench = Harness(is_master=True, failback_master_id=node_id("a"), stop_record=stop_record)
-
-    assert bench.role.note_start(loaded) == list(map(bench.find, rivals))
-    assert (bench.state.failback_master_id, bench.state.stop_record) == (node_id("a"), ""), (
-        "only the loan outlasts the start"
-    )
-
-
-@pytest.mark.parametrize(
-    ("loaded", "persistence_level", "rivals"),
-    [
-        (Files(is_leftover=True), persistence_levels.SAVES_NOTHING, "ab"),
-        (Files(is_leftover=True, lacks_later_writes=True), 1, "ab"),
-        (Files(is_leftover=True), 1, ""),
-        (Files(lacks_later_writes=True), persistence_levels.SAVES_NOTHING, ""),
-    ],
-)
-def test_each_replica_may_have_newer_data_than_a_leftover_that_the_master_does_not_keep_up(
-    loaded: Files, persistence_level: int, rivals: str
-) -> None:
-    bench = Harness(is_master=True)
-    bench.myself.persistence_level = persistence_level
-
-    assert bench.role.note_start(loaded) == list(map(bench.find, rivals))
 
 
 def test_without_a_failback_window_neither_a_start_nor_a_tick_writes_nodes_conf() -> None:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.failback import Files
+from cluster.failover.data_files import Files
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import Effect, RefuseReplicas, SendFailoverCommand
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
-from cluster.gossip.wire.messages import Fail, MessageFlags, MessageType
+from cluster.gossip.wire.messages import Fail, Gossip, MessageFlags, MessageType
 from cluster.shard_rules import DURABLE, ORDINARY
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent
+from tests.support.histories import history
 
 NODE_TIMEOUT_MS = 5000
 NOBODY = RefuseReplicas(everyone=False)
@@ -146,12 +147,30 @@ def test_a_failback_master_with_a_newer_snapshot_takes_over(offset: int, takes_o
 def test_a_master_without_persistence_does_not_trust_a_leftover_snapshot(is_leftover: bool, saves: bool) -> None:
     bench = Master()
     bench.myself.persistence_level = bench.myself.persistence_level if saves else persistence_levels.SAVES_NOTHING
-    bench.data.slots_with_keys, bench.data.offset, bench.engine.loaded_files = {1}, 40, Files(is_leftover=is_leftover)
+    bench.data.slots_with_keys, bench.data.offset, bench.engine.loaded_files = (
+        {1},
+        40,
+        Files(is_current=not is_leftover),
+    )
     bench.start()
 
     effects = bench.has_keys(bench.r) + bench.has_keys(bench.s)
 
     assert bool(sent(effects, MessageType.MFSTART)) is (is_leftover and not saves)
+
+
+def test_histories_are_sent_only_within_the_shard_and_on_request() -> None:
+    bench = Master()
+    bench.data.history = mine = str(history("a:40"))
+
+    def answer_to(peer: Node, condition: Condition) -> str | None:
+        body = sent(bench.hear(peer, MessageType.PING, condition=condition), MessageType.PONG)[0].body
+        assert isinstance(body, Gossip)
+        return body.history
+
+    assert answer_to(bench.r, Condition.ASKS_HISTORY) == mine
+    assert answer_to(bench.r, Condition.HAS_KEYS) is None
+    assert answer_to(bench.peer("x"), Condition.ASKS_HISTORY) is None
 
 
 @pytest.mark.parametrize("has_keys", [True, False, None])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.failback import NO_FILES, Files
+from cluster.failover.data_files import NO_FILES, Files, Provenance
 from cluster.failover.lost_data_wait import FOLLOW_MS, HEARING_MS, RETRY_MS, LostDataWait
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import RefuseReplicas
@@ -13,6 +13,7 @@ from cluster.gossip.nodes import NO_CONDITION, Condition, Node, NodeFlags
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, logged, of_kind, receivers, sent
+from tests.support.histories import history
 from tests.support.rule_harness import RuleHarness
 
 NODE_TIMEOUT_MS = 5000
@@ -31,7 +32,9 @@ class Harness(RuleHarness):
         self.rule = LostDataWait(self.ctx)
 
     def start(self, loaded: Files = NO_FILES, rivals: str = "") -> None:
-        self.rule.begin(loaded, list(map(self.find, rivals)))
+        """Start. ``rivals`` is the letter of the former master, if the shard is in a failback window."""
+        self.state.failback_master_id = rivals and self.find(rivals).node_id
+        self.rule.begin(loaded)
 
     def start_with_keys(self, loaded: Files = NO_FILES, rivals: str = "r", offset: int = LOADED) -> None:
         self.data.slots_with_keys, self.data.offset = {1}, offset
@@ -56,6 +59,80 @@ class Harness(RuleHarness):
     def ordered(self, after_ms: int = 0) -> str:
         """Return the letters of the replicas that the next step orders to take over."""
         return "".join(node.node_id[0] for node in receivers(self.step(after_ms), MessageType.MFSTART) if node)
+
+
+# -- the newest data wins -------------------------------------------------------------------------
+
+AHEAD, SAME, BEHIND, DIVERGED, UNRELATED = "b:1 a:40", "a:40", "a:39", "b:90 a:39", "c:90"
+"""The histories of replicas, beside a master that has loaded SAME."""
+STALE = Files(lacks_later_writes=True)
+
+
+@pytest.mark.parametrize(
+    ("loaded", "has_keys", "winners"),
+    [
+        (Files(), True, [AHEAD]),
+        (Files(has_writes=True), True, [AHEAD]),
+        (Files(provenance=Provenance.RESTORED), True, []),
+        (Files(provenance=Provenance.ROLLED_BACK), True, []),
+        (Files(provenance=Provenance.UNKNOWN), True, []),
+        (STALE, True, [AHEAD, UNRELATED, ""]),
+        (Files(provenance=Provenance.UNKNOWN, lacks_later_writes=True), True, [AHEAD, UNRELATED, ""]),
+        (Files(), False, [AHEAD, DIVERGED, UNRELATED, ""]),
+        (Files(provenance=Provenance.RESTORED), False, [AHEAD, DIVERGED, UNRELATED, ""]),
+    ],
+)
+def test_which_replicas_with_a_greater_offset_take_over(loaded: Files, has_keys: bool, winners: list[str]) -> None:
+    def takes_over(text: str) -> bool:
+        bench = Harness()
+        bench.data.history, bench.data.offset = str(history(SAME)), LOADED
+        bench.data.slots_with_keys = {1} if has_keys else set()
+        bench.start(loaded)
+        bench.reports("r").history = str(history(text))
+        return bench.waits()
+
+    assert list(filter(takes_over, [AHEAD, SAME, BEHIND, DIVERGED, UNRELATED, ""])) == winners
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_a_flushed_replica_that_is_ahead_replaces_only_a_master_with_keys(has_keys: bool) -> None:
+    bench = Harness()
+    bench.data.history, bench.data.slots_with_keys = str(history(SAME)), {1} if has_keys else set()
+    bench.start()
+    bench.reports("r", has_keys=False).history = str(history(AHEAD))
+
+    assert bench.waits() is has_keys
+
+
+@pytest.mark.parametrize("report", ["none", "a history", "an answer without one", "is Redis"])
+def test_a_master_with_data_serves_at_once_but_refuses_a_replica_until_it_has_reported(report: str) -> None:
+    bench = Harness()
+    bench.start_with_keys(rivals="")
+    replica = bench.reports("r")
+    replica.history, replica.answered_ms = "" if report == "a history" else None, int(report == "an answer without one")
+    replica.persistence_level = persistence_levels.UNKNOWN if report == "is Redis" else 1
+
+    refused = {(replica.ip, replica.port)} if report == "none" else set()
+    assert of_kind(bench.step(), RefuseReplicas)[-1] == RefuseReplicas(False, frozenset(refused))
+
+
+@pytest.mark.parametrize("has_served", [False, True])
+def test_changes_while_the_master_does_not_serve_are_not_those_of_clients(has_served: bool) -> None:
+    bench = Harness()
+    bench.start_with_keys(rivals="r" if has_served else "")
+    bench.state.health_clock.has_been_ok = has_served
+    bench.data.changes += 1
+    bench.step()
+
+    assert bench.state.compares_data
+
+
+def test_the_replica_with_the_newest_history_comes_before_one_with_a_greater_offset() -> None:
+    bench = Harness("rs")
+    bench.start()
+    bench.reports("r", 40).history, bench.reports("s", 1).history = str(history(SAME)), str(history(AHEAD))
+
+    assert bench.ordered() == "s"
 
 
 # -- the data that counts as lost -----------------------------------------------------------------
@@ -90,7 +167,11 @@ def test_a_master_without_keys_yields_to_any_replica_and_not_only_to_its_rivals(
 
 @pytest.mark.parametrize(
     ("loaded", "waits"),
-    [(Files(lacks_later_writes=True), True), (Files(lacks_later_writes=True, is_copy=True), False), (NO_FILES, False)],
+    [
+        (Files(lacks_later_writes=True), True),
+        (Files(lacks_later_writes=True, provenance=Provenance.RESTORED), False),
+        (NO_FILES, False),
+    ],
 )
 def test_a_rival_without_an_offset_wins_only_against_a_snapshot_that_stands_for_a_lost_log(
     loaded: Files, waits: bool
@@ -106,10 +187,12 @@ def test_a_rival_without_an_offset_wins_only_against_a_snapshot_that_stands_for_
 def test_a_change_by_a_client_ends_the_wait_for_a_rival(change: str) -> None:
     bench = Harness()
     bench.start_with_keys()
-    assert bench.waits()
+    bench.state.health_clock.has_been_ok = True
+    assert not bench.waits(NODE_TIMEOUT_MS + 1)
+    bench.reports("r")
 
     bench.data.is_flushed = change == "a flush"
-    bench.data.offset += change == "a write"
+    bench.data.changes += change == "a write"
 
     assert not bench.waits()
 
@@ -211,8 +294,8 @@ def test_a_former_master_that_cannot_follow_is_not_awaited(change: str) -> None:
 
 def test_a_master_with_keys_waits_for_no_former_master() -> None:
     bench = Harness()
-    bench.former_master()
-    bench.start_with_keys()
+    bench.former_master().repl_offset_ms = bench.now_ms
+    bench.start_with_keys(STALE)
     bench.reports("r", LOADED)
 
     assert not bench.waits()

@@ -179,24 +179,6 @@ def test_a_target_that_cannot_be_replaced_leaves_no_temp_file(tmp_path: Path) ->
     assert os.listdir(tmp_path) == ["dump.rdb"]
 
 
-@pytest.mark.linux
-def test_only_a_file_of_another_program_counts_as_replaced(tmp_path: Path) -> None:
-    saver, _lines = given_saver(tmp_path, given_keyspace())
-    path = tmp_path / "dump.rdb"
-    saver.note_own_file()
-    assert saver.save() and not saver.was_file_replaced()
-    path.write_bytes(b"backup")
-    assert saver.was_file_replaced()
-
-    assert saver.start_background_save()
-    eventually(lambda: path.read_bytes() != b"backup")
-    assert not saver.was_file_replaced(), "the child has written it, but has not been polled"
-    ended(saver)
-    assert not saver.was_file_replaced()
-    path.unlink()
-    assert not saver.was_file_replaced()
-
-
 def test_a_full_disk_leaves_the_old_snapshot(tmp_path: Path) -> None:
     """/dev/full refuses all writes."""
     (tmp_path / "dump.rdb").write_bytes(b"old")

@@ -146,13 +146,15 @@ def test_a_master_that_has_yielded_saves_the_keys_that_it_has_accepted() -> None
 def test_a_master_that_has_lost_its_aof_yields_unless_its_snapshot_was_put_there(is_restore: bool) -> None:
     world = started(1, nodes=2, sentinels=1, quorum=2, down_after_milliseconds=30_000, save="3600 1")
     master, replica = world.nodes
-    master.command("SET", "a", "old"), master.command("SAVE"), master.command("SET", "a", "new")
+    master.command("SET", "a", "old"), master.command("SAVE")
+    backup = master.disk.read(f"{DIR}/dump.rdb")
+    master.command("SAVE"), master.command("SET", "a", "new")
     world.run(4000)
     master.kill()
     for path in master.disk.files(f"{DIR}/appendonlydir"):
         master.disk.write(path, None)
     if is_restore:
-        master.disk.write(f"{DIR}/dump.rdb", master.disk.read(f"{DIR}/dump.rdb"))
+        master.disk.write(f"{DIR}/dump.rdb", backup)
 
     master.start()
     world.run(3000)

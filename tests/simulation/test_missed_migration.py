@@ -14,8 +14,6 @@ MOVED_KEY, MOVED_SLOT = "{b}deleted", 3300
 KEPT_KEY, KEPT_SLOT = "{f}kept", 3168
 GONE_MS = 2000
 """After this time, a master does not wait for a replica that is away."""
-BACKUP_MS = 3000
-"""A file that comes to its place this long after its save counts as a copy."""
 FILES: dict[str, Configuration] = {"snapshot": {"appendonly": False, "save": "3600 1"}, "aof": {"appendonly": True}}
 
 both_moves = pytest.mark.parametrize("how", ["key-by-key", "whole"])
@@ -88,17 +86,25 @@ def test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys(fil
     story.check_return_of_slot(master)
 
 
-def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_of_an_atomic_migration() -> None:
-    """The file is so young that it does not look like a backup."""
-    story = Story("snapshot", "whole")
-    master, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
+@both_moves
+def test_a_master_that_crashes_after_a_migration_yields_and_the_moved_keys_stay_deleted(how: str) -> None:
+    story = Story("snapshot", how)
     story.move_away_and_delete()
-    story.stop(master)
-    master.disk.write(f"{DIR}/dump.rdb", backup)
+    story.master.kill()
 
-    story.start(master)
+    story.start(story.master)
 
-    story.check_return_of_slot(master)
+    story.check_return_of_slot(story.replica)
+
+
+def test_a_rollback_to_a_snapshot_from_before_an_atomic_migration_drops_the_moved_keys() -> None:
+    story = Story("snapshot", "whole")
+    story.move_away_and_delete()
+    perform(story.world, "stop node0 NOSAVE NOW")
+
+    story.start(story.master)
+
+    story.check_return_of_slot(story.master)
 
 
 @both_moves
@@ -109,7 +115,7 @@ def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, 
     story = Story(files, how)
     perform(story.world, "send nodes SAVE; copy-folder nodes")
     story.move_to(story.target)
-    perform(story.world, f"stop node3; stop nodes; wait {BACKUP_MS}; put-back nodes {part}; start nodes; wait 3000")
+    perform(story.world, f"stop node3; stop nodes; put-back nodes {part}; start nodes; wait 3000")
 
     perform(story.world, "tool fix at:node0")
 
@@ -124,7 +130,6 @@ def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_
     target.command("SAVE")
     backups = {node: node.disk.read(f"{DIR}/dump.rdb") for node in (source, target)}
     story.move_to(target)
-    story.world.run(BACKUP_MS)
 
     for node, slot in ((source, KEPT_SLOT), (target, MOVED_SLOT)):
         story.stop(node)

@@ -51,6 +51,14 @@ class FakeLocalNode:
     is_synchronised: bool = False
     missed_command: bool = False
     needed_bytes: int = 0
+    history: str = ""
+    changes: int = 0
+
+    def replication_history(self) -> str:
+        return self.history
+
+    def change_count(self) -> int:
+        return self.changes
 
     def replication_offset(self) -> int:
         return self.offset

@@ -84,6 +84,9 @@ PORT_EXTENSIONS: Final = {6: "client_tcp_port", 7: "client_tls_port"}
 """The fields of a Profile, by type."""
 PONG_TIMES_EXTENSION: Final = 0x4853
 """This server's own extension. Redis would log a warning about it, so only nodes that know it get it."""
+HISTORY_EXTENSION: Final = 0x4854
+"""Another one, with the text form of a replication history."""
+HISTORY_BYTES_MAX: Final = 4096
 EXTENSION_ALIGNMENT: Final = 8
 
 MAX_PACKET_BYTES: Final = HEADER_BYTES + 2 * 512 * 1024 * 1024 + 64
@@ -207,7 +210,7 @@ def _encode_entry(entry: GossipEntry) -> bytes:
 
 
 def _extensions(body: Gossip) -> list[tuple[int, bytes]]:
-    """Return type and content of the extensions that Redis and Valkey define."""
+    """Return type and content of all extensions but the table of PONG times."""
     found: list[tuple[int, bytes]] = []
     if body.hostname is not None:
         found.append((HOSTNAME_EXTENSION, _text(body.hostname) + b"\0"))
@@ -222,6 +225,8 @@ def _extensions(body: Gossip) -> list[tuple[int, bytes]]:
         found.append((FORGOTTEN_EXTENSION, FORGOTTEN.pack(_text(node_id), seconds)))
     if body.shard_id:
         found.append((SHARD_ID_EXTENSION, _text(body.shard_id)))
+    if body.history is not None:
+        found.append((HISTORY_EXTENSION, _text(body.history) + b"\0"))
     return found
 
 
@@ -382,6 +387,7 @@ def _gossip_with(
 ) -> Gossip:
     """Return a Gossip with the extensions that Redis 7.0 does not know."""
     shard_id = ""
+    history: str | None = None
     profile: dict[str, Any] = {}
     forgotten, unknown = [], []
     for kind, content in extensions:
@@ -390,6 +396,8 @@ def _gossip_with(
         elif kind == FORGOTTEN_EXTENSION and len(content) == FORGOTTEN.size:
             node_id, seconds = FORGOTTEN.unpack(content)
             forgotten.append((_identifier(node_id), seconds))
+        elif kind == HISTORY_EXTENSION:
+            history = _c_string(content[:HISTORY_BYTES_MAX])
         elif kind == SECRET_EXTENSION and len(content) > IPV4_BYTES_MAX:
             pass
         elif kind in TEXT_EXTENSIONS:
@@ -399,7 +407,7 @@ def _gossip_with(
         else:
             unknown.append(kind)
     announced = Profile(**profile) if profile else NO_PROFILE
-    return Gossip(entries, hostname, tuple(unknown), times, shard_id, announced, tuple(forgotten))
+    return Gossip(entries, hostname, tuple(unknown), times, shard_id, announced, tuple(forgotten), history)
 
 
 def _decode_pong_times(content: bytes) -> PongTimes | None:

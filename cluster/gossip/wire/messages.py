@@ -152,6 +152,8 @@ class Gossip:
     profile: Profile = NO_PROFILE
     forgotten: tuple[tuple[str, int], ...] = ()
     """The nodes that CLUSTER FORGET has removed, each with the seconds for which gossip may not add it again."""
+    history: str | None = None
+    """The sender's replication history, for a node of its shard that has asked for it."""
 
 
 @attrs.frozen

@@ -13,6 +13,7 @@ The record is never fsynced. If it is missing, damaged or of other files, the re
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import zlib
 from collections.abc import Mapping
@@ -52,6 +53,7 @@ class HistoryTracker:
         self._stream = server.replication.state
         self._loaded = ReplicationHistory()
         self._loaded_version: tuple[int, int] | None = None
+        self._branch: Span | None = None
         self._lacks_record = False
         self._recorded: tuple[object, ...] = ()
         self._base: tuple[str, str] = ("", "")
@@ -73,14 +75,52 @@ class HistoryTracker:
         Its position is the earliest known one, because most nodes have that.
         """
         stream = self._stream
-        position, ancestors = self._loaded.position if self.is_as_loaded else None, stream.ancestors
-        if self._server.replication.feed.backlog is None:  # No stream counts the writes.
-            return ReplicationHistory(position, ancestors)
+        position = (self._branch or self._loaded.position) if self.is_as_loaded else None
+        if self._server.replication.feed.backlog is None:
+            if not self.is_as_loaded and self.version[1]:
+                position = self._note_unreplicated_writes()
+            return ReplicationHistory(position, stream.ancestors)
         replid, offset, _database = stream.last_write
         if replid == stream.replid and offset < stream.second_repl_offset:
             replid = stream.replid2
         latest = Span.exactly(stream.replid, stream.master_repl_offset)
-        return ReplicationHistory(position or Span.exactly(replid, offset), with_ancestor(latest, ancestors))
+        return ReplicationHistory(position or Span.exactly(replid, offset), with_ancestor(latest, stream.ancestors))
+
+    def within_a_write(self) -> ReplicationHistory:
+        """Return the history of a snapshot that FLUSHALL or a transaction saves before it enters the stream."""
+        stream = self._stream
+        if self._server.replication.feed.backlog is None:
+            position = self._note_unreplicated_writes()
+        else:  # A replica applies the whole unit or nothing, so the first byte stands for it.
+            position = Span.exactly(stream.replid, stream.master_repl_offset + 1)
+        return ReplicationHistory(position, with_ancestor(position, stream.ancestors))
+
+    def _note_unreplicated_writes(self) -> Span:
+        """Return a position for writes that no stream has counted: their number, under an id of their own.
+
+        Later replicas inherit it, and can so prove that they are ahead of a snapshot from before their first sync.
+        """
+        stream, (data_set, changes) = self._stream, self.version
+        name = f"{self._server.run_id} {stream.replid} {data_set}".encode()
+        position = Span.exactly(hashlib.blake2b(name, digest_size=20).hexdigest(), changes)
+        stream.ancestors = with_ancestor(position, stream.ancestors)
+        return position
+
+    def branch(self, position: Span | None = None) -> Span:
+        """Move the loaded data to a new position, by default that of this master's new stream, and return it.
+
+        A restore thereby counts as a write. The replicas with the data that it undoes have diverged, and are not ahead,
+        even if the master restarts once more before they return.
+        """
+        stream = self._stream
+        self._branch = position or Span.exactly(stream.replid, stream.master_repl_offset)
+        self._loaded_version, self._recorded = self.version, ()
+        stream.ancestors = with_ancestor(self._branch, stream.ancestors)
+        return self._branch
+
+    def leave_branch(self) -> None:
+        """Return to the position of the files, because this node becomes a replica. It has no write to lose."""
+        self._branch, self._recorded = None, ()
 
     @property
     def is_replica_without_record(self) -> bool:
@@ -121,6 +161,8 @@ class HistoryTracker:
         """Renew the record if the append-only file has the whole data set. A failure costs only evidence."""
         aof, stream = self._server.aof, self._stream
         if aof.state is not AofState.ON or aof.buffer_bytes or self._is_in_a_command():
+            return
+        if self._server.replication.feed.backlog is None and not stream.ancestors:
             return
         # The heartbeats of a durable shard move the offset all the time, but its members all know the last write.
         offset = stream.last_write.offset if stream.rules.is_durable else stream.master_repl_offset
@@ -178,7 +220,8 @@ def after_growth(recorded: ReplicationHistory, grown_bytes: int) -> ReplicationH
     if not grown_bytes or not recorded.ancestors:
         return recorded
     latest, *earlier = recorded.ancestors
-    span = Span(latest.replid, latest.offset, max(latest.reach + grown_bytes + SLACK_BYTES, 0))
+    stream_bytes = max(grown_bytes, grown_bytes * STREAM_BYTES_PER_FILE_BYTE)
+    span = Span(latest.replid, latest.offset, max(latest.reach + stream_bytes + SLACK_BYTES, 0))
     if grown_bytes < 0:  # After a power cut or a truncation, the file may end in any of its histories.
         span, earlier = span._replace(offset=0), []
     return ReplicationHistory(None if recorded.position is None else span, (span, *earlier))

@@ -6,9 +6,7 @@ A later save or rewrite would destroy the ignored file. It is therefore kept as 
 The sidecar file ``<appendfilename>.snapshots`` (the "note") holds an identifier for the AOF, and the digests of the RDB
 and AOF that are safe to discard. Each RDB records the identifier and the end of the AOF at the time of the save
 (:class:`Stamp`), so saving need not update the sidecar. Directories written by Redis or Hashslot 0.2 have no sidecar,
-and timestamps and a sample of keys decide there.
-
-Units: ``*_s`` are Unix seconds.
+so there the ignored file is kept once, unless a sample of its keys matches the loaded data.
 """
 
 from __future__ import annotations
@@ -22,12 +20,13 @@ import attrs
 
 from cluster import clock
 from cluster.errors import RdbError, reason_of
+from cluster.failover.data_files import Provenance
 from cluster.files.atomic_files import Replacement
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.values import mix_value
 from cluster.machine import MACHINE
-from cluster.node.persistence.file_digests import SAVE_BYTES_PER_S, SAVE_S, content_digest
+from cluster.node.persistence.file_digests import aof_paths, content_digest
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.aof_manifest import manifest_name
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
@@ -53,8 +52,6 @@ class Evidence(enum.Enum):
     NOTED = "the note names it"
     SAVED_BESIDE_AOF = "the node has saved it while the append-only file got every write"
     SAVED_AT_END_OF_AOF = "the append-only file has not grown since the node has saved the snapshot"
-    OLDER = "it is older than the loaded file"
-    COPIED_TOGETHER = "both files were copied here, so their times say nothing"
     SAME_KEYS = "the loaded data has its keys, with the same values"
 
 
@@ -89,14 +86,6 @@ class FileInfo:
 
     digest: str = ""
     is_empty: bool = True
-    begun_s: int | None = None
-    """The beginning of the save of the snapshot, or of the AOF's base."""
-    written_s: float = 0
-    """The modification time, which copying a file may preserve."""
-    placed_s: float = 0
-    """The time of the last change of any kind, which copying a file never preserves."""
-    is_copy: bool = False
-    """True if the snapshot, or the AOF's base, came here later than its save would have ended."""
 
 
 @attrs.frozen
@@ -108,15 +97,11 @@ class Directory:
     aof_end: str = ""
     stamp: Stamp = attrs.field(factory=Stamp)
     note: Note | None = None
+    was_snapshot_put_in: bool = False
 
     @property
     def is_stamp_of_this_aof(self) -> bool:
         return self.note is not None and self.stamp.aof_name == self.note.aof_name
-
-    @property
-    def was_snapshot_put_in(self) -> bool:
-        """True if only the snapshot is a copy, and the AOF has not changed since it came."""
-        return self.snapshot.is_copy and not self.aof.is_copy and self.snapshot.placed_s > self.aof.placed_s
 
 
 # The rules ------------------------------------------------------------------------------------------------------
@@ -134,38 +119,24 @@ def evidence_in_note(directory: Directory) -> Evidence | None:
 
 def evidence_for_snapshot(directory: Directory, compare: Callable[[], Match]) -> Evidence | None:
     """Return why the data of the AOF has the snapshot's keys or newer versions of them, or None."""
-    snapshot, aof = directory.snapshot, directory.aof
-    if snapshot.is_empty:
+    if directory.snapshot.is_empty:
         return Evidence.EMPTY
     if evidence := evidence_in_note(directory):
         return evidence
     if directory.note is not None:
         # The note knows every snapshot of this AOF. So this one is from a time without the AOF, or from elsewhere.
         return Evidence.SAME_KEYS if compare() is Match.ALL else None
-    # After a crash, the AOF has gone on since the save. An old backup looks the same, but has come later.
-    has_begun_earlier = snapshot.begun_s is not None and snapshot.begun_s + 1 <= aof.written_s
-    if (has_begun_earlier or snapshot.written_s < aof.written_s) and not directory.was_snapshot_put_in:
-        return Evidence.OLDER
-    # After a shutdown, the snapshot is the later file, as after a time without the AOF. Only the keys differ.
     return None if compare() is Match.NO else Evidence.SAME_KEYS
 
 
 def evidence_for_aof(directory: Directory) -> Evidence | None:
     """Return why the data of the snapshot, if there is one, has the AOF's keys or newer versions, or None."""
-    snapshot, aof = directory.snapshot, directory.aof
-    if aof.is_empty:
+    if directory.aof.is_empty:
         return Evidence.EMPTY
-    if directory.note is not None:
-        if aof.digest == directory.note.aof_digest:
-            return Evidence.NOTED  # An earlier start has checked it, or a master's data has replaced it.
-        is_at_end = directory.is_stamp_of_this_aof and directory.stamp.end == directory.aof_end
-        return Evidence.SAVED_AT_END_OF_AOF if is_at_end else None
-    if snapshot.begun_s is None or snapshot.begun_s < (aof.begun_s or 0):
-        return None  # No snapshot was saved since the AOF has begun.
-    if snapshot.is_copy and aof.is_copy:
-        return Evidence.COPIED_TOGETHER
-    # The snapshot lacks the writes after the beginning of its save, which it names only to the second.
-    return Evidence.OLDER if aof.written_s <= min(snapshot.written_s, snapshot.begun_s + 1) else None
+    if directory.note is not None and directory.aof.digest == directory.note.aof_digest:
+        return Evidence.NOTED  # An earlier start has checked it, or a master's data has replaced it.
+    is_at_end = directory.is_stamp_of_this_aof and directory.stamp.end == directory.aof_end
+    return Evidence.SAVED_AT_END_OF_AOF if is_at_end else None
 
 
 # The node -------------------------------------------------------------------------------------------------------
@@ -207,7 +178,6 @@ class IgnoredFiles:
     def review(self) -> None:
         """Keep the file that the start has ignored, unless a rule finds its keys. Call this before any write."""
         server = self._server
-        server.saving.saver.note_own_file()
         if not server.aof.directory.manifest.files:
             return
         try:
@@ -241,7 +211,8 @@ class IgnoredFiles:
                 "That file may have writes which the loaded data lacks."
             )
             manifest = server.aof.directory.path(manifest_name(server.settings.appendfilename))
-            if not server.erase_guard.keep_aof_directory([manifest, *self._aof_paths()]):
+            has_grown = directory.is_stamp_of_this_aof  # Otherwise the snapshot may be the newer file.
+            if not server.erase_guard.keep_aof_directory([manifest, *aof_paths(server)], is_proven=has_grown):
                 self._note = None  # No later snapshot may claim to have the data of this AOF.
                 return
         self._write_note(aof_digest=directory.aof.digest)
@@ -260,13 +231,13 @@ class IgnoredFiles:
 
     def aof_begun(self) -> None:
         """Note that a new AOF has the whole data set, and so supersedes the node's own snapshot."""
-        saving = self._server.saving
-        self._write_note(snapshot_digest=_NONE if saving.saver.was_file_replaced() else content_digest([saving.path()]))
+        is_foreign = self._server.own_files.was_snapshot_replaced()
+        self._write_note(snapshot_digest=_NONE if is_foreign else content_digest([self._server.saving.path()]))
 
     def snapshot_received(self) -> None:
         """Note that the snapshot is the master's, and replaces the data of the AOF."""
         if self._note is not None:
-            snapshot, aof = content_digest([self._server.saving.path()]), content_digest(self._aof_paths())
+            snapshot, aof = content_digest([self._server.saving.path()]), content_digest(aof_paths(self._server))
             self._write_note(snapshot_digest=snapshot, aof_digest=_NONE if self._server.settings.appendonly else aof)
 
     # The files --------------------------------------------------------------------------------------------------
@@ -293,32 +264,28 @@ class IgnoredFiles:
                     file.write(" ".join(note).encode() + b"\n")
             self._note = note
 
-    def _aof_paths(self) -> list[str]:
-        directory = self._server.aof.directory
-        return [directory.path(file.name) for file in directory.manifest.files]
-
     def _aof_end(self) -> str:
         """Return a fingerprint that changes with each write to the AOF, and with each rewrite. Raises OSError."""
         aof = self._server.aof
         manifest = aof.directory.manifest
-        size = sum(MACHINE.files.stat(path).st_size for path in self._aof_paths()[-1:])
+        size = sum(MACHINE.files.stat(path).st_size for path in aof_paths(self._server)[-1:])
         return f"{manifest.base_number}.{manifest.incr_number}.{size + aof.buffer_bytes}"
 
     def _is_aof_untouched(self) -> bool:
         """Return whether the AOF has no key, function or command, and no sign of earlier ones. Raises OSError."""
         signs = (SAVED_POSITION_FIELD, LEDGER_FIELD, WRITTEN_FIELD)
-        return all(head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_head, self._aof_paths()))
+        return all(
+            head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_head, aof_paths(self._server))
+        )
 
     def _directory(self) -> Directory:
         """Collect the files' metadata. The manifest must list a file. Raises OSError."""
-        path, aof_paths = self._server.saving.path(), self._aof_paths()
-        head, snapshot = SnapshotHead(), FileInfo(content_digest([]))
-        if MACHINE.files.exists(path):
-            head = read_head(path)
-            snapshot = _file_info([path], head, is_empty=head.is_empty)
-        aof_heads = [read_head(each) for each in aof_paths]
-        aof = _file_info(aof_paths, aof_heads[0], is_empty=all(each.is_empty for each in aof_heads))
-        return Directory(snapshot, aof, self._aof_end(), _stamp_of(head), self._read_note())
+        path, paths = self._server.saving.path(), aof_paths(self._server)
+        head = read_head(path) if MACHINE.files.exists(path) else SnapshotHead(is_empty=True)
+        snapshot = FileInfo(content_digest([path]), head.is_empty)
+        aof = FileInfo(content_digest(paths), all(read_head(each).is_empty for each in paths))
+        was_put_in = self._server.own_files.of_snapshot is Provenance.RESTORED
+        return Directory(snapshot, aof, self._aof_end(), _stamp_of(head), self._read_note(), was_put_in)
 
     def _compare(self) -> Match:
         return compare(self._server.saving.path(), self._server.keyspace)
@@ -327,19 +294,6 @@ class IgnoredFiles:
 def _stamp_of(head: SnapshotHead) -> Stamp:
     words = head.aux.get(AOF_FIELD, b"").decode("latin-1").split()
     return Stamp(*words) if len(words) == len(Stamp._fields) else Stamp()
-
-
-def _file_info(paths: list[str], first: SnapshotHead, *, is_empty: bool) -> FileInfo:
-    states = [MACHINE.files.stat(path) for path in paths]
-    begun_s, save_s = first.begun_unix_s, SAVE_S + states[0].st_size / SAVE_BYTES_PER_S
-    return FileInfo(
-        digest=content_digest(paths),
-        is_empty=is_empty,
-        begun_s=begun_s,
-        written_s=max((state.st_mtime for state in states if state.st_size), default=0),
-        placed_s=max(state.st_ctime for state in states),
-        is_copy=begun_s is None or states[0].st_ctime > begun_s + save_s,
-    )
 
 
 class _Comparison(RdbSink):

@@ -3,6 +3,6 @@
 * RDB: snapshots.py (``server.saving``), snapshot_sender.py (``server.sender``), snapshot_loader.py (``server.loader``),
   shutdown_snapshot.py, backups.py.
 * AOF: aof.py, aof_loading.py, aof_commands.py, aof_waits.py.
-* Startup checks: emptied_files.py, file_digests.py.
+* Startup checks: own_files.py, emptied_files.py, file_digests.py.
 * Failover after disk errors: failing_disk.py.
 """

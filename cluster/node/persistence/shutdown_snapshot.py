@@ -1,19 +1,23 @@
-"""The one-time snapshot that lets a node without persistence survive a cluster-wide shutdown.
+"""The snapshots that a node without persistence gets from a cluster-wide shutdown or a full sync.
 
-Such a node never saves again, so after a later crash it would load stale data. It therefore renames the snapshot on the
-first write after the restart. A sidecar file (the "note") with the snapshot's size and time tells it to do so.
+Such a node never saves again, so a later start would load stale data, and revive a cache that clients have flushed. It
+therefore renames the snapshot when its data first changes. A sidecar file (the "note") with the snapshot's size and
+digest tells it to do so after a restart too.
 
-This applies only to snapshots requested by the CLI's ``shutdown``. Once the node has loaded any other snapshot, or
-another client has requested one, it leaves its snapshots in place.
+Once the node has loaded any other snapshot, or a client other than the CLI's ``shutdown`` has requested one, it leaves
+its snapshots in place.
 """
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 from cluster.causes import CLUSTER_STOPPER
 from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
+from cluster.node.persistence.file_digests import content_digest
+from cluster.replication.replica import ReplicaState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -21,15 +25,18 @@ if TYPE_CHECKING:
 
 _NOTE: Final = ".one-start"
 _OUTDATED: Final = ".outdated"
+_NOTE_OF_0_3: Final = re.compile(rb"(\d+ )\d{19}\n")
+"""Hashslot 0.3 wrote a timestamp in place of the digest. Only the size counts then."""
 
 
 class ShutdownSnapshot:
-    """The lifetime of the snapshot that a cluster-wide shutdown leaves on one server."""
+    """The lifetime of such a snapshot on one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._has_other_snapshots = False
         self._is_requested = False
+        self._unsaved_changes = 0  # The value of ``keyspace.dirty`` at which the data equals that snapshot.
         self._noted: str | None = None  # The path of the snapshot that has a note.
 
     @property
@@ -39,7 +46,7 @@ class ShutdownSnapshot:
         return not (settings.save or settings.appendonly or self._has_other_snapshots)
 
     def note_start(self) -> None:
-        """Find out whether the snapshot on disk stems from a cluster-wide shutdown."""
+        """Find out whether the snapshot on disk stems from a cluster-wide shutdown or a full sync."""
         path = self._server.saving.path()
         if _has_note(path):
             self._noted = path
@@ -54,7 +61,11 @@ class ShutdownSnapshot:
         else:
             self._has_other_snapshots = True
 
-    def write_note(self) -> None:
+    def note_full_sync(self) -> None:
+        """Note that this master begins a snapshot file for its replicas."""
+        self._is_requested = True
+
+    def write_note(self, unsaved_changes: int = 0) -> None:
         """Mark the present snapshot as valid until the next change, if the node has no persistence."""
         path = self._server.saving.path()
         if self.is_for_one_start and MACHINE.files.exists(path):
@@ -62,19 +73,21 @@ class ShutdownSnapshot:
             try:
                 with MACHINE.files.open_file(path + _NOTE, "wb") as file:
                     file.write(_identity(path))
-                self._noted = path
+                self._noted, self._unsaved_changes = path, unsaved_changes
             except OSError as failure:
                 self._server.log.warning(f"Cannot write {path}{_NOTE}: {failure.strerror}. Delete {path} after use.")
 
     def check(self) -> None:
-        """Rename the snapshot if the data has changed. The cron calls this ten times a second."""
+        """Rename the snapshot if the data has changed. Called ten times a second, and at shutdown."""
         server = self._server
         if server.saving.child_is_active() or server.loader.is_loading:
             return
         if self._is_requested:
             self._is_requested = False
             self.write_note()
-        if (path := self._noted) is None or not server.keyspace.dirty:
+        if (path := self._noted) is None or server.keyspace.dirty == self._unsaved_changes:
+            return
+        if any(replica.state is ReplicaState.SEND_BULK for replica in server.replication.feed.replicas):
             return
         self._noted = None
         if self.is_for_one_start and _has_note(path):
@@ -87,13 +100,14 @@ class ShutdownSnapshot:
 
 
 def _identity(path: str) -> bytes:
-    status = MACHINE.files.stat(path)
-    return b"%d %d\n" % (status.st_size, status.st_mtime_ns)
+    return b"%d %b\n" % (MACHINE.files.stat(path).st_size, content_digest([path]).encode())
 
 
 def _has_note(path: str) -> bool:
     try:
         with MACHINE.files.open_file(path + _NOTE, "rb") as file:
-            return file.read() == _identity(path)
+            note, identity = file.read(), _identity(path)
     except OSError:
         return False
+    old = _NOTE_OF_0_3.fullmatch(note)
+    return identity.startswith(old[1]) if old else note == identity

@@ -35,6 +35,9 @@ class Snapshots:
             functions=server.scripting.functions.sources,
             saved_position=lambda: server.shard.snapshot_saved_position(),  # noqa: PLW0108 - ``server.shard`` can be replaced.
             repl_history=lambda: str(server.erase_guard.history_tracker.present()),
+            history_within_a_write=lambda: str(server.erase_guard.history_tracker.within_a_write()),
+            run_id=lambda: server.run_id,
+            on_save_ended=server.own_files.note_snapshot,
             ledger=server.ledger_records.to_save,
             indexes=lambda: () if server.search is None else server.search.commands(),
             offset=lambda: server.replication.state.master_repl_offset,
@@ -86,6 +89,7 @@ class Snapshots:
 
     def start_disk_snapshot(self, info: SaveInfo, family: Family | None) -> bool:
         """Fork a child that writes the snapshot file for waiting replicas; return False if that fails."""
+        self._server.shutdown_snapshot.note_full_sync()
         return self._watch(self.saver.start_background_save(info, family))
 
     def _watch(self, started: bool) -> bool:

@@ -51,6 +51,8 @@ class ShutdownOptions:
     """True: fail if the node is still a master with slots at the end."""
     with_cluster: bool = False
     """True: the request comes from a client that stops all nodes."""
+    rolls_back: bool = False
+    """True: a client has sent NOSAVE NOW. The same options in ``shutdown-on-sigterm`` are no deliberate rollback."""
 
 
 class Stopping:
@@ -94,6 +96,11 @@ class Stopping:
         """True if the shutdown is cluster-wide, requested by the CLI or by signals."""
         by_signals = self._wait is not None and self._wait.is_cluster_shutdown
         return by_signals or (self._options is not None and self._options.with_cluster)
+
+    @property
+    def rolls_back(self) -> bool:
+        """True if this master is to start from its last snapshot, although its replicas have newer data."""
+        return self._options is not None and self._options.rolls_back and not self._server.loader.is_replica()
 
     def remaining_ms(self) -> int:
         """Return how long the shutdown may still wait for replicas (INFO shutdown_in_milliseconds)."""
@@ -145,7 +152,8 @@ class Stopping:
     ) -> bool:
         """Run SHUTDOWN; return True if the process ends, False if the client has to wait. Raises CommandError."""
         with_cluster = client.name == CLUSTER_STOPPER.encode()
-        return self.begin(ShutdownOptions(save, now, force, failover, safe, with_cluster), client)
+        rolls_back = save is False and now
+        return self.begin(ShutdownOptions(save, now, force, failover, safe, with_cluster, rolls_back), client)
 
     def abort(self) -> bool:
         """Cancel the shutdown (SHUTDOWN ABORT); return False if there is none."""
@@ -354,10 +362,23 @@ class Stopping:
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if self.has_saved and self._options.with_cluster:
             server.shutdown_snapshot.write_note()
+        server.shutdown_snapshot.check()
+        if self._forgoes_rollback(self._options):
+            server.erase_guard.keep_old_snapshot(server.saving.path())
         server.erase_guard.process_ends()
         server.shard.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)
         self.remove_pid_file()
         return True
+
+    def _forgoes_rollback(self, options: ShutdownOptions) -> bool:
+        """Return whether Redis would return to the last snapshot after this NOSAVE, while here a replica can win."""
+        server = self._server
+        if options.save is not False or options.rolls_back or server.settings.appendonly or server.loader.is_loading:
+            return False
+        if server.engine is None:
+            return not server.replication.state.is_replica and server.replication.is_monitored()
+        myself = server.engine.state.myself
+        return server.engine.graceful_shutdown.was_master and (myself.is_replica or bool(myself.replicas))
 
     def _may_leave_slots(self, options: ShutdownOptions) -> bool:
         """Cancel a shutdown with SAFE and return False if it would leave slots without a master."""

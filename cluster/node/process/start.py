@@ -172,6 +172,7 @@ async def _serve(server: Server, in_background: bool) -> int:
             server.erase_guard.start()
             server.ignored_files.review()
             join_cluster(server)
+            server.own_files.adopt()
             serve()
             nursery.start_soon(cron.run)
             _log_ready(server.settings, server.log)
@@ -181,6 +182,7 @@ async def _serve(server: Server, in_background: bool) -> int:
         server.reactor.output.flush()
         nursery.cancel_scope.cancel()
     server.aof.seal()
+    server.own_files.process_ends()
     leave_cluster(server)
     server.reactor.output.flush()
     server.replication.feed.replicas.clear()  # No replica is lost, so none is logged as lost.
@@ -241,12 +243,14 @@ async def _load_data(server: Server) -> bool:
         server.log.warning(str(failure))
         return False
     server.shutdown_snapshot.note_start()
+    server.own_files.before_load()
     loaded = await (load_at_start(server) if server.settings.appendonly else server.loader.load_at_start())
     if loaded:
         server.aof.rewrites.remove_history()
         emptied_files.note_load(server)
+        server.own_files.after_load()
         has_log, was_emptied = emptied_files.has_logged_writes(server), emptied_files.was_emptied(server)
-        has_lost_log = server.ignored_files.has_snapshot_lost_its_aof() and not loaded_files(server).is_copy
+        has_lost_log = server.ignored_files.has_snapshot_lost_its_aof() and not loaded_files(server).is_restored
         server.replication.engine.data_loaded(
             clock.monotonic_ms(), has_log=has_log, was_emptied=was_emptied, has_lost_log=has_lost_log
         )

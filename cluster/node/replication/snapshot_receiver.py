@@ -30,6 +30,7 @@ from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
+from cluster.node.persistence.own_files import Kind
 from cluster.node.replication.snapshot_check import SLICE_KEYS, SLICE_NS, SnapshotCheck
 from cluster.node.time_share import TimeShare
 from cluster.persistence.rdb_reader import SHORT_READ, Progress, RdbParser
@@ -138,7 +139,7 @@ class FileReceiver:
             try:
                 path = file.rename_to(name)  # Redis drops the old data first, and has none if this fails.
             finally:
-                server.saving.saver.note_own_file()
+                server.own_files.note_snapshot(Kind.LEFTOVER)
             server.ignored_files.snapshot_received()
             self._file = None
             server.replication.perform(server.replication.engine.attach_to_new_history())
@@ -157,6 +158,7 @@ class FileReceiver:
         self._loading = False
         server.loader.end_loading()
         self._remove_if_unwanted()
+        server.shutdown_snapshot.write_note(server.keyspace.dirty)
         return _take_aux_fields(server, parser)
 
     async def _load(self, path: str) -> RdbParser:

@@ -204,7 +204,7 @@ class Migrations(Rule):
             state, engine, ledger = node.server.cluster, node.server.engine, node.migrations.engine.ledger
             assert state is not None and engine is not None
             of_atomic_migrations = ledger.slots_in() | state.departed & ~ledger.departed
-            if of_atomic_migrations >> int(found[1]) & 1 and not engine.loaded_files.is_copy:
+            if of_atomic_migrations >> int(found[1]) & 1 and not engine.loaded_files.is_restored:
                 self.world.fail(f"{node} takes the whole move of slot {found[1]} for one key by key")
 
 

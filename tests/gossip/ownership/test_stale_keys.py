@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.failback import Files
+from cluster.failover.data_files import Files, Provenance
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import DeleteKeysInSlots
@@ -126,7 +126,7 @@ def test_a_backup_that_an_operator_has_put_in_place_keeps_the_deleted_keys_for_f
     bench.effects.clear()
 
     bench.restart()
-    bench.engine.loaded_files = Files(is_copy=True)
+    bench.engine.loaded_files = Files(provenance=Provenance.RESTORED)
     bench.do(bench.engine.verify_config_with_data(bench.now_ms))
     bench.link_to(bench.find("b"))
     bench.ticks(3 * TIMEOUT_MS, answering=[bench.find("b")])

@@ -311,7 +311,8 @@ def test_a_former_master_is_no_evidence_once_the_replica_follows_its_successor()
     scene.settle()
     former.kill()
     scene.world.run(8000)
-    successor.kill()
+    successor.try_command("SHUTDOWN", "NOW")
+    scene.until(lambda: not successor.is_running)
 
     for path, content in older_files.items():
         if "appendonlydir" in path:

@@ -19,7 +19,6 @@ from cluster.node.erase_guard.ignored_files import (
     FileInfo,
     Match,
     Note,
-    evidence_for_aof,
     evidence_for_snapshot,
 )
 from cluster.recovery import safety_snapshots
@@ -36,8 +35,8 @@ NOTE = f"{AOF_DIRECTORY}/appendonly.aof{NOTE_SUFFIX}"
 class Story:
     """A server without cluster mode, and its operator. Each step takes some seconds."""
 
-    def __init__(self, replicas: int = 0, **settings: Any) -> None:
-        self.world = World(1, **{"appendonly": True, "appendfsync": "always", "save": "3600 1"} | settings)
+    def __init__(self, replicas: int = 0, seed: int = 1, **settings: Any) -> None:
+        self.world = World(seed, **{"appendonly": True, "appendfsync": "always", "save": "3600 1"} | settings)
         self.world.start_servers(1 + replicas)
         self.node = self.world.nodes[-1]
         self.world.run_while(lambda: self.node.server.saving.saver.child)  # The first AOF would prevent a shutdown.
@@ -77,7 +76,7 @@ class Story:
 @functools.cache
 def foreign_snapshot() -> bytes | None:
     """Return the snapshot of another server. Call this before a story begins, because one world runs at a time."""
-    source = Story()
+    source = Story(seed=2)
     source.send("SET only-copy 1", "SAVE")
     return source.node.disk.read(DUMP)
 
@@ -255,7 +254,9 @@ def test_the_new_aof_has_the_ledger_of_the_snapshot() -> None:
 @pytest.mark.parametrize("is_copied", [False, True], ids=["in place", "copied"])
 @pytest.mark.parametrize(("how", "appendonly"), [("shut_down", True), ("kill", True), ("shut_down", False)])
 @pytest.mark.slow
-def test_an_ordinary_restart_keeps_nothing(how: str, appendonly: bool, is_copied: bool, has_note: bool) -> None:
+def test_an_ordinary_restart_keeps_a_file_only_once_and_only_without_proof(
+    how: str, appendonly: bool, is_copied: bool, has_note: bool
+) -> None:
     story = Story()
     story.send("SET job 1", "SET order paid", "BGSAVE", "DEL job")
     story.stop(how)
@@ -267,7 +268,8 @@ def test_an_ordinary_restart_keeps_nothing(how: str, appendonly: bool, is_copied
     story.restart("kill")
     story.send("SET later 1")
     story.restart()
-    assert (story.data(), story.kept()) == ([b"later", b"order"], [])
+    unproven = ["rdb"] if how == "kill" else [] if appendonly else ["aof"]
+    assert (story.data(), story.kept()) == ([b"later", b"order"], [] if has_note else unproven)
 
 
 @pytest.mark.parametrize("has_new_aof", [True, False])
@@ -348,7 +350,8 @@ def test_an_aof_that_is_newer_than_the_loaded_snapshot_is_kept_once(save: str, h
     story.restart("kill")
     story.send("CONFIG SET appendonly yes")
     assert story.kept() == story.kept(b"only-copy") == ["aof"]
-    assert b"state=unverified" in story.node.command("INFO", "persistence")
+    state = b"state=missing" if has_note and save == "SAVE" else b"state=unverified"
+    assert state in story.node.command("INFO", "persistence")
 
 
 def test_an_aof_that_was_turned_off_before_the_last_save_is_not_kept() -> None:
@@ -369,21 +372,15 @@ def test_a_large_snapshot_is_compared_by_a_sample_and_its_size(
 
 
 def test_a_sample_is_enough_only_without_a_note() -> None:
-    aof = FileInfo("aof", False, 10, 20, 20)
-    directory = Directory(FileInfo("snapshot", False, 30, 30, 30), aof)
+    aof = FileInfo("aof", False)
+    directory = Directory(FileInfo("snapshot", False), aof)
     assert evidence_for_snapshot(directory, lambda: Match.SAMPLE) is Evidence.SAME_KEYS
     assert evidence_for_snapshot(attrs.evolve(directory, note=Note("name")), lambda: Match.SAMPLE) is None
 
 
-def test_a_copied_aof_that_has_begun_after_the_snapshot_is_kept() -> None:
-    snapshot = FileInfo("snapshot", False, 30, 90, 90, is_copy=True)
-    assert evidence_for_aof(Directory(snapshot, attrs.evolve(snapshot, begun_s=40))) is None
-    assert evidence_for_aof(Directory(snapshot, attrs.evolve(snapshot, begun_s=20))) is Evidence.COPIED_TOGETHER
-
-
 @pytest.mark.real_redis
 @pytest.mark.parametrize("appendonly", ["yes", "no"])
-def test_nothing_is_kept_in_the_directory_of_a_redis_that_has_shut_down(appendonly: str) -> None:
+def test_only_an_ignored_aof_is_kept_in_the_directory_of_a_redis_that_has_shut_down(appendonly: str) -> None:
     with RealRedis(appendonly="yes", save="3600 1") as real:
         for request in ("SET a 1", "RPUSH l x y", "HSET h f v", "ZADD z 1.5 m", "SADD s 1 2", "XADD x * f v"):
             real.call(*request.split())
@@ -393,4 +390,4 @@ def test_nothing_is_kept_in_the_directory_of_a_redis_that_has_shut_down(appendon
         shutil.copy2(real.directory / "dump.rdb", ours.directory)
         with ours:
             assert ours.call("DBSIZE") == 6
-            assert "This start ignores" not in ours.log_text()
+            assert ("This start ignores" in ours.log_text()) is (appendonly == "no")

@@ -188,10 +188,8 @@ MUTATIONS = [
     Mutation(
         "move-trusts-old-snapshot",
         "cluster/node/cluster_mode.py",
-        "            server.migrations.engine.files_loaded(\n"
-        "                lambda: not is_copy or save_replaced_data(server), is_backup=is_backup\n"
-        "            )\n",
-        "            server.migrations.engine.files_loaded(lambda: False, is_backup=is_backup)\n",
+        "lambda: is_own or save_replaced_data(server)",
+        "lambda: False",
         "deleted keys return when the source starts from its old snapshot",
         "moves-stories",
         20,

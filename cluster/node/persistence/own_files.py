@@ -1,0 +1,212 @@
+"""Tells a node's own data files from those that an operator has put in their place, by their content.
+
+The node keeps a record with the digest of its latest snapshot and, while it is shut down, that of its append-only file.
+In cluster mode the record is ``nodes.conf.files``, so that it stays when the data files are replaced. A standalone
+server writes ``<dbfilename>.files``, and only once it replicates or has an append-only file beside its snapshot.
+
+A crash can come between a save and the update of the record. Each snapshot therefore names the process that saved it
+and a serial number. If the record names save 7, then save 8 of the same process is the node's own, and save 6 is a
+backup. So the record needs no fsync after a save.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import os
+import zlib
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.failover.data_files import Provenance
+from cluster.files.atomic_files import remove_quietly, write_all
+from cluster.gossip.state import Backup
+from cluster.machine import MACHINE
+from cluster.node.persistence.file_digests import NO_CONTENT, aof_paths, content_digest
+from cluster.persistence.snapshot import SAVE_FIELD
+from cluster.persistence.snapshot_head import read_head
+from cluster.replication.history import parse_span
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+SUFFIX: Final = ".files"
+_RECORD_BYTES: Final = 256
+"""The record has a fixed size and is overwritten in place, which also works on a full disk."""
+_NONE: Final = "-"
+
+
+class Kind(enum.StrEnum):
+    """How the node came by its snapshot."""
+
+    SAVED = "saved"
+    LEFTOVER = "leftover"
+    """Received in a full sync, or saved by an earlier shutdown."""
+    FINAL = "final"
+    """Saved by the shutdown."""
+    ROLLBACK = "rollback"
+    """Left by SHUTDOWN NOSAVE NOW on a master."""
+
+
+class Record(NamedTuple):
+    """The content of the record."""
+
+    run_id: str = _NONE
+    save_number: int = 0
+    snapshot: str = NO_CONTENT
+    kind: str = Kind.SAVED
+    branch: str = _NONE
+    """The position that HistoryTracker.branch has given to the data of this snapshot."""
+    aof: str = _NONE
+
+
+class OwnFiles:
+    """The record of one server."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._record = Record()
+        self._path = self._snapshot_path = ""
+        self._is_on_disk = False
+        self._is_adopted = False
+        self.of_snapshot = Provenance.UNKNOWN
+        """The provenance of the snapshot at startup, whether or not it was loaded."""
+        self.provenance = Provenance.UNKNOWN
+        """The provenance of the loaded files."""
+        self.has_loaded_final_snapshot = False
+
+    # Startup ------------------------------------------------------------------------------------------------
+
+    def before_load(self) -> None:
+        """Read the record, and compare the snapshot with it."""
+        server, settings = self._server, self._server.settings
+        name = settings.cluster_config_file if settings.cluster_enabled else settings.dbfilename
+        self._path = MACHINE.files.abspath(os.path.join(settings.dir, name + SUFFIX))
+        self._snapshot_path = server.saving.path()
+        found, digest = self._read(), content_digest([self._snapshot_path])
+        if found is not None:
+            self._record, self._is_on_disk = found, True
+            is_own = digest in (found.snapshot, NO_CONTENT) or self._is_later_save()
+            self.of_snapshot = Provenance.OWN if is_own else Provenance.RESTORED
+        if digest != self._record.snapshot:
+            self._record = Record(snapshot=digest, aof=self._record.aof)
+
+    def after_load(self) -> None:
+        """Determine the provenance. A master that goes back to older data begins a new branch of its history."""
+        server, tracker = self._server, self._server.erase_guard.history_tracker
+        self.provenance = self._provenance_of_loaded_files()
+        if not server.aof_adapter.has_loaded_aof:
+            self.has_loaded_final_snapshot = self._record.kind == Kind.FINAL
+            if (position := parse_span(self._record.branch)) is not None:
+                tracker.branch(position)
+        # Files without a position get one too, so that a replica can later prove that it descends from them.
+        if not server.loader.is_replica() and (self.provenance.is_deliberate or tracker.present().position is None):
+            self._branch()
+
+    def _provenance_of_loaded_files(self) -> Provenance:
+        adapter, record = self._server.aof_adapter, self._record
+        if not self._is_on_disk:
+            return Provenance.UNKNOWN
+        if adapter.has_loaded_aof:  # After a crash, a shortened file may be the result of a power failure.
+            is_own = record.aof in (_NONE, content_digest(aof_paths(self._server)))
+            return Provenance.OWN if is_own else Provenance.RESTORED
+        if adapter.has_loaded_snapshot and record.aof not in (_NONE, NO_CONTENT) and record.kind == Kind.SAVED:
+            return Provenance.RESTORED  # The operator has moved the AOF away, to return to the last snapshot.
+        return Provenance.ROLLED_BACK if record.kind == Kind.ROLLBACK else self.of_snapshot
+
+    def _branch(self) -> None:
+        server = self._server
+        if server.replication.has_keys():
+            position = server.erase_guard.history_tracker.branch()
+            if not server.aof_adapter.has_loaded_aof:
+                self._record = self._record._replace(branch=str(position))
+
+    def adopt(self) -> None:
+        """Record the loaded files as this node's own. A backup stays one until its failback has ended."""
+        server = self._server
+        if self._is_adopted or (server.cluster is not None and server.cluster.backup is Backup.SURE):
+            return
+        self._is_adopted = True
+        kind = Kind.LEFTOVER if self._record.kind in (Kind.LEFTOVER, Kind.FINAL) else Kind.SAVED
+        self._write(self._record._replace(run_id=server.run_id, save_number=0, kind=kind, aof=_NONE), fsync=True)
+
+    def note_failback(self) -> None:
+        """Note that this node has become the master with a backup."""
+        self._branch()
+        self._write(self._record, fsync=True)
+
+    # While the node runs ------------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Write the record when it becomes due."""
+        if self._path:
+            self.adopt()
+            if not self._is_on_disk:
+                self._write(self._record, fsync=True)
+
+    def note_snapshot(self, kind: Kind = Kind.SAVED) -> None:
+        """Note that this node has received a snapshot file, or that a save has ended, perhaps without success."""
+        server = self._server
+        if server.saving.path() == self._snapshot_path and (kind is Kind.LEFTOVER or self._is_later_save()):
+            record = Record(server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path]), kind)
+            self._write(record, fsync=kind is Kind.LEFTOVER)
+
+    def was_snapshot_replaced(self) -> bool:
+        """Return whether another program has replaced the snapshot since the start."""
+        path = self._server.saving.path()
+        is_known = path != self._snapshot_path or content_digest([path]) in (self._record.snapshot, NO_CONTENT)
+        return not is_known and not self._is_later_save()
+
+    def process_ends(self) -> None:
+        """Record how the shutdown has left the files."""
+        server, record = self._server, self._record
+        if server.saving.path() != self._snapshot_path:  # CONFIG SET has named a file that the record does not cover.
+            remove_quietly(self._path)
+            return
+        if server.stopping.has_saved:
+            record = record._replace(kind=Kind.FINAL)
+        if server.settings.appendonly:
+            record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
+        elif server.stopping.rolls_back:
+            record = record._replace(kind=Kind.ROLLBACK)
+        if record != self._record:
+            self._write(record, fsync=True)
+
+    # The files ----------------------------------------------------------------------------------------------
+
+    def _is_later_save(self) -> bool:
+        try:
+            run_id, number = read_head(self._snapshot_path).aux.get(SAVE_FIELD, b"").decode().split()
+            return run_id == self._record.run_id and int(number) > self._record.save_number
+        except (OSError, ValueError):
+            return False
+
+    def _read(self) -> Record | None:
+        with contextlib.suppress(OSError, ValueError), MACHINE.files.open_file(self._path, "rb") as file:
+            checksum, _, text = file.read(_RECORD_BYTES).rstrip().partition(b" ")
+            run_id, number, snapshot, kind, branch, aof = text.decode().split()
+            if checksum == b"%08x" % zlib.crc32(text):
+                return Record(run_id, int(number), snapshot, kind, branch, aof)
+        return None
+
+    def _is_needed(self) -> bool:
+        server = self._server
+        signs = server.replication.feed.backlog is not None, server.settings.appendonly
+        has_snapshot = self._record.snapshot != NO_CONTENT
+        return self._is_on_disk or server.cluster is not None or all(signs) or (has_snapshot and any(signs))
+
+    def _write(self, record: Record, *, fsync: bool) -> None:
+        self._record = record
+        if not self._is_adopted or not self._is_needed():
+            return
+        self._is_on_disk = True
+        text = " ".join(map(str, record)).encode()
+        try:
+            descriptor = MACHINE.files.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+            try:
+                write_all(descriptor, (b"%08x %b" % (zlib.crc32(text), text)).ljust(_RECORD_BYTES - 1) + b"\n")
+                if fsync:
+                    MACHINE.files.fsync(descriptor)
+            finally:
+                MACHINE.files.close(descriptor)
+        except OSError:
+            remove_quietly(self._path)  # With a stale record, the next start would take its own files for a backup.

@@ -1,0 +1,64 @@
+"""Replicas rank each other by their histories, and by their offsets only without proof."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.failover import election
+from cluster.gossip.nodes import NO_CONDITION, Condition
+from cluster.gossip.wire.messages import Gossip, MessageType
+from tests.support.engines import EngineHarness
+from tests.support.histories import history
+
+
+def unlinked_replica() -> EngineHarness:
+    harness = EngineHarness()
+    harness.replicate(harness.peer("a", slots=[1]))
+    harness.data.is_link_up, harness.data.offset, harness.data.history = False, 50, str(history("b:50 a:900"))
+    return harness
+
+
+@pytest.mark.parametrize(
+    ("text", "offset", "later_offset", "rank"),
+    [("a:900", 900, 900, 0), ("c:5 b:50", 5, 5, 1), ("d:900", 900, 900, 1), ("", 5, 5, 0), ("b:40", 40, 60, 1)],
+)
+def test_the_rank_beside_a_sibling(text: str, offset: int, later_offset: int, rank: int) -> None:
+    harness = unlinked_replica()
+    sibling = harness.peer("s", of=harness.find("a"))
+
+    harness.hear(sibling, MessageType.PONG, Gossip(history=str(history(text))), repl_offset=offset)
+    harness.hear(sibling, MessageType.PONG, repl_offset=later_offset)
+
+    assert election.my_rank(harness.engine.context) == rank
+
+
+@pytest.mark.parametrize(
+    ("text", "condition", "is_complete"),
+    [("b:40", Condition.LACKS_DATA, True), ("b:40", NO_CONDITION, False), ("", Condition.LACKS_DATA, False)],
+)
+def test_files_without_keys_are_complete_if_the_master_yields_to_their_history(
+    text: str, condition: Condition, is_complete: bool
+) -> None:
+    harness = unlinked_replica()
+    harness.data.is_complete = False
+
+    harness.hear(harness.find("a"), MessageType.PONG, Gossip(history=str(history(text))), condition=condition)
+
+    assert election.has_data_of_shard(harness.engine.context) is is_complete
+
+
+@pytest.mark.parametrize(
+    ("text", "waits_to_stop", "has_stopped", "is_candidate"),
+    [("b:60", True, True, False), ("b:50", True, True, True), ("b:60", False, True, True), ("b:60", True, False, True)],
+)
+def test_a_stale_replica_does_not_replace_a_stopped_master_during_its_own_shutdown_delay(
+    text: str, waits_to_stop: bool, has_stopped: bool, is_candidate: bool
+) -> None:
+    harness = unlinked_replica()
+    master = harness.find("a")
+    master.history, master.is_stopping, harness.myself.waits_to_stop = str(history(text)), has_stopped, waits_to_stop
+    harness.engine.declare_failed([master.node_id], harness.now_ms)
+
+    harness.tick()
+
+    assert bool(harness.state.election.start_ms) is is_candidate

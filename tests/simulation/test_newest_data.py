@@ -1,0 +1,112 @@
+"""A master restarts with older data than its replica. The newest data wins, unless an operator wants the older."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
+
+pytestmark = pytest.mark.slow
+
+DUMP = f"{DIR}/dump.rdb"
+SNAPSHOTS: Configuration = {"appendonly": False, "save": "3600 1"}
+AOF: Configuration = {"appendonly": True, "save": ""}
+CACHE: Configuration = {"appendonly": False, "save": ""}
+NEW = "send node0 SET k new; wait 200"
+CRASH = "kill node0; start node0"
+
+
+def shard(settings: Configuration, steps: str = "") -> World:
+    """Return the master node0 with the value ``old``, and its replica node1, after some steps."""
+    world = World(1, cluster_node_timeout=15_000, **settings)
+    perform(world, f"cluster 2; send node0 SET k old; wait 200; {steps}")
+    return world
+
+
+def outcome(world: World, steps: str = "") -> tuple[str, bytes | None]:
+    """Return the master and its value, once the other node replicates it."""
+    perform(world, f"{steps}; wait 200")
+    world.run_until(lambda: any(node.replication.state.link_up for node in world.nodes), 10_000)
+    (master,) = [node for node in world.nodes if node.is_master]
+    world.run_until(lambda: master.serves(0), 3000)
+    return str(master), master.command("GET", "k")
+
+
+@pytest.mark.parametrize(
+    ("steps", "master", "value"),
+    [
+        (f"{NEW}; {CRASH}", "node1", b"new"),
+        (f"send node0 CONFIG SET repl-ping-replica-period 1; wait 2000; {CRASH}", "node0", b"old"),
+        (f"{NEW}; kill node0; copy-folder node0; put-back node0; start node0", "node1", b"new"),
+        (f"{NEW}; stop node1; {CRASH}; expect node0 serving 2500; start node1", "node1", b"new"),
+        (f"{NEW}; stop node1; {CRASH}; wait 2500; send node0 SET k late; start node1", "node0", b"late"),
+        (f"send node0 DEL k; wait 200; stop node1; {CRASH}; start node1", "node1", None),
+        (f"{NEW}; stop node0 NOSAVE; start node0", "node1", b"new"),
+        (f"{NEW}; stop node0 NOSAVE NOW; start node0", "node0", b"old"),
+        (f"{NEW}; stop node1; stop node0 NOSAVE NOW; start node0; wait 200; {CRASH} node1", "node0", b"old"),
+        (f"stop node0 NOSAVE NOW; start node0; wait 2500; {NEW}; {CRASH}", "node1", b"new"),
+    ],
+)
+def test_a_restart_from_a_snapshot(steps: str, master: str, value: bytes | None) -> None:
+    assert outcome(shard(SNAPSHOTS, "send node0 SAVE"), steps) == (master, value)
+
+
+@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])
+@pytest.mark.parametrize("stop", ["stop node0", "stop node0 NOW", "stop node1; stop node0"])
+def test_replaced_files_are_restored_and_then_count_as_the_masters_own(settings: Configuration, stop: str) -> None:
+    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; wait 50; put-back node0 data")
+
+    assert outcome(world, "start nodes") == ("node0", b"old")
+    assert outcome(world, f"{NEW}; {CRASH}")[1] == b"new"
+
+
+@pytest.mark.parametrize(("end", "value"), [("stop", b"old"), ("kill", b"new")])
+def test_a_missing_aof_is_a_restore_only_after_a_shutdown(end: str, value: bytes) -> None:
+    world = shard(AOF, f"send node0 SAVE; {NEW}; {end} node0; wait 50")
+    world.nodes[0].disk.replace_files(f"{DIR}/appendonlydir", {})
+
+    assert outcome(world, "start node0")[1] == value
+
+
+@pytest.mark.parametrize(("options", "count"), [("NOSAVE", 1), ("NOSAVE NOW", 0), ("SAVE", 0)])
+def test_plain_nosave_keeps_the_old_snapshot(options: str, count: int) -> None:
+    world = shard(SNAPSHOTS, f"send node0 SAVE; {NEW}")
+    snapshot = world.nodes[0].disk.read(DUMP)
+    outcome(world, f"stop node0 {options}; start node0")
+    perform(world, "send node0 SAVE")
+
+    assert list(world.nodes[0].disk.files(DIR).values()).count(snapshot) == count
+
+
+def test_an_older_volume_with_an_aof_yields() -> None:
+    world = shard(AOF, f"copy-folder node0; {NEW}; kill node0; put-back node0")
+
+    assert outcome(world, "start node0") == ("node1", b"new")
+
+
+def test_a_save_that_the_record_has_missed_is_no_backup() -> None:
+    world = shard(SNAPSHOTS)
+    disk = world.nodes[0].disk
+    record = disk.read(f"{NODES_CONF}.files")
+    perform(world, f"send node0 SAVE; {NEW}; kill node0")
+    disk.write(f"{NODES_CONF}.files", record)
+
+    assert outcome(world, "start node0") == ("node1", b"new")
+
+
+def test_a_snapshot_from_a_time_without_replicas_yields() -> None:
+    world = shard(SNAPSHOTS, "stop node1; send node0 CONFIG SET repl-backlog-ttl 1; wait 3000; send node0 SET x 1")
+    assert outcome(world, "send node0 SAVE; start node1") == ("node0", b"old")
+
+    assert outcome(world, f"{NEW}; {CRASH}") == ("node1", b"new")
+
+
+@pytest.mark.parametrize("is_diskless", [True, False])
+def test_a_flushed_cache_does_not_return_from_the_file_of_a_full_sync(is_diskless: bool) -> None:
+    world = shard({**CACHE, "repl_diskless_sync": is_diskless}, "stop node1; erase node1 data")
+    outcome(world, "start node1")
+    assert b"old" in (world.nodes[1].disk.read(DUMP) or b"")
+
+    assert outcome(world, "send node0 FLUSHALL; wait 10; stop nodes NOW; start nodes")[1] is None
