@@ -23,6 +23,7 @@ TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
 _PLANNED: Final = ("All master replication stream processed", "Failover request received for replid")
 _ELECTION: Final = "Starting a failover election"
+_BALANCES_ZONES: Final = "Cluster members: taking the role of"
 _MIGRATES: Final = "Migrating to orphaned master"
 
 
@@ -54,6 +55,8 @@ class Roles(Rule):
         self._roles: dict[Node, Role] = defaultdict(Role)
         self.migrated_ms: dict[Node, int] = {}
         """The time at which each replica has last migrated to an orphaned master."""
+        self.balanced_ms: dict[Node, int] = {}
+        """The time at which each replica has last begun a failover to balance the zones."""
         self._master_hosts: dict[Node, str | None] = {}
         self._stopping_ms: dict[Node, int] = {}
 
@@ -99,6 +102,8 @@ class Roles(Rule):
             role.forced_ms = self.world.now_ms
         elif text.startswith(_PLANNED):
             role.planned_ms = self.world.now_ms
+        elif text.startswith(_BALANCES_ZONES):
+            self.balanced_ms[node] = self.world.now_ms
         elif text.startswith(_MIGRATES):
             self.migrated_ms[node] = self.world.now_ms
         elif text.startswith(_ELECTION):

@@ -71,12 +71,21 @@ class Shutdown(Job):
             world.fail(f"shutdown has refused, but only {running} still run")
         for node in running if self.cli.status != 1 else ():
             node.try_command("CLIENT", "UNPAUSE")  # The write pause left by a killed CLI would last for 30 seconds.
+        self._accept_zone_balancing()
         for node in world.rng.sample(world.present, len(world.present)):
             node.start_when_down()
             world.run(world.rng.choice((0, 100)))
         if not self.may_meet_fault:
             world.converge()
             self._require_roles()
+
+    def _accept_zone_balancing(self) -> None:
+        """Expect the new roles of a shard that has failed over to balance the zones before the nodes stopped."""
+        for successor, at_ms in self.world.checker.roles.balanced_ms.items():
+            if at_ms >= self._began_ms and successor in self._roles and successor.state.myself.is_master:
+                former, _ = self._roles[successor]
+                self._roles |= {node: (successor, 0) for node, (master, _) in self._roles.items() if master is former}
+                self._roles[successor] = successor, successor.state.myself.slot_count
 
     def _require_roles(self) -> None:
         """Require the roles from before the run. As at any time, a spare replica may migrate to an orphaned master."""
