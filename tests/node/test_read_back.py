@@ -76,7 +76,7 @@ OPERATIONS = (
     *("XREADGROUP GROUP g bob STREAMS {t}x1 >", "XGROUP CREATE {t}x3 g $ MKSTREAM", "XAUTOCLAIM {t}x1 g bob 0 0"),
     *("SET gone 1 PXAT 1", "HEXPIRE {t}h1 100000 FIELDS 1 a", "HGETDEL {t}h1 FIELDS 1 b", "VADD v VALUES 2 1 2 a"),
     *("JSON.SET j $ [1,2.5,{}]", "JSON.ARRPOP j", "JSON.NUMINCRBY j $[0] 0.1", "JSON.MERGE j $ null"),
-    *("FT.CREATE i SCHEMA a TAG", "FT.ALTER i SCHEMA ADD c NUMERIC", "FT.ALIASADD other i", "FT.DROPINDEX i DD"),
+    *("FT.CREATE i SCHEMA a TAG", "FT.ALTER i SCHEMA ADD c NUMERIC", "FT.ALIASADD other i", "FT.DROPINDEX i"),
     *("ACL DELUSER amy", "ACL DELUSER bob", "ACL SETUSER default >more", "ACL SETUSER default -lolwut"),
     *("CONFIG REWRITE", "CONFIG SET appendonly yes", "CONFIG SET appendonly no", "BGREWRITEAOF", "SAVE"),
 )
