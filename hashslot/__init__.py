@@ -86,6 +86,11 @@ __all__ = [
 ]
 
 
+def __dir__() -> list[str]:
+    """List the public names, including those that are not loaded yet."""
+    return sorted({*globals(), *__all__})
+
+
 def __getattr__(name: str) -> Any:
     """Load a class when it is first used."""
     if name not in _MODULES:

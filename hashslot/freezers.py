@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import calendar
 import datetime
+import decimal
+import numbers
 import sys
 import time
 from importlib import import_module
@@ -28,8 +30,10 @@ def read(known: Setting) -> Setting:
         now_us = unix_us_of(factories[-1]() if runs else factories[-1].time_to_freeze)
         after_us = real_time.unix_us()
     else:
-        now_s = time.time()
-        now_us, after_us = round(now_s * 1_000_000), real_time.unix_us()
+        now_s: object = time.time()
+        if not isinstance(now_s, numbers.Real | decimal.Decimal):
+            return known  # A mock without a return value has no time to follow.
+        now_us, after_us = round(float(now_s) * 1_000_000), real_time.unix_us()
         if before_us - 1 <= now_us <= after_us + 1:
             return REAL
         while 0 <= real_time.unix_us() - after_us < _TICK_US:

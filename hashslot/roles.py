@@ -9,6 +9,23 @@ from hashslot.errors import ReplyError
 from hashslot.server import Server
 
 
+class _Listing(str):
+    """The ``repr`` of some servers, which reads as their list but encodes as their number.
+
+    redis-py sends an integer as ``repr(value).encode()``, and ``client.wait(cluster.replicas, 0)`` has to work.
+    """
+
+    _number: int
+
+    def __new__(cls, servers: object, number: int = 0) -> Self:
+        self = super().__new__(cls, servers)
+        self._number = number
+        return self
+
+    def encode(self, *arguments: Any, **options: Any) -> bytes:
+        return super().encode(*arguments, **options) if arguments or options else b"%d" % self._number
+
+
 class Servers(int, MutableSequence[Server]):
     """The servers of one role. As a number, it is the set's argument: ``Cluster(masters=3).masters == 3``.
 
@@ -31,6 +48,12 @@ class Servers(int, MutableSequence[Server]):
         if isinstance(self._found, Exception):
             raise self._found
         return self._found or []
+
+    def __repr__(self) -> str:
+        return _Listing(self._found, int(self)) if isinstance(self._found, list) else str(self)
+
+    def __str__(self) -> str:
+        return str(int(self))  # Programs put the number on command lines.
 
     def __len__(self) -> int:
         return len(self._list)

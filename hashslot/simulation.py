@@ -25,7 +25,7 @@ _RECOVERY_FAULTS: Final = {
 }
 """``recovery=True`` adds each of these kinds if the test has chosen one of its milder counterparts."""
 _GROUPS: Final = {"default": USUAL_FAULTS, "all": (*USUAL_FAULTS, "kill_instance", "shift_clock")}
-FAULTS: Final = (*_RECOVERY_FAULTS, *_GROUPS["all"])
+FAULTS: Final = (*_RECOVERY_FAULTS, *_GROUPS["all"], "ask_new_node")
 _FAULT_ALIASES: Final = {"pause_copy": "pause_instance", "kill_copy": "kill_instance"}
 _SIZES: Final[dict[str, dict[str, int]]] = {
     "cluster": {"masters": 3, "replicas": 1},

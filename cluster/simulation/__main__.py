@@ -35,8 +35,9 @@ from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
 from cluster.simulation.shrinking import as_test, failure_of, shrink
 from cluster.simulation.steps.table import StoryError, unknown
-from cluster.simulation.story import Story, read_steps, tell
+from cluster.simulation.story import Story, read_steps, tell, unread_settings
 from cluster.simulation.system.hashes import fix_hashes
+from cluster.simulation.world import World
 
 LAST_LINES = 40
 EPISODES_PER_MINUTE = 20
@@ -175,17 +176,22 @@ def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
     """Run one script and print the outcome. Return False if it has failed."""
     lines: deque[str] = deque(maxlen=LAST_LINES)
     is_page, recordings = str(options.trace).lower().endswith(".html"), list[Recording]()
-    outcome, failure = None, ""
+    outcome, failure, worlds = None, "", list[World]()
+
+    def on_world(world: World) -> None:
+        worlds.append(world)
+        if is_page:
+            recordings.append(Recording(world))
+
     with _tracer(options.trace, lines) as on_trace:  # Fails early if the trace file cannot be written.
         try:
-            if is_page:
-                outcome = tell(story, lines.append, lambda world: recordings.append(Recording(world)))
-            else:
-                outcome = tell(story, on_trace)
+            outcome = tell(story, lines.append if is_page else on_trace, on_world)
         except StoryError:
             raise
         except Exception as error:
             failure = f"{type(error).__name__}: {error}"
+    for warning in unread_settings(story, worlds[0]) if story.is_strict and worlds else ():
+        print(f"warning: {warning}")
     for recording in recordings:
         try:
             write_page(recording, Path(options.trace), title=f"Seed {story.seed}, {scenario}", failure=failure)

@@ -130,6 +130,20 @@ def tell(
     return Outcome(world.now_ms - EPOCH_MS, replies.writes, dict(sorted((+replies.lost).items())), tuple(skipped))
 
 
+def unread_settings(story: Story, world: World) -> list[str]:
+    """Return a warning for each ``set`` of a finished script that some server has not read, for lack of a restart."""
+    steps = [part for step in story.steps for part in _background_steps(step) or [step] if part.startswith("set ")]
+    warnings = []
+    for step in dict.fromkeys(steps):
+        words = set(step.replace("-", "_").split())
+        if nodes := [node.name for node in world.servers if words & node.unread_directives().keys()]:
+            warnings.append(
+                f"{step!r} has had no effect on {' '.join(nodes)}, because a node reads it only when it starts. "
+                "Move the step up, or use 'send nodes CONFIG SET'"
+            )
+    return warnings
+
+
 def _mistake_behind(failure: Exception, world: World) -> str:
     """Return the mistake in a script that has caused a failure, or nothing."""
     if isinstance(failure, CommandLineError):
@@ -264,8 +278,10 @@ def _check_words(name: str, words: list[str], given: set[str]) -> None:
 
     def require_name(word: str) -> None:
         if not is_name(word, given):
-            nearby = [re.sub(r"^\D*", kind, word) for kind in ("node", "sentinel", "master", "replica", "shard")]
-            numbered = nearby if re.search(r"\d", word) else []
+            if "," in word:
+                raise StoryError(f"{word!r} has a comma. Separate machines with spaces, and steps with semicolons")
+            kinds = ("node", "sentinel", "master", "replica", "shard")
+            numbered = [kind + number for number in re.findall(r"\d+", word)[:1] for kind in kinds]
             raise table.unknown("machine", word.rpartition("-of-")[2], [*numbered, *FIXED_NAMES, *sorted(given)])
 
     least, count = table.machines_min(name), 0

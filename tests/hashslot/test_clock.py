@@ -158,6 +158,8 @@ def test_the_servers_follow_the_tools_of_the_test(node: hashslot.Node, client: r
         assert node.call("PTTL", "lock") == 56_000
     with mock.patch("time.time", return_value=NEW_YEAR_S + 5):
         assert client.pttl("lock") == 55_000
+        with mock.patch("time.time"):
+            assert client.pttl("lock") == 55_000
     with freezegun.freeze_time("2020-01-01 00:00:06", auto_tick_seconds=1):
         assert node.call("PTTL", "lock") == node.call("PTTL", "lock") == 54_000
     assert client.get("lock") is None

@@ -57,6 +57,8 @@ def test_roles_are_lists() -> None:
     with hashslot.Replication(replicas=2) as servers:
         master, *replicas = servers.nodes
         assert [master] + servers.replicas == servers.masters + replicas == servers.nodes  # noqa: RUF005 - is tested
+        assert (repr(servers.replicas), str(servers.replicas), f"{servers.replicas}") == (repr(replicas), "2", "2")
+        assert master.call("WAIT", servers.replicas, 0) == 2
         assert set(random.sample(servers.replicas, 2)) == set(replicas)
         assert (servers.replicas.pop(), servers.replicas[:1]) == (replicas[1], replicas[:1])
         assert servers.client().wait(servers.replicas, 0) == 2

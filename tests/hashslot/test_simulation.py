@@ -272,6 +272,7 @@ def test_a_failure_without_a_traceback_has_the_report_too() -> None:
 
 SCRIPT = """\
 import sys, hashslot
+assert {*hashslot.__all__} <= {*dir(hashslot)}
 test = hashslot.simulate(lambda world: None)
 assert "cluster" not in sys.modules
 test()

@@ -31,6 +31,8 @@ MISTAKES = {
     BEGUN + "kill|stp node0": "unknown step 'stp'",
     BEGUN + "kill": "kill needs a machine",
     BEGUN + "kill nod0": "unknown machine 'nod0'. Did you mean 'node0'?",
+    BEGUN + "kill node0, node1": "Separate machines with spaces",
+    BEGUN + "kill node0.": "Did you mean 'node0'?",
     BEGUN + "kill node0|nod0": "unknown machine 'nod0'",
     BEGUN + "kill node0 nod1": "'nod1' is neither a machine nor a value of kill",
     BEGUN + "name node0 =victim; kill master-of-vicitm": "Did you mean 'victim'?",
@@ -83,6 +85,18 @@ def test_the_seed_draws_the_compat_mode_unless_an_option_names_it() -> None:
     assert {story(seed, "--compatible-with", VALKEY_9_1).settings["compatible_with"] for seed in range(12)} == {
         VALKEY_9_1
     }
+
+
+@pytest.mark.parametrize(
+    ("rest", "warns"), [("wait 1", True), ("expect node0 not-running", True), ("kill node0; start node0", False)]
+)
+def test_a_setting_that_no_start_reads_is_reported(rest: str, warns: bool, tmp_path: Path, capsys) -> None:
+    (tmp_path / "story").write_text(f"set hz 20; servers 1; set maxmemory-samples 9; {rest}")
+
+    main(["--story", str(tmp_path / "story"), "--runs-to-shorten", "0"])
+
+    printed = capsys.readouterr().out
+    assert printed.count("warning:") == printed.count("'set maxmemory-samples 9' has had no effect on node0") == warns
 
 
 def test_options_set_the_length_and_the_sentinels() -> None:

@@ -104,13 +104,17 @@ class Node(Host):
         self.checker.before_start(self)
         self.run(lambda: run_process(["redis-cluster-node", CONFIG_PATH, *self.arguments], self._take_server))
 
+    def unread_directives(self) -> Configuration:
+        """Return the directives that have changed since the last start."""
+        wanted = self.world.settings | self.directives
+        return {name: value for name, value in wanted.items() if self._written.get(name) != value}
+
     def _write_configuration(self) -> None:
         """Append the operator's changes to the file, which the node may have rewritten. The last line counts."""
-        wanted = self.world.settings | self.directives
-        if changed := {name: value for name, value in wanted.items() if self._written.get(name) != value}:
+        if changed := self.unread_directives():
             text = config_text({"save": ""}) * ("save" in changed) + config_text(changed)  # Save points add up.
             self.disk.write(CONFIG_PATH, (self.disk.read(CONFIG_PATH) or b"") + text.encode())
-            self._written = wanted
+            self._written = self.world.settings | self.directives
 
     def start_when_down(self) -> None:
         """Start the process if it is down, or as soon as the shutdown that it has begun is over."""

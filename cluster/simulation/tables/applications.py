@@ -72,7 +72,7 @@ RECOVERY_KINDS: Final[dict[str, dict[str, Disturbance]]] = {
     "repeat_failover": {"many-failovers": _recovery("any-moment; repeat-failovers {x}", "replicas")},
     "open_migration": {"open-migration": _recovery("open-migration", "shards !durable")},
     "resize": {
-        "added-shard": _recovery("add-shard", "cluster !durable"),
+        "added-shard": _recovery("add-shard atomic", "cluster !durable"),
         "removed-shard": _recovery("remove-shard {x}", "shards !durable"),
         "replaced-replica": _recovery("lose-machine {x} stop", "replicas", "replica-of-{x}a"),
     },
@@ -83,6 +83,8 @@ COSTLY_KINDS: Final = ("slow_failover", "repeat_failover")
 """These take tens of virtual seconds, so only a seed's first fault can be one of them."""
 KINDS: Final[dict[str, dict[str, Disturbance]]] = {
     **RECOVERY_KINDS,
+    # redis-py 8.2 crashes on this one, which would hide all other failures, so a test has to ask for it by name.
+    "ask_new_node": {"ask-new-node": _recovery("add-shard slow", "cluster !durable")},
     "kill": {"kill": _fault("kill")},
     "cut_power": {"power-cut": _fault("power-cut")},
     "restart": {"sigterm": _fault("sigterm")},

@@ -188,8 +188,8 @@ def _migrate_slowly(hit: Hit, target: Node) -> Iterator[Wait]:
     announce(world, "end-migration", target, slot)
 
 
-def add_shard(hit: Hit) -> Iterator[Wait]:
-    """Add a shard, and migrate a slot to it. Clients are redirected to a node that CLUSTER SLOTS does not list yet."""
+def add_shard(hit: Hit, migration: str) -> Iterator[Wait]:
+    """Add a shard, and give it a slot by an ``atomic`` or a ``slow`` migration. Clients do not know its nodes yet."""
     world, donor = hit.world, hit.request.node
     master, *replicas = new = [world.new_node(**donor.directives) for _ in range(1 + world.setup.replicas)]
     announce(world, "add-shard", *new)
@@ -199,7 +199,10 @@ def add_shard(hit: Hit) -> Iterator[Wait]:
     for replica in replicas:
         yield from membership.replicate(world, replica, master)
     yield from until_healthy(world)
-    yield from _migrate_slowly(hit, master)
+    if migration == "slow":
+        yield from _migrate_slowly(hit, master)
+    else:
+        yield from begin_step(world, f"migrate {master} {key_slot(hit.recent_key())}")
 
 
 def remove_shard(hit: Hit, victim: str) -> Iterator[Wait]:
