@@ -162,6 +162,10 @@ simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5
 fault-matrix: $(VENV)/.development  ## simulate every persistent fault of one machine, and compare with the committed outcomes
 	$(BIN)/python -m checks.fault_matrix
 
+.PHONY: known-bugs
+known-bugs: $(VENV)/.testing  ## count how many of ten fixed bugs of client libraries simulated tests find
+	$(BIN)/python -m checks.known_bugs
+
 simulated-examples: SEEDS = 1000
 simulated-examples: $(VENV)/.testing  ## find the five bugs of examples/simulated, and run SEEDS=1000 seeds of each fix
 	PYTHONHASHSEED=0 $(BIN)/python -m pytest -n $(JOBS) --durations=5 --hashslot-seeds=$(SEEDS) examples/simulated $(PYTEST_ARGS)

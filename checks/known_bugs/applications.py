@@ -177,7 +177,7 @@ def legacy_cluster(world: hashslot.World) -> None:
 def coredis_cluster(world: hashslot.World) -> None:
     """Write a key with coredis."""
     library = import_module("coredis")
-    errors = (library.exceptions.RedisError, library.exceptions.RedisClusterException, TimeoutError)
+    errors = (library.exceptions.RedisError, library.exceptions.RedisClusterException, OSError)
 
     async def main() -> None:
         client = library.RedisCluster("localhost", 6379, stream_timeout=1, connect_timeout=1)
