@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.failover.data_files import NO_FILES, Files, Provenance
 from cluster.failover.newer_data import order_of
-from cluster.gossip import outgoing, persistence_levels
+from cluster.gossip import outgoing, persistence_levels, successors
 from cluster.gossip.effects import LogLevel, RefuseReplicas, SendFailoverCommand
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
@@ -147,6 +147,8 @@ class LostDataWait:
             return False  # The files may be a backup.
         if not _has_reported(replica):
             return True
+        if self._has_keys and not is_expected and successors.would_evict(replica, self._ctx.state.myself):
+            return False  # A resync keeps the replica's data in a safety snapshot, whereas evicted keys are gone.
         match order_of(replica, self._loaded_history):
             case Order.AHEAD:
                 return self._has_keys or Condition.HAS_KEYS in replica.condition

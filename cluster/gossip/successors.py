@@ -4,8 +4,9 @@ Such a promotion must not cost data, so the successor needs the master's persist
 the memory for its data. A replica ignores ``maxmemory`` until it is promoted: if A holds 10 MB and its replica B has a
 limit of 6 MB, B evicts keys as soon as it replaces A.
 
-Every bus message therefore carries the sender's limit and, from a master, the memory that it needs. That need never
-exceeds the master's own limit, so a full cache can hand over to a replica with the same settings.
+Every bus message therefore carries the sender's limit and, from a master or a replica with an eviction policy, the
+memory that it needs. That need never exceeds the sender's own limit, so a full cache can hand over to a replica with
+the same settings.
 """
 
 from __future__ import annotations
@@ -36,6 +37,15 @@ def has_memory(replica: Node, master: Node) -> bool:
     return not 0 < replica.memory_limit_kb < master.memory_needed_kb
 
 
+def would_evict(replica: Node, master: Node) -> bool:
+    """Return whether a lower limit than the master's makes a replica evict its own keys as soon as it is promoted.
+
+    This decides whether a restarted master yields, because that master has less data than the replica.
+    """
+    is_full = 0 < replica.memory_limit_kb <= replica.memory_needed_kb
+    return is_full and not 0 < master.memory_limit_kb <= replica.memory_limit_kb
+
+
 def refresh_memory(ctx: Context) -> None:
     """Update this node's memory limit and need, and announce a change that can affect the choice of a successor."""
     myself, limit_kb = ctx.state.myself, _to_kb(ctx.settings.maxmemory)
@@ -44,7 +54,8 @@ def refresh_memory(ctx: Context) -> None:
     myself.memory_limit_kb = limit_kb
     limited = [node for node in myself.replicas if node.memory_limit_kb]
     before = [has_memory(node, myself) for node in limited]
-    myself.memory_needed_kb = _to_kb(ctx.local_node.needed_memory_bytes()) if limited else 0
+    may_evict = myself.is_replica and limit_kb > 0 and ctx.settings.maxmemory_policy != "noeviction"
+    myself.memory_needed_kb = _to_kb(ctx.local_node.needed_memory_bytes()) if limited or may_evict else 0
     if before != [has_memory(node, myself) for node in limited]:
         ctx.todo(Todo.ANNOUNCE)
 

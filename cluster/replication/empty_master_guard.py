@@ -1,4 +1,4 @@
-"""Protects replicas from a master that has restarted without its data, outside cluster mode.
+"""Protects replicas from a master that has restarted without its data or with older data, outside cluster mode.
 
 In Redis, if master A restarts empty, its replica A1 resyncs and erases the last copy of the data. Here A1 says in its
 handshake that it has keys, and offers to take over if Sentinels monitor it and may promote it. A master that started
@@ -10,6 +10,10 @@ A master whose files show that its keys were deleted has lost nothing (cluster/p
 refuses a replica with a greater offset, which has later writes, and after loading a snapshot also one that sends no
 offset. A master that has lost its append-only file and loaded an earlier snapshot counts as having started empty.
 
+A master that has loaded its own files yields in the same way if the replica's replication history proves later writes,
+unless a lower ``maxmemory`` would make that replica evict keys. Its other replicas meanwhile report priority 0, so that
+redis-sentinel does not promote one with even older data. Without Sentinels, such a master serves as in Redis.
+
 Every wait is bounded, because a master that no Sentinel replaces must serve again. A master that has served clients for
 a while does not yield, because its data may be worth more than the replica's.
 """
@@ -18,15 +22,18 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.errors import RESTARTED_EMPTY, YIELDING_MASTER
+from cluster.errors import AWAITS_SUCCESSOR, RESTARTED_EMPTY, YIELDING_MASTER
 from cluster.replication.effects import Effect, Log, RoleChanged, SaveReplacedData
-from cluster.replication.replica import HAS_DATA, TAKES_OVER, Announcement
+from cluster.replication.history import Order, ReplicationHistory, compare, contains
+from cluster.replication.replica import EVICTS_PREFIX, HAS_DATA, HISTORY_PREFIX, TAKES_OVER, Announcement
 from cluster.replication.server_view import ServerView
 from cluster.replication.state import ReplicationState
 from cluster.settings import Settings
 
 YOUNG_MS: Final = 30_000
-"""For this long after its start, a master yields even if clients have written keys."""
+"""For this long after its start, an empty master yields even if clients have written keys."""
+RECONNECT_MS: Final = 2500
+"""The same for a master with old data. Busy clients write before its replicas, which retry each second, are back."""
 PROTECTION_MS: Final = 3_600_000
 """After this uptime, a master that has keys serves every replica."""
 YIELD_MS: Final = 90_000
@@ -53,6 +60,9 @@ class EmptyMasterGuard:
         self._emptied_offset: int | None = None
         """The offset of the loaded files, if they prove that the data set had been emptied by deletion or expiry."""
         self._has_log = False
+        self._loaded: ReplicationHistory | None = None
+        """The history of a master's own files, with which those of its replicas are compared."""
+        self._refused_ms = 0
         self._served: set[str] = set()
         """The names of the replicas that this master has served. After a restart, they may not know their history."""
 
@@ -70,29 +80,66 @@ class EmptyMasterGuard:
         is_empty = (was_emptied or not has_log) and not self._server_view.has_keys()
         state.started_empty = is_master and (is_empty or has_lost_log)
 
+    def own_files_loaded(self) -> None:
+        """Note that the loaded files are those that this server last wrote, so nobody has asked for older data."""
+        loaded = self._server_view.history()
+        if self._state.is_replica or self._settings.cluster_enabled or loaded.position is None:
+            return
+        # The end of an append-only file that has outgrown its record is estimated from its size. That proves nothing
+        # here, because the stream also carries PUBLISH, which the file does not.
+        if not 0 < loaded.position.offset < loaded.position.reach:
+            self._loaded = loaded
+
     # --- the master --------------------------------------------------------------------------------------------------
 
     def examine(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         """Decide whether a replica's PSYNC would replace data that this master has lost, and whether to yield."""
+        announced.refusal = b""
+        if self._state.started_empty:
+            self._examine_as_empty(announced, name, replid, offset, now_ms)
+        elif self._is_successor(announced) and self._may_yield(now_ms):
+            if announced.takes_over:
+                self._yield_to(name, now_ms)
+            else:  # The replica has just started too, and Sentinels may be about to connect to it.
+                announced.refusal = AWAITS_SUCCESSOR
+        elif self._state.is_yielding:
+            announced.refusal = AWAITS_SUCCESSOR
+
+    def _is_successor(self, announced: Announcement) -> bool:
+        """Return whether a replica has all the loaded data, the memory for it, and writes that this master has lost."""
+        view = self._server_view
+        if self._loaded is None or compare(announced.history, self._loaded) is not Order.AHEAD:
+            return False
+        has_lost_writes = contains(view.history(), announced.history) is False
+        return has_lost_writes and (
+            not announced.evicts_above or 0 < self._settings.maxmemory <= announced.evicts_above
+        )
+
+    def _examine_as_empty(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         state = self._state
-        announced.would_lose_data = False
-        if not state.started_empty:
-            return
         is_known = replid == state.replid or (replid == state.replid2 and offset <= state.second_repl_offset)
         # PSYNC names the offset of the next byte, or -1 after a restart from an append-only file.
         is_comparable = offset > 0 or self._has_log
         is_stale = self._emptied_offset is not None and is_comparable and offset - 1 <= self._emptied_offset
+        if self._emptied_offset is not None and self._loaded is not None:
+            order = compare(announced.history, self._loaded)
+            is_stale = is_stale if order in (Order.UNKNOWN, Order.DIVERGED) else order is not Order.AHEAD
         if announced.has_data and not is_known and not is_stale and name not in self._served:
-            announced.would_lose_data = True
             if announced.takes_over and self._may_yield(now_ms):
                 self._yield_to(name, now_ms)
+            announced.refusal = YIELDING_MASTER if state.is_yielding else RESTARTED_EMPTY
         elif not state.is_yielding and announced.listening_port:
             self._served.add(name)
 
     def _may_yield(self, now_ms: int) -> bool:
         if self._first_offer_ms is not None and now_ms - self._first_offer_ms >= YIELD_MS:
             return False
-        return self._state.is_yielding or now_ms - self._started_ms < YOUNG_MS or not self._server_view.has_keys()
+        young_ms = YOUNG_MS if self._state.started_empty else RECONNECT_MS
+        return self._state.is_yielding or now_ms - self._started_ms < young_ms or not self._has_new_data()
+
+    def _has_new_data(self) -> bool:
+        view = self._server_view
+        return view.has_keys() if self._state.started_empty else not view.is_as_loaded()
 
     def _yield_to(self, name: str, now_ms: int) -> None:
         self._last_offer_ms = now_ms
@@ -100,17 +147,22 @@ class EmptyMasterGuard:
             self._first_offer_ms = now_ms
         if not self._state.is_yielding:
             self._state.is_yielding = True
-            text = (
-                f"This master started without data, but replica {name} has data. Refusing writes until the Sentinels "
-                "promote a replica."
-            )
+            if self._state.started_empty:
+                reason = f"without data, but replica {name} has data"
+            else:
+                reason = f"with older data than replica {name} has"
+            text = f"This master started {reason}. Refusing writes until the Sentinels promote a replica."
             self._effects += [Log("warning", text), RoleChanged()]
 
     def leave_role(self) -> None:
         """Save the keys that this master has accepted since its start, if it has yielded and becomes a replica."""
-        if self._state.started_empty and self._first_offer_ms is not None and self._server_view.has_keys():
-            text = "This master has accepted writes since it started without data. The new master does not have them."
-            self._effects += [Log("warning", text), SaveReplacedData()]
+        if self._first_offer_ms is not None and self._has_new_data():
+            text = "This master has accepted writes since its start. The new master does not have them."
+            self._effects.append(Log("warning", text))
+            # With persistence, the erase guard saves a large data set without blocking.
+            if self._state.started_empty or not (self._settings.save or self._settings.appendonly):
+                self._effects.append(SaveReplacedData())
+        self._loaded = self._first_offer_ms = self._state.is_successor = None
 
     def cron(self, now_ms: int) -> None:
         """Serve again when no replica offers to take over, and end the protection when its time is over."""
@@ -119,22 +171,37 @@ class EmptyMasterGuard:
             state.is_yielding = False
             self._effects += [Log("warning", "No replica waits to take over. Accepting writes again."), RoleChanged()]
         if state.started_empty and now_ms - self._started_ms >= PROTECTION_MS and self._server_view.has_keys():
-            state.started_empty = False
+            state.started_empty, self._loaded, self._first_offer_ms = False, None, None
             self._served.clear()
+        if now_ms - self._refused_ms > OFFER_MS or state.link_up:
+            state.is_successor = None
 
     # --- the replica -------------------------------------------------------------------------------------------------
 
-    def capabilities(self) -> tuple[bytes, ...]:
+    def capabilities(self, now_ms: int) -> tuple[bytes, ...]:
         """Return the values of REPLCONF capa by which this replica asks for the protection."""
-        if self._state.accepts_empty_master or self._settings.cluster_enabled or not self._server_view.has_keys():
+        state, settings, view = self._state, self._settings, self._server_view
+        if state.accepts_empty_master or settings.cluster_enabled:
             return ()
-        can_take_over = self._settings.replica_priority != 0 and self._server_view.is_monitored()
-        return (HAS_DATA, TAKES_OVER) if can_take_over else (HAS_DATA,)
+        words = [HAS_DATA] if view.has_keys() else []
+        if settings.replica_priority and (view.has_keys() or (state.has_synchronised and state.has_complete_data)):
+            words += [TAKES_OVER] if view.is_monitored() else []
+            may_be_monitored = view.is_monitored() or now_ms - self._started_ms < SENTINELS_MS
+            if may_be_monitored and not state.failed_command and (history := str(view.history())):
+                words.append(HISTORY_PREFIX + history.encode())
+                if settings.maxmemory_policy != "noeviction" and 0 < settings.maxmemory <= view.needed_memory_bytes():
+                    words.append(EVICTS_PREFIX + b"%d" % settings.maxmemory)
+        return tuple(words)
 
     def refused(self, error: bytes, now_ms: int) -> bool:
         """Handle the master's error reply to PSYNC. Return True if this replica gives up its data, and asks again."""
         state = self._state
         state.master_is_empty = error in (RESTARTED_EMPTY, YIELDING_MASTER)
+        state.is_successor, self._refused_ms = None, now_ms
+        if error == YIELDING_MASTER and TAKES_OVER in self.capabilities(now_ms):
+            state.is_successor = True
+        elif error == AWAITS_SUCCESSOR and self._server_view.is_monitored():
+            state.is_successor = False
         if error != RESTARTED_EMPTY or state.accepts_empty_master or now_ms - self._started_ms < SENTINELS_MS:
             return False
         state.accepts_empty_master = True

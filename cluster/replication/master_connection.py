@@ -57,7 +57,7 @@ class MasterConnection:
                 next_offset=cached.applied_offset + 1 if cached is not None else NO_OFFSET,
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
-                capabilities=(*self._replication.guard.capabilities(), *names),
+                capabilities=(*self._replication.guard.capabilities(state.link_last_io_ms), *names),
                 follows_failing_disk=state.rules.is_durable,  # The shard may need this replica for an election.
             )
         )

@@ -13,6 +13,7 @@ import enum
 import attrs
 
 from cluster.compat.families import Family
+from cluster.replication.history import ReplicationHistory, parse_history
 from cluster.replication.server_view import ReplicaSession
 from cluster.settings import Settings
 
@@ -52,6 +53,8 @@ class Capability(enum.Flag):
 
 HAS_DATA = b"has-data"
 TAKES_OVER = b"takes-over"
+HISTORY_PREFIX = b"history="
+EVICTS_PREFIX = b"evicts-above="
 """Values of REPLCONF capa that only Hashslot nodes send. See empty_master_guard.py."""
 NODE_ID_PREFIX = b"node-id="
 """The beginning of the value of REPLCONF capa by which a node of a cluster names itself.
@@ -92,8 +95,11 @@ class Announcement:
     """True after REPLCONF capa any-family, which only Hashslot nodes send."""
     has_data: bool = False
     takes_over: bool = False
-    would_lose_data: bool = False
-    """True if the replica has data that this master has lost in a restart."""
+    history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
+    evicts_above: int = 0
+    """The ``maxmemory`` of a replica that would evict keys as soon as it is promoted, or 0."""
+    refusal: bytes = b""
+    """The error for the replica's PSYNC, if this master has lost data in a restart."""
     node_id: str = ""
     """The id that a replica has in its cluster. Redis, Valkey and 0.1 name none."""
     types: set[bytes] = attrs.field(factory=set)
@@ -105,6 +111,10 @@ class Announcement:
         """Note a value of REPLCONF capa that only Hashslot nodes send."""
         if name.startswith(NODE_ID_PREFIX):
             self.node_id = name.removeprefix(NODE_ID_PREFIX)[:40].decode("latin-1")
+        elif name.startswith(HISTORY_PREFIX):
+            self.history = parse_history(name.removeprefix(HISTORY_PREFIX).decode("latin-1"))
+        elif name.startswith(EVICTS_PREFIX) and (digits := name.removeprefix(EVICTS_PREFIX)[:20]).isdigit():
+            self.evicts_above = int(digits)
         self.has_data |= name == HAS_DATA
         self.takes_over |= name == TAKES_OVER
 

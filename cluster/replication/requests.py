@@ -10,7 +10,7 @@ See Redis 7.0 replication.c (syncCommand).
 
 from __future__ import annotations
 
-from cluster.errors import RESTARTED_EMPTY, YIELDING_MASTER, CommandError
+from cluster.errors import YIELDING_MASTER, CommandError
 from cluster.replication.effects import AttachReplica, Effect, Log, SendToReplica
 from cluster.replication.foreign_commands import can_run_stream
 from cluster.replication.manager import Replication
@@ -63,10 +63,8 @@ def admit(replication: Replication, session: ReplicaSession) -> str:
     addresses = {address, state.address_of_member(announced.node_id)}
     if state.refuses_replicas or state.refused_replicas & addresses:
         raise CommandError(b"NOMASTERLINK Can't SYNC while a replica may have data that this master has lost")
-    if state.is_yielding:
-        raise CommandError(YIELDING_MASTER)
-    if announced.would_lose_data:
-        raise CommandError(RESTARTED_EMPTY)
+    if announced.refusal or state.is_yielding:
+        raise CommandError(announced.refusal or YIELDING_MASTER)
     if session.output_bytes():
         raise CommandError(b"ERR SYNC and PSYNC are invalid with pending output")
     if announced.requirement is not RdbRequirement.NONE and Capability.EOF not in announced.capabilities:

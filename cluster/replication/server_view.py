@@ -11,6 +11,8 @@ from typing import Final, Protocol
 
 import attrs
 
+from cluster.replication.history import ReplicationHistory
+
 OPEN_SLOTS_FIELD: Final = b"cluster-slot-states"
 NOTED_SLOTS_FIELD: Final = b"hashslot-open-slots"
 """The aux field used instead if the master replicates CLUSTER SETSLOT inside a PING. Replicas that ignore such a PING
@@ -55,6 +57,15 @@ class ServerView(Protocol):
 
     def has_keys(self) -> bool:
         """Return True if any database has a key."""
+
+    def history(self) -> ReplicationHistory:
+        """Return the replication history of the data set."""
+
+    def is_as_loaded(self) -> bool:
+        """Return True if no client has changed the data set that was loaded at startup."""
+
+    def needed_memory_bytes(self) -> int:
+        """Return the ``maxmemory`` that another server needs to replace this one without evicting keys."""
 
     def is_monitored(self) -> bool:
         """Return True if a Sentinel has subscribed to its channel on this server."""

@@ -135,11 +135,13 @@ class ReplicationState:
     started_empty: bool = False
     """True for a master that may have lost its data. See empty_master_guard.py, also for the next fields."""
     is_yielding: bool = False
-    """True while such a master refuses writes, so that Sentinels promote a replica."""
+    """True while such a master, or one with old data, refuses writes, so that Sentinels promote a replica."""
     has_yielded: bool = False
     """True from then until it has the new master's data. Sentinels must treat it as a replica without data."""
     master_is_empty: bool = False
     """True for a replica that such a master has refused."""
+    is_successor: bool | None = None
+    """For a replica of a yielding master: whether that master wants it promoted. None if no master has said so."""
     accepts_empty_master: bool = False
     """True for a replica that gives up its data for that of any master, until the next synchronisation."""
 

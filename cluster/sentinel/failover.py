@@ -158,12 +158,28 @@ def select_replica(ctx: Context, master: Master, *, is_manual: bool) -> Replica 
     if not master.flags & Flag.S_DOWN:
         good = [replica for replica in good if not replica.has_missed_command]
     if master.is_yielding:
-        good = [replica for replica in good if not replica.source_link_is_up]  # The others have resynced empty.
+        good = _successors_among(good)
     if not is_manual:
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):
         good = [replica for replica in good if not replica.is_without_data]
     return min(good, key=_preference, default=None)
+
+
+def _successors_among(replicas: list[Replica]) -> list[Replica]:
+    """Return the replicas that may replace a yielding master. One whose link is up has already resynced from it.
+
+    The master has compared its data only with the replicas that have reached it. Any other must have got as far as
+    those, or a partitioned replica with a better priority would undo even the writes that the master has loaded.
+    """
+    waiting = [replica for replica in replicas if not replica.source_link_is_up]
+    offsets = [replica.offset for replica in waiting if replica.is_successor]
+    if not offsets:
+        return waiting
+    # A replica that has restarted from an append-only file reports no usable offset.
+    return [
+        one for one in waiting if one.is_successor or (1 < max(offsets) <= one.offset and not one.exceeds_maxmemory)
+    ]
 
 
 def _is_data_lost(master: Master) -> bool:

@@ -9,7 +9,7 @@ kernel does after a crash because that connection has no unread data. The replic
 one that can be promoted must have been in sync, because a failed failover delays the next attempt. The rule is off by
 default, because a restart looks like a crash, and a replaced master accepts writes when it returns.
 
-A master that has restarted without its data yields to a replica that has it, and is down at once. See
+A master that has restarted without its latest data yields to a replica that has it, and is down at once. See
 cluster/replication/empty_master_guard.py.
 
 While this process is stopped, it cannot receive answers. So that time does not count as time without an answer. After a

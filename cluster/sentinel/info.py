@@ -146,6 +146,9 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         instance.priority = leading_integer(fields.get("slave_priority", str(instance.priority)))
         instance.offset = leading_integer(fields.get("slave_repl_offset", str(instance.offset)))
         instance.has_missed_command = "replica_failed_command" in fields
+        instance.is_successor = "replica_is_successor" in fields
+        limit, used = (leading_integer(fields.get(name, "0")) for name in ("maxmemory", "used_memory"))
+        instance.exceeds_maxmemory = 0 < limit < used
         instance.is_announced = leading_integer(fields.get("replica_announced", "1")) != 0
 
 

@@ -253,6 +253,9 @@ class Replica(DataInstance):
     priority: int = DEFAULT_PRIORITY
     has_missed_command: bool = False
     """True if the replica's INFO names a command of its master that failed."""
+    is_successor: bool = False
+    """True if the replica's INFO says that its master yields to it."""
+    exceeds_maxmemory: bool = False
     is_announced: bool = True
     is_listed: bool = False
     """True if the master's last INFO names this address."""

@@ -65,3 +65,19 @@ def test_a_coordinated_failover_loses_no_write(nodes: Kind) -> None:
             writer.join()
         assert int(new.call("GET", "writes")) >= acknowledged
         group.await_replica(old)
+
+
+@pytest.mark.real_redis
+def test_redis_sentinel_replaces_a_master_that_has_restarted_from_an_old_snapshot() -> None:
+    with SentinelGroup(sentinels=["real"], nodes=["ours"] * 2, quorum=1, sentinel_lines=[LONG_DOWN_AFTER]) as group:
+        old, replica = group.nodes
+        for command in (("SET", "key", "old"), ("SAVE",), ("SET", "key", "new")):
+            old.call(*command)
+        eventually(lambda: replica.call("GET", "key") == b"new")
+
+        old.kill9()
+        old.start(wait=False)
+        eventually(lambda: "Refusing writes" in old.log_text())
+        group.detect_failures()
+
+        assert group.await_new_master(old).call("GET", "key") == b"new"

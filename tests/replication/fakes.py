@@ -33,6 +33,7 @@ from cluster.replication.effects import (
     StartSnapshot,
     UnblockClients,
 )
+from cluster.replication.history import ReplicationHistory
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Announcement, Capability, Replica, ReplicaState
 from cluster.replication.server_view import ReplicaSession
@@ -81,6 +82,15 @@ class FakeServerView:
 
     def has_keys(self) -> bool:
         return self.keys_exist
+
+    def history(self) -> ReplicationHistory:
+        return ReplicationHistory()
+
+    def is_as_loaded(self) -> bool:
+        return False
+
+    def needed_memory_bytes(self) -> int:
+        return 0
 
     def is_monitored(self) -> bool:
         return self.has_sentinels

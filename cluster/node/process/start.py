@@ -18,6 +18,7 @@ import trio
 from cluster import __version__, clock
 from cluster.compat.table import REDIS_7_0
 from cluster.errors import ConfigError, reason_of
+from cluster.failover.data_files import Provenance
 from cluster.machine import MACHINE
 from cluster.node import set_time
 from cluster.node.clients.listening import raise_descriptor_limit, remove_unix_socket, start_listening
@@ -254,6 +255,8 @@ async def _load_data(server: Server) -> bool:
         server.replication.engine.data_loaded(
             clock.monotonic_ms(), has_log=has_log, was_emptied=was_emptied, has_lost_log=has_lost_log
         )
+        if server.own_files.provenance is Provenance.OWN:
+            server.replication.engine.guard.own_files_loaded()
     return loaded
 
 

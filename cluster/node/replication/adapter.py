@@ -48,6 +48,7 @@ from cluster.replication.effects import (
     UnblockClients,
 )
 from cluster.replication.feed import ReplicationFeed
+from cluster.replication.history import ReplicationHistory
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Replica
 from cluster.replication.server_view import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD, ReplicaSession
@@ -235,6 +236,7 @@ class ReplicationAdapter:
         """
         server = self._server
         self.finish_stream()
+        saves |= self.state.is_successor is True
         if saves and server.settings.save and not server.settings.appendonly and server.keyspace.dirty:
             server.saving.saver.bgsave_scheduled = True
         self.perform(self.engine.unset_master(clock.monotonic_ms()))
@@ -270,6 +272,15 @@ class ReplicationAdapter:
 
     def has_keys(self) -> bool:
         return any(map(len, self._server.keyspace.databases))
+
+    def history(self) -> ReplicationHistory:
+        return self._server.erase_guard.history_tracker.present()
+
+    def is_as_loaded(self) -> bool:
+        return self._server.erase_guard.history_tracker.is_as_loaded
+
+    def needed_memory_bytes(self) -> int:
+        return self._server.memory.needed_bytes()
 
     def is_monitored(self) -> bool:
         return _SENTINELS_CHANNEL in self._server.channels.subscribers[Kind.CHANNEL]

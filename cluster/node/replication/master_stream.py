@@ -45,6 +45,7 @@ class MasterStream:
         self._parser = StreamParser()
         self._held: list[bytes] | None = None
         """The command that waits for the end of a pause, and with it the rest of the stream."""
+        self._applied_version = server.erase_guard.history_tracker.version
         self.asked_ms = 0
         """When the master last asked for the offset, because a client waits for it (WAIT)."""
         self._missing_database = 0
@@ -162,8 +163,15 @@ class MasterStream:
 
     def _applied(self, pieces: list[bytes]) -> None:
         database = self._missing_database or self._session.db.index
+        may_be_idle = len(pieces) == 1
+        if pieces and self._server.cluster is None:
+            # Outside a cluster the stream carries PUBLISH, such as Sentinels' hello messages, which is no newer data.
+            state, version = self._server.replication.state, self._server.erase_guard.history_tracker.version
+            if version == self._applied_version:
+                state.resume_points.note_idle(state.replid, state.master_repl_offset, sum(map(len, pieces)))
+            self._applied_version, may_be_idle = version, False
         for data in pieces:
-            self._server.replication.engine.applied(data, database, len(pieces) == 1)
+            self._server.replication.engine.applied(data, database, may_be_idle)
 
     def _run(self, argv: list[bytes]) -> None:
         server = self._server

@@ -65,6 +65,13 @@ _EMPTY_MASTER: Final = f"""
     expect node0 not-master 3500
 """
 
+_OLD_SNAPSHOT: Final = f"""
+    # A master that returns with an old snapshot yields to a replica that is ahead.
+    set appendonly no; servers 2; watch 1 {_PATIENT}; {_WRITES}
+    send node0 SAVE; hurry 300; wait 300; writes off; wait 100; kill node0; wait 100..1500; start node0
+    expect node1 master 3500
+"""
+
 _RESTART: Final = f"""
     # Without a crash timeout, a master that restarts keeps its role. Its last writes have reached no replica.
     servers 2; watch 1 {_PATIENT}; {_WRITES}
@@ -118,6 +125,7 @@ SCENARIOS: Final = {
         "a cache with Sentinels loses its master, and its replicas come back empty", (_LOST_CACHE,)
     ),
     "sentinel-empty-master": Scenario("a master with Sentinels comes back empty before they miss it", (_EMPTY_MASTER,)),
+    "sentinel-old-snapshot": Scenario("a master with Sentinels comes back with an old snapshot", (_OLD_SNAPSHOT,)),
     "sentinel-restarts": Scenario(
         "a master with Sentinels restarts within down-after-milliseconds", (_RESTART, _ORDERLY_RESTART)
     ),

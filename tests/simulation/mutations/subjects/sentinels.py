@@ -44,6 +44,14 @@ MUTATIONS = [
         "sentinel-empty-master",
     ),
     Mutation(
+        "old-snapshot-wipes-replicas",
+        "cluster/replication/empty_master_guard.py",
+        "        elif self._is_successor(announced) and self._may_yield(now_ms):",
+        "        elif False:",
+        "a master with Sentinels rolls its replicas back to its last snapshot",
+        "sentinel-old-snapshot",
+    ),
+    Mutation(
         "sentinel-ignores-yielding-master",
         "cluster/sentinel/health.py",
         "(instance.is_yielding or has_crashed(instance)",

@@ -1,0 +1,153 @@
+"""A master with Sentinels restarts from a snapshot that lacks writes of its replica."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cluster.replication.empty_master_guard import OFFER_MS, RECONNECT_MS
+from cluster.simulation.machines.node import DIR, PORT, Node
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
+from tests.sentinel.scenarios import HOST, KEY, break_link, copies_are_equal, is_master, started, write
+
+pytestmark = pytest.mark.slow
+
+SAVED, NEWEST = b"xx", b"xxx"
+RESTART = "kill node0; wait 300; start node0"
+YIELDS = "Refusing writes"
+
+
+def servers(**options: Any) -> World:
+    defaults = {"nodes": 2, "sentinels": 1, "down_after_milliseconds": 30_000, "appendonly": False, "save": "3600 1"}
+    return started(1, **defaults | options)
+
+
+def ahead(world: World) -> World:
+    """Give the master a snapshot with SAVED, and its connected replicas NEWEST."""
+    write(world.nodes[0])
+    world.nodes[0].command("SAVE")
+    write(world.nodes[0])
+    world.run(50)
+    return world
+
+
+def values(world: World) -> set[object]:
+    world.run_until(lambda: sum(map(is_master, world.nodes)) == 1 and copies_are_equal(world), 15_000)
+    return {node.command("GET", KEY) for node in world.nodes}
+
+
+def info(node: Node) -> str:
+    return str(node.command("INFO", "replication"))
+
+
+@pytest.mark.parametrize("restart", [RESTART, "kill node0; stop node1; wait 300; start nodes"])
+def test_the_newest_data_wins_and_is_saved(restart: str) -> None:
+    world = ahead(servers())
+
+    perform(world, f"{restart}; expect node1 master 5000; wait 300")
+
+    assert not world.nodes[1].server.keyspace.dirty
+    assert values(world) == {NEWEST}
+
+
+def test_flushed_keys_do_not_return() -> None:
+    world = ahead(servers())
+
+    perform(world, f"send node0 FLUSHDB; wait 50; {RESTART}")
+
+    assert values(world) == {None}
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        f"send node1 CONFIG SET replica-priority 0; {RESTART}",
+        f"send node1 CONFIG SET maxmemory 100kb maxmemory-policy allkeys-lru; {RESTART}",
+        f"kill sentinels; {RESTART}",
+        "stop node0 NOSAVE NOW; wait 300; start node0",
+    ],
+)
+def test_the_master_serves_as_in_redis_if_a_promotion_is_impossible_or_unwanted(steps: str) -> None:
+    world = ahead(servers())
+
+    perform(world, steps)
+
+    assert values(world) == {SAVED} and not world.nodes[0].has_logged(YIELDS)
+
+
+def test_a_restored_backup_wins() -> None:
+    world = ahead(servers())
+    disk, path = world.nodes[0].disk, f"{DIR}/dump.rdb"
+    backup = disk.read(path)
+    perform(world, "stop node0; wait 300")
+
+    disk.write(path, backup)
+    world.nodes[0].start()
+
+    assert values(world) == {SAVED}
+
+
+@pytest.mark.parametrize("appendonly", [False, True])
+def test_published_messages_do_not_put_a_replica_ahead(appendonly: bool) -> None:
+    world = ahead(servers(appendonly=appendonly))
+    perform(world, f"send node0 SAVE; wait 2100; send node0 PUBLISH news {'x' * 2000}")
+    if appendonly:
+        write(world.nodes[0])
+
+    perform(world, f"wait 5; {RESTART}")
+
+    assert len(values(world)) == 1 and not world.nodes[0].has_logged(YIELDS)
+
+
+@pytest.mark.parametrize(
+    ("absent_ms", "has_written", "value"),
+    [(0, True, NEWEST), (RECONNECT_MS, False, NEWEST), (RECONNECT_MS, True, SAVED)],
+)
+def test_a_master_with_new_writes_yields_only_right_after_its_start(
+    absent_ms: int, has_written: bool, value: bytes
+) -> None:
+    world = ahead(servers())
+    master = world.nodes[0]
+    break_link(world, 1)
+    perform(world, RESTART)
+    if has_written:
+        master.command("SET", "accepted", 1)
+    world.run(absent_ms)
+
+    world.repair_network()
+
+    assert values(world) == {value}
+    if has_written and not is_master(master):
+        assert any(b"accepted" in (master.disk.read(path) or b"") for path in master.disk.files(DIR))
+
+
+def test_a_partitioned_replica_with_older_data_is_not_promoted_for_its_priority() -> None:
+    world = servers(nodes=3, priorities=[100, 1])
+    break_link(world, 2)
+
+    perform(ahead(world), f"{RESTART}; expect node1 master 5000")
+
+
+def test_a_replica_with_older_data_reports_priority_zero_while_the_master_yields() -> None:
+    world = servers(nodes=3, quorum=2)
+    master, newer, older = world.nodes
+    break_link(world, 2)
+    perform(ahead(world), f"{RESTART}; wait 1200; mend; wait 1200")
+
+    assert "slave_priority:100" in info(newer) and "slave_priority:0" in info(older)
+
+    master.kill()
+    world.run(OFFER_MS + 1100)
+    assert "slave_priority:100" in info(older)
+
+
+def test_replicaof_accepts_the_older_data() -> None:
+    world = ahead(servers(quorum=2))
+    perform(world, f"{RESTART}; wait 1200")
+    assert world.nodes[0].has_logged(YIELDS)
+
+    world.nodes[1].command("REPLICAOF", HOST, PORT)
+
+    assert values(world) == {SAVED}
