@@ -24,7 +24,11 @@ if TYPE_CHECKING:
 
 SHOWN_ERROR_BYTES = 4096
 _NAME_A_DATABASE = (b"select", b"move", b"copy", b"swapdb")
-"""The commands whose failure ends the load. After a failed SELECT 20, a FLUSHDB would empty database 0."""
+"""The commands whose failure ends the load. After a failed SELECT 20, a FLUSHDB would empty database 0.
+
+A member of a durable shard starts nevertheless, because it must vote. It skips those writes, and serves no data until a
+full sync (durability/failed_commands.py).
+"""
 
 
 class AofSession(Session):
@@ -57,6 +61,7 @@ class LoggedCommands:
         self._server = server
         self._session = AofSession(server)
         self._name = ""
+        self._lacks_database = False
         self._queue: list[tuple[Command, list[bytes]]] | None = None
         """The commands since MULTI; None outside a transaction."""
         self.valid_up_to = 0
@@ -67,6 +72,7 @@ class LoggedCommands:
     def begin_file(self, name: str) -> None:
         """Start with a file. Each begins in database 0 and outside a transaction."""
         self._name = name
+        self._lacks_database = False
         self._session.db = self._server.keyspace.databases[0]
         self._queue = None
         self.valid_up_to = 0
@@ -117,6 +123,10 @@ class LoggedCommands:
     def _run(self, cmd: Command, argv: list[bytes]) -> None:
         session = self._session
         self.ends_with_saved_position = cmd.name == b"replconf"
+        if self._lacks_database:
+            if cmd.is_write:
+                return
+            self._lacks_database = cmd.name != b"select"
         reply = self._server.handlers.call(session, cmd, argv, is_counted=False)
         if reply is INTERNAL_ERROR:
             raise Refused(f"Internal error while running '{_shown(cmd.name)}' of the append only file")
@@ -134,11 +144,13 @@ class LoggedCommands:
         server = self._server
         name = _shown(cmd.name)
         text = _shown(message[:SHOWN_ERROR_BYTES])
-        if cmd.name in _NAME_A_DATABASE:
+        if cmd.name in _NAME_A_DATABASE and not server.shard.outlives_disk_errors():
             raise Refused(
                 f"FATAL: The append only file {self._name} uses a database that this server lacks ('{name}': {text}). "
                 "Start with the former number of databases. Before you lower it, empty the others and run BGREWRITEAOF."
             )
+        if cmd.name == b"select":
+            self._lacks_database = True
         server.statistics.internal_errors += 1
         server.aof.failed_command = cmd.name
         server.log.warning(

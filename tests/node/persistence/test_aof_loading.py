@@ -173,3 +173,11 @@ def test_disabled_commands_that_the_node_logs_itself_are_loaded(tmp_path: Path) 
         data = encode("SET", "a", 1) + encode("FLUSHALL") + encode("MSET", "b", 1, "c", 1) + encode("DEL", "b")
         assert load(bench, data, truncated=False) == (LoadResult.OK, data)
         assert bench.connect().ask("KEYS", "*") == encode("c")
+
+
+def test_a_durable_member_skips_a_missing_database(loader: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loader.server.shard, "outlives_disk_errors", lambda: True)
+    data = encode("SET", "a", 1) + encode("SELECT", 20) + encode("FLUSHDB") + encode("SELECT", 0) + encode("INCR", "a")
+    assert load(loader, data, truncated=True) == (LoadResult.OK, data)
+    assert loader.server.aof.failed_command == b"select"
+    assert loader.connect().ask("GET", "a") == b"$1\r\n2\r\n"
