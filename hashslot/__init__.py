@@ -34,7 +34,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from hashslot.clock import Clock
     from hashslot.clusters import Cluster
-    from hashslot.errors import ReplyError, StartError, UnrepeatableRun, Unsupported, UnusedFault
+    from hashslot.errors import LeakedState, ReplyError, StartError, UnrepeatableRun, Unsupported, UnusedFault
     from hashslot.record import Record
     from hashslot.replicated import Replication, Sentinel
     from hashslot.server import Server
@@ -50,6 +50,7 @@ __version__ = "0.4.0"
 _MODULES = {
     "Clock": "clock",
     "Cluster": "clusters",
+    "LeakedState": "errors",
     "Node": "single",
     "Record": "record",
     "Replication": "replicated",
@@ -69,6 +70,7 @@ _MODULES = {
 __all__ = [
     "Clock",
     "Cluster",
+    "LeakedState",
     "Node",
     "Record",
     "Replication",

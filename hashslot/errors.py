@@ -33,6 +33,10 @@ class UnrepeatableRun(UserWarning):
     """Warns that a simulated test passed but is not deterministic: two runs of one seed differed."""
 
 
+class LeakedState(UserWarning):
+    """Warns that state which outlives a run has changed what a simulated application sends, and may hide a bug."""
+
+
 def with_legacy_base(failure: ReplyError | OSError, host: str, port: int) -> Exception:
     """Return a failure of ``Server.call`` as an exception that programs for the first release catch too.
 

@@ -21,7 +21,7 @@ from weakref import WeakKeyDictionary
 import pytest
 
 import hashslot
-from hashslot import pytest_hooks, pytest_settings
+from hashslot import pytest_hooks, pytest_settings, simulated_fixtures
 
 if TYPE_CHECKING:
     from hashslot import Clock, Cluster, Node, Replication, Sentinel, ServerSet, Shard
@@ -200,10 +200,20 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             metafunc.parametrize("hashslot_version", versions)
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Adapt a simulated test to pytest-django, and to pytest-asyncio, for which it is not a coroutine function."""
+    if simulated_fixtures.options_of(item):
+        item.add_marker(pytest.mark.filterwarnings("ignore:.* is marked with '@pytest.mark.asyncio'"))
+        if simulated_fixtures.wants_fresh(item):
+            simulated_fixtures.use_transactional_db(item)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Keep the log lines of earlier tests out of this test's report."""
     _RUNNING[:] = [item]
+    if simulated_fixtures.options_of(item):
+        simulated_fixtures.defer(item)
     for servers in _sets(item.config).shared:
         servers.mark_logs()
 
@@ -239,6 +249,12 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 
 # Fixtures
+
+
+@pytest.fixture
+def world() -> object:
+    """The ``hashslot.World`` of a simulated test. A fixture that asks for it runs inside each run."""
+    return simulated_fixtures.current_world()
 
 
 @pytest.fixture

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import functools
+import inspect
 import os
 import re
 import shlex
@@ -11,9 +15,10 @@ import zlib
 from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from hashslot.errors import StartError, UnrepeatableRun, UnusedFault
+from hashslot.errors import LeakedState, StartError, UnrepeatableRun, UnusedFault
+from hashslot.simulated_addresses import configured_addresses
 from hashslot.simulation import SimulationOptions
 from hashslot.world import World
 
@@ -37,6 +42,11 @@ _NO_REQUESTS: Final = (
     "no fault can hit, because no copy sends a request to the servers during world.run. "
     "Pass the application to world.run, or choose faults=[]"
 )
+_LEAK: Final = (
+    "State that outlives a run changes what the application sends, so the seeds may have missed a bug. "
+    "Use isolate=True, and reset databases and files in a function-scoped fixture. Without faults:\n"
+)
+_MAY_LEAK: Final = "Hint: if the failure comes from the fixtures or globals of an earlier run, use isolate=True."
 _HASH_ORDER: Final = (
     "If that command passes, the order of a set or of SCAN matters. Search again with PYTHONHASHSEED=0."
 )
@@ -99,13 +109,48 @@ class PytestCaller(Caller):
         self._item.user_properties.append(("hashslot_page", page))
 
 
-def run_test(test: Callable[[World], None], name: str, simulation: SimulationOptions) -> None:
+class _Body:
+    """The code of a test, with its fixtures if pytest has called it."""
+
+    def __init__(self, call: Callable[..., object], test: object, simulation: SimulationOptions, item: object) -> None:
+        self._call, self._is_async, self._options = call, inspect.iscoroutinefunction(test), simulation.application
+        self._fixtures = None
+        if item is not None:
+            from hashslot import simulated_fixtures
+
+            if simulated_fixtures.options_of(item) is simulation:
+                self._fixtures = simulated_fixtures.Fixtures(item)
+
+    def before_run(self, caller: Caller) -> None:
+        caller.forget_output()
+        if self._fixtures is not None:
+            self._fixtures.before_run()
+
+    def run(self, stage: Any) -> None:
+        world = World(stage, is_async=self._is_async)
+        for address in self._options.services:
+            world.add_service(address)
+        with contextlib.closing(asyncio.Runner()) as runner, contextlib.ExitStack() as stack:
+            values = stack.enter_context(self._fixtures.inside(world, runner.run)) if self._fixtures else {}
+            if inspect.iscoroutine(result := self._call(world, values)):
+                runner.run(result)
+
+    def try_fresh_fixtures(self) -> bool:
+        """Give further runs fresh fixtures, unless the test has decided on that. Return whether this is a change."""
+        fixtures = self._fixtures
+        if fixtures is None or fixtures.are_fresh or not fixtures.exist or self._options.fresh_fixtures is False:
+            return False
+        fixtures.make_fresh()
+        return True
+
+
+def run_test(call: Callable[..., object], test: Callable[..., object], simulation: SimulationOptions) -> None:
     """Run the seeds of a test. Raise its failure, with the report as a note."""
     _require_simulator()
     from cluster.simulation.testing import report, search, servers
 
     item = getattr(sys.modules.get("hashslot.pytest_plugin"), "running_item", lambda: None)()
-    caller = Caller(name) if item is None else PytestCaller(item)
+    caller = Caller(f"{test.__module__}.{test.__qualname__}") if item is None else PytestCaller(item)
     setup = servers.Setup(
         simulation.servers,
         simulation.masters,
@@ -113,8 +158,15 @@ def run_test(test: Callable[[World], None], name: str, simulation: SimulationOpt
         simulation.sentinels,
         simulation.is_durable,
         simulation.directives,
+        configured_addresses(simulation.application.urls),
+        simulation.application.isolate,
+        test.__module__,
     )
-    runs = search.Search(lambda stage: test(World(stage)), setup, simulation.faults, caller.forget_output)
+    body = _Body(call, test, simulation, item)
+    runs = search.Search(body.run, setup, simulation.faults, functools.partial(body.before_run, caller))
+    for name in simulation.application.isolate or ():
+        if name not in sys.modules and find_spec(name.partition(".")[0]) is None:
+            raise ValueError(f"isolate names {name!r}, which cannot be imported")
     if unfit := [kind for kind in simulation.named_faults if kind not in runs.kinds]:
         raise ValueError(f"the fault {unfit[0]} cannot hit these servers: it needs replicas, or several masters")
     seed, faults, wants_page = _number(caller, "seed", 0), caller.option("faults"), bool(caller.option("trace"))
@@ -125,11 +177,13 @@ def run_test(test: Callable[[World], None], name: str, simulation: SimulationOpt
     else:
         seeds = _number(caller, "seeds", 1) or simulation.seeds
         keeps_going = simulation.keep_going or caller.option("keep_going") not in (None, "0")
-        finding = runs.explore(seeds, records=wants_page, keeps_going=keeps_going)
+        explore = functools.partial(runs.explore, seeds, records=wants_page, keeps_going=keeps_going)
+        finding = _without_leaks(explore, runs.leaked_state, body)
 
     if finding.has_no_requests:
         raise UnusedFault(_NO_REQUESTS)
     run = finding.run
+    _give_hints(finding, simulation)
     if run.failure is None:
         if wants_page:
             caller.show_page(report.save_page(run, _page_path(caller, run.seed), caller.name))
@@ -154,6 +208,29 @@ def _report_of(findings: list[Finding], caller: Caller) -> str:
         lines.append(f"Page: {report.save_page(run, _page_path(caller, run.seed), caller.name)}")
         lines.append(f"Repeat: {prefix}{caller.command(run.seed, plans.text_of(run.plan))}")
     return "\n".join(lines if prefix else [*lines, _HASH_ORDER])
+
+
+def _without_leaks(explore: Callable[[], Finding], leaked_state: Callable[[], str], body: _Body) -> Finding:
+    """Search. If the test passes but its runs have affected each other, search again with fresh fixtures, and warn."""
+    finding = explore()
+    if finding.run.failure is None and not (finding.difference or finding.has_no_requests) and (leak := leaked_state()):
+        if body.try_fresh_fixtures():
+            finding = explore()
+        if finding.run.failure is None:
+            warnings.warn(_LEAK + leak, LeakedState, stacklevel=4)
+    return finding
+
+
+def _give_hints(finding: Finding, simulation: SimulationOptions) -> None:
+    from cluster.simulation.testing import diagnoses
+
+    run = finding.run
+    hint = diagnoses.standalone_hint(run.sends) if simulation.servers == "cluster" else ""
+    if run.failure is not None:
+        if hint or (run.seed and not run.plan and simulation.application.isolate is None):
+            _add_report(run.failure, hint or _MAY_LEAK)
+    elif hint:
+        warnings.warn(hint, stacklevel=4)
 
 
 def _require_simulator() -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, NamedTuple, overload
 
 from hashslot.directives import Directives, values_of
+from hashslot.simulated_addresses import redis_addresses, service_address
 
 USUAL_FAULTS: Final = (
     *("lose_reply", "partition", "lagging", "kill", "cut_power", "restart", "pause"),
@@ -45,9 +46,19 @@ _REFUSED_DIRECTIVES: Final = (
 _Test = Callable[..., object]
 
 
+class ApplicationOptions(NamedTuple):
+    """The arguments of ``simulate`` that describe the application."""
+
+    isolate: tuple[str, ...] | None
+    fresh_fixtures: bool | None
+    services: tuple[int | str, ...]
+    urls: tuple[str, ...]
+
+
 class SimulationOptions(NamedTuple):
     """The arguments of ``simulate``, checked and with their defaults."""
 
+    application: ApplicationOptions
     seeds: int
     servers: str
     masters: int
@@ -67,6 +78,10 @@ def simulate(test: _Test, /) -> Callable[..., None]: ...
 def simulate(
     *,
     seeds: int = ...,
+    isolate: bool | Iterable[str] = ...,
+    fresh_fixtures: bool | None = ...,
+    services: Iterable[int | str] = ...,
+    urls: Iterable[str] = ...,
     servers: str = ...,
     masters: int | None = ...,
     replicas: int | None = ...,
@@ -83,6 +98,10 @@ def simulate(
     /,
     *,
     seeds: int = 100,
+    isolate: bool | Iterable[str] = False,
+    fresh_fixtures: bool | None = None,
+    services: Iterable[int | str] = (),
+    urls: Iterable[str] = (),
     servers: str = "cluster",
     masters: int | None = None,
     replicas: int | None = None,
@@ -101,6 +120,7 @@ def simulate(
     """
     _require_one_of("servers", servers, _SIZES)
     require_count("seeds", seeds, 1)
+    application = _application_of(isolate, fresh_fixtures, services, urls)
     lines = _lines_of(directives or {}, version)
     is_durable = bool(durable) or servers == "shard" or lines.get("durable-writes", ["no"]) != ["no"]
     if is_durable and servers not in ("cluster", "shard"):
@@ -114,7 +134,7 @@ def simulate(
     if recovery:
         chosen |= {kind for kind, milder in _RECOVERY_FAULTS.items() if chosen & milder}
     kinds, named = (tuple(kind for kind in FAULTS if kind in some) for some in (chosen, names))
-    simulation = SimulationOptions(seeds, servers, *sizes, is_durable, lines, kinds, named, keep_going)
+    simulation = SimulationOptions(application, seeds, servers, *sizes, is_durable, lines, kinds, named, keep_going)
     return functools.partial(_decorate, simulation) if test is None else _decorate(simulation, test)
 
 
@@ -128,6 +148,23 @@ def _require_one_of(name: str, value: object, known: Collection[str]) -> None:
     if not isinstance(value, str) or value not in known:
         advice = "".join(f" Did you mean {close!r}?" for close in difflib.get_close_matches(str(value), known, n=1))
         raise ValueError(f"{name} takes {', '.join(known)}; not {value!r}.{advice}")
+
+
+def _application_of(isolate: Any, fresh_fixtures: bool | None, services: Any, urls: Any) -> ApplicationOptions:
+    packages = None if isolate is False else () if isolate is True else _items(isolate)
+    if not all(isinstance(name, str) and name for name in packages or ()):
+        raise ValueError(f"isolate takes True, False or a list of package names, not {isolate!r}")
+    urls = tuple(map(str, _items(urls)))
+    if not all(map(redis_addresses, urls)):
+        raise ValueError("urls takes URLs such as redis://cache:6380/0")
+    addresses = tuple(map(service_address, _items(services)))
+    if fresh_fixtures is None and (packages is not None or addresses):
+        fresh_fixtures = True
+    return ApplicationOptions(packages, fresh_fixtures, addresses, urls)
+
+
+def _items(given: object) -> tuple[Any, ...]:
+    return tuple(given) if isinstance(given, Iterable) and not isinstance(given, str) else (given,)
 
 
 def _sizes_of(servers: str, is_durable: bool, given: dict[str, int | None]) -> tuple[int, int, int]:
@@ -157,9 +194,9 @@ def _lines_of(directives: Directives, version: str | None) -> dict[str, list[str
 def _decorate(simulation: SimulationOptions, test: _Test) -> Callable[..., None]:
     if not inspect.isfunction(test):
         raise TypeError(f"simulate decorates a function or a method, and takes its arguments by name; not {test!r}")
-    if inspect.iscoroutinefunction(test) or inspect.isasyncgenfunction(test) or inspect.isgeneratorfunction(test):
+    if inspect.isasyncgenfunction(test) or inspect.isgeneratorfunction(test):
         raise TypeError(
-            f"{test.__name__} must be a plain function. Pass coroutine functions and generators to world.run"
+            f"{test.__name__} must be a plain function or a coroutine function. Pass generators to world.run"
         )
     signature = inspect.signature(test)
     if "world" not in signature.parameters:
@@ -171,15 +208,16 @@ def _decorate(simulation: SimulationOptions, test: _Test) -> Callable[..., None]
         __tracebackhide__ = True
         from hashslot.simulated_runs import run_test
 
-        def call(world: object) -> None:
+        def call(world: object, fixtures: dict[str, object]) -> object:
             __tracebackhide__ = True
+            current = {name: fixtures.get(name, value) for name, value in options.items()}
             if len(arguments) > position:
-                test(*arguments[:position], world, *arguments[position:], **options)
-            else:
-                test(*arguments, world=world, **options)
+                return test(*arguments[:position], world, *arguments[position:], **current)
+            return test(*arguments, world=world, **current)
 
-        run_test(call, f"{test.__module__}.{test.__qualname__}", simulation)
+        run_test(call, test, simulation)
 
     others = [parameter for parameter in signature.parameters.values() if parameter.name != "world"]
     vars(simulated)["__signature__"] = signature.replace(parameters=others)  # Pytest takes the others for fixtures.
+    vars(simulated)["_hashslot_options"] = simulation
     return simulated

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any
 
+from hashslot.simulated_addresses import service_address
 from hashslot.simulation import require_count
 
 if TYPE_CHECKING:
@@ -16,11 +17,19 @@ __tracebackhide__ = True
 Exceptions = type[BaseException] | tuple[type[BaseException], ...]
 
 
+class _Results(list[Any]):
+    """The results of ``run`` in an ``async def`` test, where ``await`` is optional."""
+
+    def __await__(self) -> Generator[None, None, list[Any]]:
+        yield
+        return self
+
+
 class World:
     """The simulated servers of one seed, and the machines for the application. ``simulate`` gives it to a test."""
 
-    def __init__(self, stage: Stage) -> None:
-        self._stage = stage
+    def __init__(self, stage: Stage, *, is_async: bool = False) -> None:
+        self._stage, self._is_async = stage, is_async
 
     def __repr__(self) -> str:
         return f"<world of seed {self.seed}>"
@@ -43,7 +52,8 @@ class World:
         """
         if isinstance(timeout, bool) or not 0 < timeout < float("inf"):
             raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
-        return self._stage.run(_program(main, args, allow), _instance_count(instances, copies), allow, timeout)
+        results = self._stage.run(_program(main, args, allow), _instance_count(instances, copies), allow, timeout)
+        return _Results(results) if self._is_async else results
 
     def start(
         self,
@@ -59,6 +69,10 @@ class World:
         ``copies`` is an older name for ``instances``.
         """
         return self._stage.start(_program(main, args, allow), _instance_count(instances, copies), allow)
+
+    def add_service(self, address: int | str) -> None:
+        """Let this run reach a real local service, like ``services=``, for an address that only a fixture knows."""
+        self._stage.add_service(service_address(address))
 
     def client(self, **options: Any) -> Any:
         """Return a redis-py client of the same class as the matching fixture's; ``options`` are its arguments."""

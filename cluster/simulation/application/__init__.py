@@ -3,7 +3,9 @@
 - Entry point and state: ``hosting`` (start here), ``run``, ``instance``, ``process``.
 - Patching: ``names``, ``aliases``.
 - Concurrency: ``scheduling``, ``threads``, ``locks``, ``loops``, ``signals``.
-- Network: ``sockets``, ``polling``, ``lookup``, ``clients``.
+- Network: ``sockets``, ``polling``, ``lookup``, ``clients``, ``logins``, ``tls``.
+- Real local services: ``services``, ``postgres``, ``sqlite``.
+- Module state per instance: ``isolation``, ``packages``, ``mutables``.
 - Determinism: ``clocks``, ``randomness``, ``order``, ``garbage``.
 - Isolation from the real system, and its errors: ``guards``, ``seccomp``, ``refusals``, ``code_locations``.
 
@@ -24,6 +26,9 @@ tests/simulation/application/ or tests/hashslot/test_simulation.py fails.
 - ``clients``, ``order``: the module layout of redis-py and valkey-py, ``_idle_semaphore`` and ``_shutdown`` of
   ``ThreadPoolExecutor``, and ``Condition._lock``. With these, each instance has its own connections in a global client.
   Using another instance's connection is an error.
+- ``isolation``, ``mutables``: ``gc.get_referents``, ``PyObject_GenericGetDict`` and the table of import locks.
+- ``tls``, ``postgres``: the loop's transport factories, and psycopg's ``wait`` with its generators
+  (tests/clients/test_simulated_applications.py).
 
 ``seccomp`` relies on four Linux system call numbers on x86-64 and 64-bit ARM. Without its filter the run continues, and
 ``guards`` can only detect real sockets afterwards.

@@ -74,7 +74,9 @@ class Aliases:
         for name, value in list(space.items()):
             if self._is_alias(value):
                 yield functools.partial(space.get, name), functools.partial(space.__setitem__, name)
-            elif type(value) is FunctionType and value.__module__ == module:
+            elif type(value) is FunctionType and (
+                value.__module__ == module or self._is_alias(vars(value).get("__wrapped__"))
+            ):
                 yield from self._in_function(value)
             elif issubclass(type(value), type) and vars(value).get("__module__") == module:
                 yield from self._in_class(value)

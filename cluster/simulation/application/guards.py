@@ -18,7 +18,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Final
 
-from cluster.simulation.application.names import Patch, Patches, instead
+from cluster.simulation.application.names import Patch, Patches, around, instead
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.run import Run
 from cluster.simulation.application.scheduling import ApplicationThread, call_unpatched, caller
@@ -52,10 +52,6 @@ _OWN_SOCKETS: Final = {
         for kind in ("", "Cluster")
         for name in ("create", "_execute_command", "_execute_batch", "_execute_script")
     ],
-    "psycopg": [
-        *("psycopg2:connect", "psycopg:connect"),
-        *(f"psycopg:{kind}Connection.{name}" for kind in ("", "Async") for name in ("connect", "wait")),
-    ],
     "mysqlclient": ["MySQLdb.connections:Connection.__init__"],
     "grpc": [f"{module}:{kind}_channel" for module in ("grpc", "grpc.aio") for kind in ("secure", "insecure")],
     "pyzmq": ["zmq:Context.socket"],
@@ -64,6 +60,13 @@ _OWN_SOCKETS: Final = {
 }
 """The libraries that reach the system past Python's sockets or asyncio, with the functions that begin that.
 The functions that send matter for a client from before the run."""
+_SYSTEM_QUERIES: Final = (
+    "platform:platform",
+    "platform:processor",
+    "platform:architecture",
+    "ctypes.util:find_library",
+)
+"""Functions that may start a subprocess, but only to read a fixed fact about the machine."""
 _OF_REAL_THREADS: Final[weakref.WeakKeyDictionary[socket.socket, None]] = weakref.WeakKeyDictionary()
 
 
@@ -98,7 +101,7 @@ class RealSockets:
         """Fail the run if the real process has a new internet socket that Python has not opened."""
         before, self._known = self._known, _open_sockets()
         for fd, inode in sorted(self._known - before):
-            peer = call_unpatched(_internet_peer, fd)
+            peer = "" if self._run.services.has_socket(fd) else call_unpatched(_internet_peer, fd)
             if peer and not _is_of_real_thread(fd) and (fd, inode) in _open_sockets():  # Its thread may have closed it.
                 text = f"a library in C or Rust has opened a real socket to {peer}, which cannot be simulated"
                 self._run.fail(CannotSimulate(text))
@@ -136,17 +139,22 @@ def _refused(action: str) -> Patch:
     return instead(lambda thread, /, *_args, **_options: thread.refuse(action))
 
 
-def _use_real_socket(thread: ApplicationThread, sock: socket.socket, *_args: object, **_options: object) -> None:
-    thread.refuse(f"uses a real socket from outside the run, {call_unpatched(repr, sock)}")
+def _use_real_socket(
+    thread: ApplicationThread, real: Callable[..., object], sock: socket.socket, *args: object, **options: object
+) -> object:
+    thread.handle_signals()
+    if not thread.run.services.has_socket(sock.fileno()):
+        thread.refuse(f"uses a real socket from outside the run, {call_unpatched(repr, sock)}")
+    return real(sock, *args, **options)
 
 
 PATCHES: Final[Patches] = {
-    **dict.fromkeys(("ssl:SSLContext.wrap_socket", "ssl:SSLContext.wrap_bio"), _refused("uses TLS")),
+    **dict.fromkeys(_SYSTEM_QUERIES, lambda real: functools.partial(call_unpatched, real)),
     "multiprocessing.process:BaseProcess.start": _refused("starts a process with multiprocessing"),
     **dict.fromkeys(
         [f"socket:socket.{name}" for name in ("send", "sendall", "sendfile", "recv", "recv_into", "accept")]
         + [f"ssl:SSLSocket.{name}" for name in ("send", "write", "read")],
-        instead(_use_real_socket),
+        around(_use_real_socket),
     ),
     **{
         path: _refused(f"uses {library}, a library with sockets or a loop of its own")

@@ -8,8 +8,8 @@
 The patched standard library applies to the calling thread, to the instances, and to the threads that these start. Nodes
 and all other threads see the original one (scheduling.py, names.py).
 
-All instances share one interpreter, and therefore all module globals. Only locks (locks.py), clients and executors
-(clients.py) and random state are per instance. Files are real.
+All instances share one interpreter. Locks (locks.py), clients and executors (clients.py) and random state are always
+per instance, and module globals on request (isolation.py). Files are real.
 """
 
 from __future__ import annotations
@@ -28,14 +28,19 @@ from cluster.simulation.application import (
     loops,
     order,
     polling,
+    postgres,
     randomness,
     signals,
     sockets,
+    sqlite,
     threads,
+    tls,
 )
 from cluster.simulation.application.garbage import Collector, silence
 from cluster.simulation.application.instance import AppInstance
+from cluster.simulation.application.isolation import Isolation
 from cluster.simulation.application.names import Patcher
+from cluster.simulation.application.packages import Packages
 from cluster.simulation.application.process import ApplicationHost
 from cluster.simulation.application.run import LocalPorts, Run
 from cluster.simulation.application.scheduling import CallingThread
@@ -43,7 +48,10 @@ from cluster.simulation.application.scheduling import CallingThread
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-_MODULES: Final = (clients, clocks, guards, locks, lookup, loops, order, polling, randomness, signals, sockets, threads)
+_MODULES: Final = (
+    *(clients, clocks, guards, locks, lookup, loops, order),
+    *(polling, postgres, randomness, signals, sockets, sqlite, threads, tls),
+)
 _PATCHER: Final = Patcher({path: patch for part in _MODULES for path, patch in part.PATCHES.items()})
 
 
@@ -63,26 +71,54 @@ class Hosting:
         self.instances.append(
             AppInstance(self._run, self._network, name or f"app{count}", self._first + 1 + count, main)
         )
+        if self._run.isolation is not None:
+            self._run.isolation.fork(self.instances[-1])
         return self.instances[-1]
+
+    def add_service(self, address: int | str) -> None:
+        """Let the application reach a real port of localhost, or a real Unix socket."""
+        if address in self._run.local_ports:
+            raise ValueError(f"localhost:{address} leads to the simulated servers, so it cannot be a real service")
+        if self._run.threads and not self._run.services.addresses:  # Their seccomp filters cannot be changed.
+            raise RuntimeError("add services before starting any instance or thread")
+        self._run.services.add(address)
+        postgres.prepare(self._run)
 
 
 @contextlib.contextmanager
-def hosting(world: World, *, local_ports: LocalPorts = MappingProxyType({})) -> Iterator[Hosting]:
+def hosting(
+    world: World,
+    *,
+    local_ports: LocalPorts = MappingProxyType({}),
+    is_server_name: Callable[[str, int], bool] = lambda _name, _port: False,
+    isolated: Packages | None = None,
+) -> Iterator[Hosting]:
     """Let the calling thread be the process of the machine "test". The world runs while that thread waits.
 
     The end of the block kills all instances. It raises a refusal, or a failure of the world during a wait of the
     calling thread, even if the block has caught that exception.
     """
     run = Run(world.scheduler, local_ports)
+    run.is_server_name = is_server_name
     hosts = Hosting(world, run)
     process = hosts.test.process = hosts.test.new_process()
     thread = process.main = CallingThread(process)
     run.processes.append(process)
     guards.listen_to_audit_events()
     real_sockets = guards.RealSockets(run)
-    with Collector(run) as collector, _PATCHER, randomness.fresh_uuids(), loops.without_present_loop(), thread:
-        world.scheduler.on_return = lambda: run.switch_random_state(process)
-        run.switch_random_state(process)
+    with (
+        run.services.cleanup,
+        Collector(run) as collector,
+        _PATCHER,
+        randomness.fresh_uuids(),
+        loops.without_present_loop(),
+        thread,
+    ):
+        if isolated is not None:
+            run.isolation = Isolation(isolated)
+            run.isolation.fork(hosts.test)
+        world.scheduler.on_return = lambda: run.switch_to(process)
+        run.switch_to(process)
         try:
             locks.require_effect(thread)
             yield hosts
@@ -113,11 +149,13 @@ def _end(run: Run, collector: Collector) -> None:
                 loops.close_loops(process)
                 process.handlers.clear()
                 process.exit_functions.clear()
+            run.switch_to(None)
+            run.isolation = None
             clients.restore(run)
             run.holds.clear()
             run.empty_queues.clear()
             collector.collect_the_rest()
     finally:
-        run.switch_random_state(None)
+        run.switch_to(None)
         with contextlib.suppress(BaseException):
             run.scheduler.raise_failure()  # The block has raised this failure, or an earlier one.

@@ -9,31 +9,38 @@ from cluster.simulation.application.names import Patches, instead
 from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.system.network import LOOPBACK
 
-_LOCAL: Final = frozenset({"", "localhost", LOOPBACK, "::1", "0.0.0.0"})
+LOCAL_NAMES: Final = frozenset({"", "localhost", LOOPBACK, "::1", "0.0.0.0"})
 
 
-def resolve(thread: ApplicationThread, name: str | bytes | None, port: object = None) -> str:
+def resolve(thread: ApplicationThread, name: str | bytes | None, port: Any = None) -> str:
     """Return the address of a host. Refuses a host outside the world."""
     name = name.decode() if isinstance(name, bytes) else name or ""
     network = thread.host.network
-    if name.lower() in _LOCAL:
+    if name.lower() in LOCAL_NAMES:
         return LOOPBACK
     if name in network.hosts or name in network.names.values():
         return name
     known = {host.name: host.ip for host in network.hosts.values()} | network.names | thread.host.names
     if name not in known:
+        if thread.run.is_server_name(name.lower(), int(port) if str(port).isdecimal() else 0):
+            return LOOPBACK
         thread.refuse(f"contacts the host {name}" + (f" at port {port}" if port else ""))
     thread.wait(bool, network.lookup_ms / 1000)
     return known[name]
 
 
-def target_of(thread: ApplicationThread, name: str, port: int) -> tuple[str, int]:
-    """Return the address to which a connection goes."""
+def target_of(thread: ApplicationThread, name: str, port: int) -> tuple[str, int] | None:
+    """Return the simulated address to which a connection goes, or None for a real service."""
     ip = resolve(thread, name, port)
     if ip != LOOPBACK or port in thread.host.listeners:
         return ip, port
+    if port in thread.run.services.addresses:
+        return None
     if port not in thread.run.local_ports:
-        thread.refuse(f"connects to localhost:{port}, a server outside the simulation")
+        thread.refuse(
+            f"connects to localhost:{port}, a server outside the simulation",
+            f"If that is Redis, pass its URL in urls=. Otherwise, services=[{port}] allows the real server.",
+        )
     return thread.run.local_ports[port]()
 
 

@@ -6,7 +6,9 @@ import asyncio
 import contextlib
 import ctypes
 import functools
+import itertools
 import socket
+import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
@@ -17,6 +19,7 @@ from cluster.simulation.application.process import ApplicationProcess
 from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, call_unpatched, caller
 
 _CLOSES_MAX: Final = 20
+_CALLS_PER_CLOSE_MAX: Final = 5000
 
 
 class _Numbered:
@@ -100,7 +103,7 @@ def _close(loop: Any) -> None:
     asyncio._set_running_loop(loop)  # From here on, Python 3.14 lists only the tasks that this thread has made.
     for coroutine in coroutines:
         thread.kills = 0
-        if not any(_closes(coroutine) for _ in range(_CLOSES_MAX)):
+        if not any(_closes(thread, coroutine) for _ in range(_CLOSES_MAX)):
             # It catches every exception. If Python ever freed it, it would loop outside the run, and never return.
             ctypes.pythonapi.Py_IncRef(ctypes.py_object(coroutine))
     asyncio._set_running_loop(None)
@@ -114,11 +117,33 @@ def _chain_of(coroutine: Any) -> Iterator[Any]:
         coroutine = coroutine.cr_await
 
 
-def _closes(coroutine: Any) -> bool:
-    with contextlib.suppress(BaseException):
+def _closes(thread: SpawnedThread, coroutine: Any) -> bool:
+    """Try to close a coroutine.
+
+    Outside its task, a worker's retry loop can fail and retry forever without awaiting, as taskiq's does. It then gets
+    ``Killed``, and if it catches that too, its thread stops for good. Python removes a hook that raises, hence two.
+    """
+    calls, events = itertools.count(), itertools.count()
+
+    def kill(*_event: object) -> None:
+        if next(calls) > _CALLS_PER_CLOSE_MAX:
+            thread.die()
+
+    def stop(*_event: object) -> None:
+        while next(events) > 20 * _CALLS_PER_CLOSE_MAX:
+            thread.pause()
+
+    tracer, profiler = sys.gettrace(), sys.getprofile()
+    try:
+        sys.settrace(kill)
+        sys.setprofile(stop)
         coroutine.close()
-        return True
-    return False
+    except BaseException:
+        return False
+    finally:
+        sys.settrace(tracer)
+        sys.setprofile(profiler)
+    return True
 
 
 @contextlib.contextmanager

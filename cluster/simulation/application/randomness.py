@@ -1,6 +1,6 @@
 """The randomness of an application. Each process has its own streams, which follow from the seed.
 
-The functions of ``random`` stay as they are: :meth:`Run.switch_random_state` exchanges their state between turns.
+The functions of ``random`` stay as they are: :meth:`Run.switch_to` exchanges their state between turns.
 ``secrets``, ``SystemRandom`` and ``uuid4`` read ``os.urandom``.
 """
 

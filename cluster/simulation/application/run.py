@@ -7,8 +7,11 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from cluster.simulation.application.services import Services
+
 if TYPE_CHECKING:
     from cluster.simulation.application.clients import Shared
+    from cluster.simulation.application.isolation import Isolation
     from cluster.simulation.application.locks import Hold
     from cluster.simulation.application.process import ApplicationProcess
     from cluster.simulation.application.scheduling import SpawnedThread
@@ -25,6 +28,10 @@ class Run:
     def __init__(self, scheduler: Scheduler, local_ports: LocalPorts) -> None:
         self.scheduler = scheduler
         self.local_ports = local_ports
+        self.is_server_name: Callable[[str, int], bool] = lambda _name, _port: False
+        """Tells whether a host outside the world stands for localhost at this port, which is 0 if unknown."""
+        self.services = Services()
+        self.isolation: Isolation | None = None
         self.processes: list[ApplicationProcess] = []
         """All processes that have started. The first one is the test's."""
         self.threads: dict[int, SpawnedThread] = {}
@@ -48,11 +55,13 @@ class Run:
         self.failure = self.failure or failure
         self.scheduler.fail(failure)
 
-    def switch_random_state(self, process: ApplicationProcess | None) -> None:
-        """Let the functions of ``random`` continue the stream of a process. None stands for the real process."""
+    def switch_to(self, process: ApplicationProcess | None) -> None:
+        """Put the random state and the module state of a process in place. None stands for the real process."""
         if process is not self._random_owner:
             self._random_states[self._random_owner], self._random_owner = random.getstate(), process
             if process is None or process in self._random_states:
                 random.setstate(self._random_states[process])
             else:
                 random.seed(process.random_seed)
+            if self.isolation is not None:
+                self.isolation.switch_to(process)

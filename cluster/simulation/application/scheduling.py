@@ -122,13 +122,12 @@ class ApplicationThread(BaseThread):
             self.handle_signals()
         return True
 
-    def refuse(self, action: str) -> NoReturn:
+    def refuse(self, action: str, advice: str = "") -> NoReturn:
         """Fail the run, because this thread does something that the simulator does not support."""
         if not self.process.is_alive:
             self.die()
-        refusal = CannotSimulate(
-            f"{self.host} {action}, which cannot be simulated\n{code_locations.of_thread(get_ident())}"
-        )
+        lines = f"{self.host} {action}, which cannot be simulated", code_locations.of_thread(get_ident()), advice
+        refusal = CannotSimulate("\n".join(filter(None, lines)))
         self.run.fail(refusal)
         raise refusal
 
@@ -196,7 +195,7 @@ class SpawnedThread(ApplicationThread):
         _THREADS[self.ident] = self
         try:
             if not self.run.has_threaded_debugger:
-                seccomp.install_filter()
+                seccomp.install_filter(allows_send=bool(self.run.services.addresses))
             self._work.pop()()
         except BaseException as failure:
             if self.process.is_alive and not isinstance(failure, CannotSimulate):
@@ -236,7 +235,7 @@ class SpawnedThread(ApplicationThread):
         if self.is_active or self.has_ended:
             return
         self.is_active, self._alarm_ms = True, NEVER_MS
-        self.run.switch_random_state(self.process)
+        self.run.switch_to(self.process)
         release(self._turn)
         try:
             self._await_end_of_turn()

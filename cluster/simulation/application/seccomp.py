@@ -24,7 +24,7 @@ _ENONET: Final = 64
 _CALLS: Final = {"x86_64": (0xC000003E, (42, 44, 46, 307)), "aarch64": (0xC00000B7, (203, 206, 211, 269))}
 """For each processor, its AUDIT_ARCH and the numbers of connect, sendto, sendmsg and sendmmsg."""
 _LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
-_NUMBER_OFFSET, _CPU_OFFSET = 0, 4
+_NUMBER_OFFSET, _CPU_OFFSET, _ADDRESS_LENGTH_OFFSET = 0, 4, 56
 _ALLOW, _FAIL = 0x7FFF0000, 0x00050000
 _IS_POSSIBLE: Final = sys.platform == "linux" and sys.maxsize > 1 << 32 and os.uname().machine in _CALLS
 
@@ -33,13 +33,16 @@ class _Program(ctypes.Structure):
     _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
 
 
-def install_filter() -> bool:
-    """Give the filter to the calling thread, unless it has inherited the filter. Return whether the thread has it."""
+def install_filter(*, allows_send: bool = False) -> bool:
+    """Give the filter to the calling thread, unless it has inherited the filter. Return whether the thread has it.
+
+    ``allows_send`` permits ``send`` on a connected socket, which is ``sendto`` without an address.
+    """
     if not _IS_POSSIBLE:
         return False
     if _libc().connect(-1, None, 0) < 0 and ctypes.get_errno() == _ENONET:
         return True
-    return system.filter_system_calls(ctypes.byref(_program()))
+    return system.filter_system_calls(ctypes.byref(_program(allows_send)))
 
 
 def has_caused(failure: BaseException) -> bool:
@@ -53,13 +56,19 @@ def _libc() -> Any:
 
 
 @functools.cache
-def _program() -> _Program:
+def _program(allows_send: bool) -> _Program:
     """Return the filter. An instruction has a code, the numbers of instructions to skip if true or false, a value."""
     cpu, calls = _CALLS[os.uname().machine]
+    send_rule = [
+        (_JUMP_IF_EQUAL, 0, 2, calls[1]),
+        (_LOAD, 0, 0, _ADDRESS_LENGTH_OFFSET),
+        (_JUMP_IF_EQUAL, len(calls), len(calls) + 1, 0),
+    ] * allows_send
     instructions = [
         (_LOAD, 0, 0, _CPU_OFFSET),
-        (_JUMP_IF_EQUAL, 0, len(calls) + 1, cpu),
+        (_JUMP_IF_EQUAL, 0, len(send_rule) + len(calls) + 1, cpu),
         (_LOAD, 0, 0, _NUMBER_OFFSET),
+        *send_rule,
         *((_JUMP_IF_EQUAL, len(calls) - index, 0, call) for index, call in enumerate(calls)),
         (_RETURN, 0, 0, _ALLOW),
         (_RETURN, 0, 0, _FAIL | _ENONET),

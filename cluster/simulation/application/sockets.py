@@ -8,11 +8,14 @@ import struct
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from cluster.simulation.application.logins import as_default_user, server_of
 from cluster.simulation.application.lookup import resolve, target_of
 from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.process import ApplicationProcess
 from cluster.simulation.application.scheduling import ApplicationThread, caller
+from cluster.simulation.application.services import RealDescriptor, Relay
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Descriptor, os_error
+from cluster.simulation.system.keepalive import Keepalive
 from cluster.simulation.system.network import Control, Endpoint
 
 FIRST_FD: Final = 1 << 24
@@ -21,8 +24,10 @@ _NEW: Final = socket.socket.__new__
 
 
 def descriptor_of(thread: ApplicationThread, fd: int) -> Descriptor | None:
-    """Return the object behind a number, or None if that is closed. Refuses a real descriptor."""
+    """Return the object behind a number, or None if that is closed. Refuses a real descriptor, except a service's."""
     if fd < FIRST_FD:
+        if thread.run.services.has_socket(fd):
+            return RealDescriptor(fd, thread.run.scheduler)
         thread.refuse(f"waits for the real descriptor {fd}")
     return thread.process.descriptors.get(fd - FIRST_FD)
 
@@ -46,6 +51,8 @@ class Socket(socket.socket):
         self._fd = process.add(end)
         self._timeout = socket.getdefaulttimeout()
         self._options: dict[tuple[int, int], Any] = {}
+        self.relay: Relay | None = None
+        """The link to a real service, if the socket is connected to one."""
         self._io_refs, self._closed = 0, False  # For makefile() and close().
 
     def __repr__(self) -> str:
@@ -69,6 +76,8 @@ class Socket(socket.socket):
 
     def _await(self, mask: int, flags: int = 0) -> None:
         end, seconds = self._end, 0 if flags & socket.MSG_DONTWAIT else self._timeout
+        if self.relay is not None and mask == READ and seconds != 0:
+            self.relay.await_data()
         if not self._user().wait(lambda: end.events() & (mask | BROKEN) or self._fd < 0, seconds, (end,)):
             raise os_error(errno.EAGAIN) if seconds == 0 else TimeoutError("timed out")
         if self._fd < 0:
@@ -92,6 +101,11 @@ class Socket(socket.socket):
     def timeout(self) -> float | None:
         return self._timeout
 
+    @property
+    def leads_to_server(self) -> bool:
+        """True if the peer is a simulated server."""
+        return server_of(self._end) is not None
+
     def fileno(self) -> int:
         return -1 if self._fd < 0 else FIRST_FD + self._fd
 
@@ -113,7 +127,8 @@ class Socket(socket.socket):
         pass
 
     def setsockopt(self, level: int, option: int, value: Any, _size: int = 0, /) -> None:
-        self._options[level, option] = value
+        is_packed_int = isinstance(value, bytes) and len(value) == struct.calcsize("i")
+        self._options[level, option] = struct.unpack("i", value)[0] if is_packed_int else value
 
     def getsockopt(self, level: int, option: int, _size: int = 0, /) -> Any:
         if (level, option) == (socket.SOL_SOCKET, socket.SO_ERROR):
@@ -138,10 +153,16 @@ class Socket(socket.socket):
         return thread
 
     def connect(self, address: Any, /) -> None:
-        thread, end = self._user_of(address), self._end
+        thread, end = self._user(), self._end
         if end.is_connecting or end.peer is not None:
             raise os_error(errno.EALREADY if end.is_connecting else errno.EISCONN)
-        thread.host.network.connect(end, *target_of(thread, *address))
+        if self._family == socket.AF_UNIX and thread.run.services.has_path(str(address)):
+            self.relay = Relay(thread.run.services, end, address)
+        elif (target := target_of(self._user_of(address), *address)) is None:
+            self.relay = Relay(thread.run.services, end, address[1])
+        else:
+            thread.host.network.connect(end, *target)
+            Keepalive(end, self._options)
         if self._timeout == 0:
             raise os_error(errno.EINPROGRESS)
         self._await(WRITE)
@@ -171,7 +192,10 @@ class Socket(socket.socket):
         if not self._end.backlog:
             raise os_error(errno.EINVAL)
         end = self._end.backlog.pop(0)
-        return Socket.of(self._owner, end), end.peer_address
+        sock = Socket.of(self._owner, end)
+        sock._options |= self._options
+        Keepalive(end, sock._options)
+        return sock, end.peer_address
 
     def dup(self) -> Socket:
         return Socket.of(self._user().process, self._end, self._family)
@@ -217,7 +241,9 @@ class Socket(socket.socket):
     def send(self, data: Any, flags: int = 0, /) -> int:
         self._await(WRITE, flags)
         self._owner.before_effect()
-        return self._end.write(bytes(memoryview(data)))
+        given = bytes(memoryview(data))
+        sent = as_default_user(self._end, given)
+        return self._end.write(sent) + len(given) - len(sent)
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
         rest = bytes(memoryview(data))

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from cluster.simulation.application.call_sites import CallSite
 from cluster.simulation.recording.recorder import Recording
+from cluster.simulation.testing import diagnoses
 from cluster.simulation.testing.endings import Ending, raising_site
 from cluster.simulation.testing.plans import Planned, RequestCounts, fitting_rows, generate_plan, read_plan
 from cluster.simulation.testing.servers import RefusedSetup, Servers, Setup
@@ -70,6 +71,8 @@ class Search:
         self, test: Callable[[Stage], object], setup: Setup, kinds: Sequence[str], before_run: Callable[[], None]
     ) -> None:
         self._test, self._setup, self._before_run = test, setup, before_run
+        self._first_sends: list[Send] = []
+        """The traffic of the run without faults, until the application has sent the same in another run."""
         self.kinds = [kind for kind in kinds if fitting_rows(kind, setup.words)]
         """The kinds of faults that can hit these servers."""
 
@@ -78,6 +81,7 @@ class Search:
         failed: dict[object, tuple[Run, list[int]]] = {}
         with _own_collections():
             baseline = sample = self._run(0, ())
+            self._first_sends = baseline.sends
             gc.freeze()  # The first run has imported modules.
             if baseline.failure is not None:
                 return self._repeat(baseline, 0)
@@ -98,6 +102,18 @@ class Search:
                 )
                 return first._replace(others=tuple(reversed(others)))
             return self._repeat(sample, len(sample.accounts), records=records)
+
+    def leaked_state(self) -> str:
+        """After a search, return how state that outlives a run has changed the application's traffic, if it has.
+
+        Repeating seed 1 cannot show this: a row that seed 0 has inserted is there for both runs of seed 1.
+        """
+        if not (first := self._first_sends):
+            return ""
+        with _own_collections():
+            again = self._run(0, ()).sends
+        is_same = diagnoses.payloads(first) == diagnoses.payloads(again)
+        return "" if is_same else first_difference(diagnoses.of_application(first), diagnoses.of_application(again))
 
     def replay(self, seed: int, faults: str | None) -> Finding:
         """Run one seed with a recording. Without ``faults``, a run without faults comes first, as in the search."""
@@ -148,6 +164,8 @@ class Search:
                 if _interrupts(error):
                     raise
                 failure = error
+            if self._first_sends and diagnoses.payloads(self._first_sends) == diagnoses.payloads(stage.traffic.sends):
+                self._first_sends = []
         finally:
             close_worlds()
         return Run(

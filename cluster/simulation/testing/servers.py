@@ -31,6 +31,11 @@ class Setup(NamedTuple):
     sentinels: int
     is_durable: bool
     directives: Mapping[str, list[str]]
+    aliases: Mapping[tuple[str, int], bool] = {}
+    """The Redis hosts and ports in the application's settings, with whether each is a Sentinel's."""
+    isolate: tuple[str, ...] | None = None
+    """The additional packages whose state each instance has for itself. None: instances share all modules."""
+    test_module: str = ""
 
     @property
     def words(self) -> set[str]:
@@ -123,6 +128,11 @@ class Servers(World):
         """``host:port`` of each server to which clients connect first."""
         port = {"sentinel": SENTINEL_PORT, "shard": PLAIN_PORT}.get(self.setup.kind, PORT)
         return [f"{machine.ip}:{port}" for machine in self.sentinels or self.nodes]
+
+    def is_alias(self, host: str, port: int) -> bool:
+        """Return whether a host outside the simulation stands for these servers. The port is 0 if it is unknown."""
+        is_usual = port in (PORT, SENTINEL_PORT) and not host.replace(".", "").isdecimal()
+        return is_usual or any(name == host and port in (0, known) for name, known in self.setup.aliases)
 
     def endpoint(self) -> tuple[str, int]:
         """Return the present target of localhost:6379: the master, or in a cluster a node that runs."""

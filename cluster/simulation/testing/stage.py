@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from cluster.simulation.application.hosting import Hosting, hosting
 from cluster.simulation.application.instance import AppInstance
+from cluster.simulation.application.packages import Packages
 from cluster.simulation.machines.node import PORT
 from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
 from cluster.simulation.system.scheduler import EPOCH_MS
@@ -50,11 +51,14 @@ class Stage:
     def play(self, test: Callable[[Stage], object]) -> None:
         """Start the servers, and run the test in the calling thread."""
         self.world.start()
-        ports = self._local_ports()
+        ports, setup = self._local_ports(), self.world.setup
+        isolated = None if setup.isolate is None else Packages(setup.isolate, setup.test_module)
         with (
             _variables(self.environment),
             recorded_logs(self.world),
-            hosting(self.world, local_ports=ports) as self._hosting,
+            hosting(
+                self.world, local_ports=ports, is_server_name=self.world.is_alias, isolated=isolated
+            ) as self._hosting,
         ):
             try:
                 test(self)
@@ -84,10 +88,20 @@ class Stage:
         }
         return {name: value for name, value in variables.items() if value}
 
+    def add_service(self, address: int | str) -> None:
+        """Let the application reach a real port of localhost, or a real Unix socket."""
+        if self._hosting is None or self.world.scheduler.is_running:
+            raise RuntimeError("only the test and its fixtures can add a service, and only to the current world")
+        self._hosting.add_service(address)
+
     def _local_ports(self) -> dict[int, Callable[[], tuple[str, int]]]:
         """Return the usual ports, and those of the real variables, which an import may have read."""
         world = self.world
-        ports = {PORT: world.endpoint}
+        ports = {
+            port: world.sentinel_endpoint if is_sentinel else world.endpoint
+            for (_, port), is_sentinel in world.setup.aliases.items()
+        }
+        ports[PORT] = world.endpoint
         for name in ("REDIS_NODES", "REDIS_URL", "REDIS_PLAIN_URL"):
             text = os.environ.get(name, "")
             is_sentinel = name == "REDIS_NODES" or text.startswith("sentinel:")

@@ -165,3 +165,39 @@ def test_code_in_c_can_neither_connect_nor_send(stage: Any, listener: socket.soc
             listener.accept()
         call_in_c("send", near.fileno(), b"y", 1, 0)
         assert far.recv(9) == b"y"
+
+
+def test_with_services_code_in_c_can_send_on_a_connection_but_to_no_address(listener: socket.socket) -> None:
+    near, far = socket.socketpair()
+    with near, far, socket.socket() as fresh, ThreadPoolExecutor(1) as pool:
+        if not pool.submit(seccomp.install_filter, allows_send=True).result():
+            pytest.skip("this system has no seccomp filters")
+        assert pool.submit(near.send, b"x").result() == 1
+        assert seccomp.has_caused(pool.submit(fresh.connect, listener.getsockname()).exception())
+        assert seccomp.has_caused(pool.submit(fresh.sendto, b"x", listener.getsockname()).exception())
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(
+    ("has_keepalive", "outage_s", "error", "seconds"),
+    [(1, 99, "Connection timed out", 45), (1, 33, "reset", 35), (1, 0, "^timed out", 60), (0, 99, "^timed out", 60)],
+)
+def test_keepalive_detects_a_power_cut(stage: Any, has_keepalive: int, outage_s: int, error: str, seconds: int) -> None:
+    def serve() -> None:
+        with socket.create_server(("", 8000)):
+            time.sleep(99)
+
+    with stage() as s:
+        peer = s.start(serve)
+        time.sleep(0.1)
+        with socket.create_connection(("app0", 8000), 60) as sock:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, has_keepalive)
+            for option, value in {socket.TCP_KEEPIDLE: 30, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}.items():
+                sock.setsockopt(socket.IPPROTO_TCP, option, value)
+            if outage_s:
+                peer.cut_power()
+                s.world.scheduler.after(outage_s * 1000, peer.start)
+            began_s = time.monotonic()
+            with pytest.raises(OSError, match=error):
+                sock.recv(1)
+            assert round(time.monotonic() - began_s) in (seconds, seconds + 1)

@@ -225,3 +225,24 @@ def test_a_thread_that_never_yields_is_reported(stage: Any, monkeypatch: pytest.
         s.run(lambda: os.read(reading, 1))
     os.close(writing)
     os.close(reading)
+
+
+@pytest.mark.parametrize("caught", [Exception, BaseException])
+def test_a_worker_that_retries_without_awaiting_does_not_hang_the_end(stage: Any, caught: type[BaseException]) -> None:
+    async def listen() -> None:
+        try:
+            async with asyncio.timeout(None):  # It raises outside a task.
+                await asyncio.sleep(99)
+        except GeneratorExit:
+            raise RuntimeError from None
+
+    async def worker() -> None:
+        while True:
+            try:
+                await listen()
+            except caught:
+                pass
+
+    with stage() as s:
+        s.start(worker)
+        time.sleep(1)
