@@ -1,0 +1,1 @@
+"""A shop: Django takes the orders, and a Celery worker ships them."""
