@@ -54,17 +54,16 @@ def defer(item: Any) -> None:
     item.funcargs.update(dict.fromkeys(needing_world(item)))
 
 
-def use_transactional_db(item: Any) -> bool:
-    """Make pytest-django flush its database, and return whether that is a change.
+def use_transactional_db(item: Any) -> None:
+    """Make pytest-django flush its database and reset the sequences.
 
-    Its usual rollback covers only the test's own connection, and each instance has another.
+    Its usual rollback covers only the test's own connection, and each instance has another. Without the reset,
+    each run would send other ids.
     """
     names = item.fixturenames
     is_marked = "django_db_blocker" in names and item.get_closest_marker("django_db") is not None
-    if not (is_marked or "_django_db_helper" in names) or "transactional_db" in names:
-        return False
-    item.fixturenames = [*item.fixturenames, "transactional_db"]
-    return True
+    if is_marked or "_django_db_helper" in names:
+        item.fixturenames = [*names, "transactional_db", "django_db_reset_sequences"]
 
 
 class Fixtures:
@@ -81,12 +80,6 @@ class Fixtures:
     def exist(self) -> bool:
         """True if the test has any."""
         return any(each.scope == "function" for each in self._active.values())
-
-    def make_fresh(self) -> None:
-        """Set the fixtures up again before each further run."""
-        self.are_fresh = True
-        if use_transactional_db(self._item):
-            self.before_run()  # Only the next teardown flushes the rows of the earlier runs.
 
     def before_run(self) -> None:
         """Replace the fixtures that a run has used, if each run gets fresh ones."""
@@ -112,6 +105,20 @@ class Fixtures:
             _WORLDS.clear()
             if self._deferred:
                 self._tear_down([name for name in self._active if name not in outside])
+
+    @contextlib.contextmanager
+    def undoing_patches(self) -> Iterator[None]:
+        """Undo what ``monkeypatch`` and ``mocker`` patch within the block, and keep their earlier patches.
+
+        ``isolate`` reverts those changes at the end of a run, after which deleting an added attribute would fail.
+        """
+        with contextlib.ExitStack() as stack:
+            for name, undo, arguments in (("monkeypatch", "undo", ()), ("mocker", "stopall", (self._item.config,))):
+                if hasattr(patcher := self._item.funcargs.get(name), undo):
+                    stack.callback(vars(patcher).update, dict(vars(patcher)))
+                    stack.callback(getattr(patcher, undo))
+                    patcher.__init__(*arguments)
+            yield
 
     def _definitions(self, name: str) -> list[Any]:
         """Return the definition of a fixture, after those that it overrides."""

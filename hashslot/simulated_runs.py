@@ -131,6 +131,8 @@ class _Body:
         for address in self._options.services:
             world.add_service(address)
         with contextlib.closing(asyncio.Runner()) as runner, contextlib.ExitStack() as stack:
+            if self._fixtures and self._options.isolate is not None:
+                stack.enter_context(self._fixtures.undoing_patches())
             values = stack.enter_context(self._fixtures.inside(world, runner.run)) if self._fixtures else {}
             if inspect.iscoroutine(result := self._call(world, values)):
                 runner.run(result)
@@ -140,7 +142,7 @@ class _Body:
         fixtures = self._fixtures
         if fixtures is None or fixtures.are_fresh or not fixtures.exist or self._options.fresh_fixtures is False:
             return False
-        fixtures.make_fresh()
+        fixtures.are_fresh = True
         return True
 
 
@@ -183,7 +185,7 @@ def run_test(call: Callable[..., object], test: Callable[..., object], simulatio
     if finding.has_no_requests:
         raise UnusedFault(_NO_REQUESTS)
     run = finding.run
-    _give_hints(finding, simulation)
+    _give_hints(finding, runs.hint if simulation.servers == "cluster" else "", simulation)
     if run.failure is None:
         if wants_page:
             caller.show_page(report.save_page(run, _page_path(caller, run.seed), caller.name))
@@ -214,18 +216,15 @@ def _without_leaks(explore: Callable[[], Finding], leaked_state: Callable[[], st
     """Search. If the test passes but its runs have affected each other, search again with fresh fixtures, and warn."""
     finding = explore()
     if finding.run.failure is None and not (finding.difference or finding.has_no_requests) and (leak := leaked_state()):
-        if body.try_fresh_fixtures():
-            finding = explore()
+        if body.try_fresh_fixtures() and (again := explore()).run.plan:  # Only a fault makes a failure a new bug.
+            finding = again
         if finding.run.failure is None:
             warnings.warn(_LEAK + leak, LeakedState, stacklevel=4)
     return finding
 
 
-def _give_hints(finding: Finding, simulation: SimulationOptions) -> None:
-    from cluster.simulation.testing import diagnoses
-
+def _give_hints(finding: Finding, hint: str, simulation: SimulationOptions) -> None:
     run = finding.run
-    hint = diagnoses.standalone_hint(run.sends) if simulation.servers == "cluster" else ""
     if run.failure is not None:
         if hint or (run.seed and not run.plan and simulation.application.isolate is None):
             _add_report(run.failure, hint or _MAY_LEAK)

@@ -99,11 +99,12 @@ def test_each_instance_has_its_own_globals_but_shares_the_mocks_of_the_test(worl
 
 @pytest.mark.usefixtures("_counters")
 @simulate(isolate=True)
-def test_a_restarted_worker_has_lost_its_globals(world) -> None:
+def test_a_restarted_worker_has_lost_its_globals(world, monkeypatch: pytest.MonkeyPatch) -> None:
     def worker() -> Iterator[set[int]]:
         yield sys.modules["early_counters"].count()
         raise KeyError
 
+    monkeypatch.setattr("early_counters.added", 1, raising=False)
     counts = world.start(worker, allow=KeyError)
     time.sleep(3.5)
     assert counts == [{1}, {1}]
@@ -174,10 +175,10 @@ def pay_once(world: hashslot.World, rows: list[str]) -> None:
 
 
 @pytest.mark.xfail(raises=ZeroDivisionError, strict=True, reason="the search must reach the bug")
-@simulate()
+@simulate(seeds=3, faults=["lose_reply"])
 def test_a_fixture_that_hides_a_bug_is_replaced(world, rows: list[str]) -> None:
     pay_once(world, rows)
-    if world.seed and world.client().get("credit"):
+    if world.client().get("credit") == b"2":
         raise ZeroDivisionError
 
 

@@ -28,7 +28,7 @@ tests/simulation/application/ or tests/hashslot/test_simulation.py fails.
   Using another instance's connection is an error.
 - ``isolation``, ``mutables``: ``gc.get_referents``, ``PyObject_GenericGetDict`` and the table of import locks.
 - ``tls``, ``postgres``: the loop's transport factories, and psycopg's ``wait`` with its generators
-  (tests/clients/test_simulated_applications.py).
+  (tests/clients/test_simulated_postgres.py).
 
 ``seccomp`` relies on four Linux system call numbers on x86-64 and 64-bit ARM. Without its filter the run continues, and
 ``guards`` can only detect real sockets afterwards.

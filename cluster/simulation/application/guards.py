@@ -25,6 +25,7 @@ from cluster.simulation.application.scheduling import ApplicationThread, call_un
 
 POLL_MS: Final = 1000
 """The virtual time between two checks for real sockets."""
+_NO_PEER: Final = "an unknown address"
 _EVENTS: Final[dict[str, Callable[..., str]]] = {
     "subprocess.Popen": lambda _program, args, *_: f"starts the subprocess {args!r}",
     "os.system": lambda command: f"starts the subprocess {os.fsdecode(command)!r}",
@@ -101,7 +102,9 @@ class RealSockets:
         """Fail the run if the real process has a new internet socket that Python has not opened."""
         before, self._known = self._known, _open_sockets()
         for fd, inode in sorted(self._known - before):
-            peer = "" if self._run.services.has_socket(fd) else call_unpatched(_internet_peer, fd)
+            peer, services = call_unpatched(_internet_peer, fd), self._run.services
+            if services.addresses and (services.has_socket(fd) or call_unpatched(_internet_peer, fd) == _NO_PEER):
+                continue  # A connection to a service loses its peer address when it ends.
             if peer and not _is_of_real_thread(fd) and (fd, inode) in _open_sockets():  # Its thread may have closed it.
                 text = f"a library in C or Rust has opened a real socket to {peer}, which cannot be simulated"
                 self._run.fail(CannotSimulate(text))
@@ -130,7 +133,7 @@ def _internet_peer(fd: int) -> str:
     try:
         return "{}:{}".format(*sock.getpeername()) if sock.family in (socket.AF_INET, socket.AF_INET6) else ""
     except OSError:
-        return "an unknown address"
+        return _NO_PEER
     finally:
         sock.detach()
 

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 _GROUP_SIZE: Final = 128
 _SEPARATOR: Final = (object(),)
+_INHERITED_LOCALS: Final = (("celery._state", "_tls"),)
+"""``shared_task`` finds its app there. Other thread-local values, such as database connections, must start empty."""
 
 
 def _new_cache(cached: Any) -> Any:
@@ -132,6 +134,19 @@ class Isolation:
         state = _State({each: each.save() for each in self._changed}, {name: sys.modules[name] for name in names})
         self._states[self._active] = state
         return state
+
+
+def with_thread_locals(main: Callable[[], object]) -> Callable[[], object]:
+    """Let an instance's main function begin with the thread-local values that imports have set in this thread."""
+    found = [globals_of(module).get(name) for module, name in _INHERITED_LOCALS]
+    saved = [(local, dict(vars(local))) for local in found if local is not None]
+
+    def start() -> object:
+        for local, values in saved:
+            vars(local).update(values)
+        return main()
+
+    return start
 
 
 def _needs_replacements(saved: Any) -> bool:

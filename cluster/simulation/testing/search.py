@@ -71,6 +71,8 @@ class Search:
         self, test: Callable[[Stage], object], setup: Setup, kinds: Sequence[str], before_run: Callable[[], None]
     ) -> None:
         self._test, self._setup, self._before_run = test, setup, before_run
+        self.hint = ""
+        """What the run without faults reveals about a mistake in the test."""
         self._first_sends: list[Send] = []
         """The traffic of the run without faults, until the application has sent the same in another run."""
         self.kinds = [kind for kind in kinds if fitting_rows(kind, setup.words)]
@@ -81,7 +83,7 @@ class Search:
         failed: dict[object, tuple[Run, list[int]]] = {}
         with _own_collections():
             baseline = sample = self._run(0, ())
-            self._first_sends = baseline.sends
+            self._first_sends, self.hint = baseline.sends, diagnoses.standalone_hint(baseline.sends)
             gc.freeze()  # The first run has imported modules.
             if baseline.failure is not None:
                 return self._repeat(baseline, 0)

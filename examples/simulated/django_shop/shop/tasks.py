@@ -9,7 +9,7 @@ app.config_from_object("django.conf:settings", namespace="CELERY")
 
 @app.task
 def ship(order_id):
-    """Send a parcel. The bug: if the broker's reply is lost, Celery publishes the task again, and it runs twice."""
+    """Send a parcel. The bug: after a lost reply or a delay, the task is published again, and runs twice."""
     with transaction.atomic():
         Order.objects.filter(id=order_id).update(is_shipped=True)
         Parcel.objects.create(order_id=order_id)

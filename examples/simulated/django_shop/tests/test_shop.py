@@ -14,8 +14,9 @@ simulate = hashslot.simulate(seeds=20, servers="node", isolate=True)
 
 
 def customer():
+    browser = Client(raise_request_exception=False)
     for reference in ORDERS:
-        while not Client().post(f"/orders/{reference}").json()["shipped"]:
+        while browser.post(f"/orders/{reference}").status_code != 200:
             time.sleep(3)
 
 
