@@ -40,7 +40,7 @@ class _Transactions(Descriptor):
 
 
 def _execute(thread: ApplicationThread, real: Callable[..., Any], target: Any, /, *args: Any, **options: Any) -> Any:
-    if thread.run.isolation is None:
+    if thread.run.isolation is None or (args and "busy_timeout" in str(args[0]).lower()):
         return real(target, *args, **options)
     thread.handle_signals()
     connection = getattr(target, "connection", target)
