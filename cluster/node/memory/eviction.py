@@ -191,7 +191,8 @@ class MemoryLimit:
         ``flags`` are those of the command, of its script or of its transaction.
         """
         if (cmd.uses_only_keys or cmd.is_quick) and client.transaction is None:
-            fits = not cmd.is_write or client.is_master_link
+            # A tracking client gets the invalidations of evicted keys before its reply, so its reads evict too.
+            fits = (not cmd.is_write and client.tracking is None) or client.is_master_link
             fits = fits or (not RECLAIMER.queue and (self.credit_bytes >= 0 or self._make_room()))
             if cmd.grows_much:
                 self.end_credit()

@@ -363,6 +363,14 @@ def test_no_touch_leaves_idle_times_alone(policy: str, still_time: FakeClock) ->
         assert client.ask("OBJECT", "IDLETIME", "old") == b":0\r\n"
 
 
+def test_the_read_of_a_tracking_client_evicts_before_its_reply(bench: ServerHarness, client: HarnessClient) -> None:
+    limit = bench.server.memory.used_bytes() + 100_000
+    client.ask("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "volatile-random")
+    client.pipeline(("HELLO", 3), ("CLIENT", "TRACKING", "ON"), ("SETEX", "k", 1000, "v"), ("GET", "k"))
+    client.ask("SETBIT", "large", 1_600_000, 0)
+    assert client.ask("GETBIT", "large", 0) == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n:0\r\n"
+
+
 # Clients --------------------------------------------------------------------------------------------------------------
 
 
