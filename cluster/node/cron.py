@@ -53,6 +53,8 @@ class Cron:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self._trimmer = Trimmer()
+        allocator_jobs = [(100, self._trimmer.pin_heap), (1000, server.collector.tick), (1000, self._trim)]
         self._jobs: list[tuple[int, Callable[[], None]]] = [
             (0, server.watchdog.tick),
             (100, self._expire),
@@ -74,7 +76,7 @@ class Cron:
             (100, FailingDisk(server).tick),
             (1000, lambda: server.replication.perform(server.replication.engine.cron(clock.monotonic_ms()))),
             (1000, self._note_memory),
-            *([(1000, server.collector.tick), (1000, self._trim)] if MACHINE.process.owns_interpreter else []),
+            *(allocator_jobs if MACHINE.process.owns_interpreter else []),
             (1000, server.client_limit.note_all),
             (1000, lambda: server.migrate_connections.close_idle(clock.monotonic_ms())),
             (1000, server.conditions.refresh),
@@ -93,7 +95,6 @@ class Cron:
         """The time spent on freeing them. LATENCY adds it to the expire-cycle that then deletes their keys."""
         self._dirty_after_slice: int | None = None
         """The count of changes after the last slice of expiry, if that slice has left due keys."""
-        self._trimmer = Trimmer()
         self._noted_traffic = -1
         self._noted_commands = 0
         self._wait: trio.CancelScope | None = None

@@ -3,7 +3,8 @@
 Python returns the memory of small objects by itself. C's allocator keeps that of larger ones until it is asked.
 :class:`Trimmer` asks when the resident memory that holds no data has grown by much.
 
-Trimming runs in slices of a millisecond, and takes at most a twentieth of the time overall.
+Trimming runs in slices of a millisecond, and takes at most a twentieth of the time overall, unless the data
+has halved since the last trim, as after FLUSHALL.
 
 Only whole pages return, and nothing is moved: a page stays while one key is on it.
 
@@ -24,6 +25,8 @@ _WORTH_SHARE: Final = 16
 """Trimming begins when the spare memory has grown by 4 MB, and by a sixteenth of the data."""
 _TIME_SHARE: Final = 20
 _SLICE_US: Final = 1000
+_PIN_BYTES: Final = 64 << 10
+"""Too large for most gaps in a growing heap, and below the size from which glibc uses mmap."""
 
 
 class Trimmer:
@@ -37,8 +40,20 @@ class Trimmer:
         self._needs_final_trim = False
         """True until one more trim after the data has stopped shrinking. The last deleted keys can free most pages."""
         self._earliest_us = 0
+        self._trimmed_data_bytes = 0
         self._steps: Iterator[None] | None = None
         """The rest of the running trim."""
+        self._pin = bytes(_PIN_BYTES)
+
+    def pin_heap(self) -> None:
+        """Keep one block allocated near the end of the heap. Called ten times a second.
+
+        glibc releases free memory at the end of the heap inside ``free``. If keys are deleted from oldest to newest,
+        the last deletion would therefore release the whole heap in one stall.
+        """
+        block = bytes(_PIN_BYTES)
+        if id(block) > id(self._pin):
+            self._pin = block
 
     def tick(self, data_bytes: int) -> bool:
         """Begin a trim if that is worth it, and return whether one has begun.
@@ -52,11 +67,12 @@ class Trimmer:
         self._spare_bytes = min(self._spare_bytes, spare_bytes)
         has_grown = spare_bytes - self._spare_bytes > max(_WORTH_BYTES, data_bytes // _WORTH_SHARE)
         now_us = clock.monotonic_us()
-        if not (has_grown or (self._needs_final_trim and not is_shrinking)) or now_us < self._earliest_us:
+        must_wait = now_us < self._earliest_us and 2 * data_bytes >= self._trimmed_data_bytes
+        if not (has_grown or (self._needs_final_trim and not is_shrinking)) or must_wait:
             return False
         gc.collect()  # Empties Python's free lists, which hold on to pages. Nearly all objects are frozen.
         self._steps = system.release_free_memory_in_steps()
-        self._earliest_us = now_us
+        self._earliest_us, self._trimmed_data_bytes = now_us, data_bytes
         self._needs_final_trim = has_grown
         return True
 

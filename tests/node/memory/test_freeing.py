@@ -103,13 +103,17 @@ def test_the_allocator_is_trimmed_after_a_large_fall_and_at_its_end(
     assert trims == [3, 4, 7]
 
 
-def test_a_trim_runs_in_slices(monkeypatch: pytest.MonkeyPatch, still_time: FakeClock) -> None:
+def test_a_trim_runs_in_slices_and_the_next_waits_unless_the_data_has_halved(
+    monkeypatch: pytest.MonkeyPatch, still_time: FakeClock
+) -> None:
     monkeypatch.setattr(system, "release_free_memory_in_steps", lambda: map(still_time.pass_ms, [1] * 3))
     trimmer = Trimmer()
     monkeypatch.setattr(system, "resident_bytes", lambda: (0, 1 << 40))
-    assert trimmer.tick(0)
+    assert trimmer.tick(100 * MEGABYTE)
     assert not trimmer.tick(0)
     assert [trimmer.run_slice() for _ in range(4)] == [True, True, True, False]
+    assert not trimmer.tick(60 * MEGABYTE)
+    assert trimmer.tick(40 * MEGABYTE)
 
 
 FRAGMENTED_HEAP = """
@@ -130,6 +134,25 @@ def test_free_memory_returns_in_small_steps_that_spare_live_values() -> None:
     total, largest_step = map(int, subprocess.check_output([sys.executable, "-c", FRAGMENTED_HEAP]).split())
     assert total > 32 * MEGABYTE
     assert largest_step < total / 4
+
+
+OLDEST_FIRST = """
+from cluster import system
+from cluster.node.memory.trimming import Trimmer
+trimmer, values = Trimmer(), [None] * 6000
+for number in range(6000):
+    values[number] = b"x" * (6000 + number % 7)
+trimmer.pin_heap()
+before = system.resident_bytes()[1]
+for number in range(6000):
+    values[number] = None
+print(before - system.resident_bytes()[1])
+"""
+
+
+@pytest.mark.linux
+def test_the_last_deletion_does_not_release_the_heap_at_once() -> None:
+    assert int(subprocess.check_output([sys.executable, "-c", OLDEST_FIRST])) < 4 * MEGABYTE
 
 
 @pytest.mark.linux
