@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from checks.fault_matrix import lasting, lasting_on_redis
+from checks.fault_matrix import lasting, lasting_on_redis, restarts, restarts_on_redis
 
 OK: Final = "ok"
 """The outcome of a case that keeps its family's invariant. Any other outcome is one word for the violation."""
+NEVER_ACCEPTED: Final = "WIPE"
+"""The loss of data that a reachable node had. That Redis loses it too is no excuse."""
 Case = TypeVar("Case")
 
 
@@ -34,10 +36,13 @@ class Family(NamedTuple, Generic[Case]):
 
     def is_acceptable(self, name: str, outcome: str) -> bool:
         """Return whether a case has passed, or has failed as it does on Redis."""
-        return outcome in (OK, self.read(of_redis=True).get(name))
+        return outcome != NEVER_ACCEPTED and outcome in (OK, self.read(of_redis=True).get(name))
 
     def _path(self, of_redis: bool) -> Path:
         return Path(__file__).with_name(f"{self.name}.redis.txt" if of_redis else f"{self.name}.txt")
 
 
-FAMILIES: Final = [Family("lasting", lasting.CASES, lasting.Case.run, lasting_on_redis.run)]
+FAMILIES: Final[list[Family[Any]]] = [
+    Family("lasting", lasting.CASES, lasting.Case.run, lasting_on_redis.run),
+    Family("restarts", restarts.CASES, restarts.Case.run, restarts_on_redis.run),
+]

@@ -41,7 +41,7 @@ def run(case: Case) -> str | None:
             node = make_server("real", cluster=True, appendonly="yes", appendfsync=case.appendfsync, **DIRECTIVES)
             nodes.append(stack.enter_context(node.put_on(network.add_machine())))
             stack.callback(node.kill9)  # A graceful shutdown would wait for unreachable replicas.
-        _form(nodes, network.machines, sizes)
+        form(nodes, network.machines[0].ip, sizes)
         _inject(case, nodes, network.machines)
         begin_s = time.monotonic()
         while (elapsed_ms := (time.monotonic() - begin_s) * 1000) < LAST_MS:
@@ -51,13 +51,13 @@ def run(case: Case) -> str | None:
         return "DOWN"
 
 
-def _form(nodes: list[Server], machines: list[Machine], sizes: list[int]) -> None:
+def form(nodes: list[Server], first_ip: str, sizes: list[int]) -> None:
     """Create the cluster in the simulator's order: the masters, then the first replica of each shard, and so on."""
     for index, slots in enumerate(slot_ranges(len(sizes))):
         nodes[index].call("CLUSTER", "ADDSLOTSRANGE", *slots)
         nodes[index].call("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
     for node in nodes[1:]:
-        node.call("CLUSTER", "MEET", machines[0].ip, nodes[0].port)
+        node.call("CLUSTER", "MEET", first_ip, nodes[0].port)
     ids = [node.call("CLUSTER", "MYID") for node in nodes]
     eventually(lambda: all(node_id in node.call("CLUSTER", "NODES") for node in nodes for node_id in ids))
     replicas = nodes[len(sizes) :]

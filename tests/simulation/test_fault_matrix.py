@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from checks.fault_matrix import restarts
 from checks.fault_matrix.families import FAMILIES, OK
 from checks.fault_matrix.lasting import Case
+from cluster.failover.lost_data_wait import LostDataWait
 
 
 @pytest.mark.slow
@@ -25,6 +27,18 @@ def test_a_shard_serves_during_a_lasting_fault(case: Case) -> None:
 
 def test_a_shard_without_a_replica_is_reported_as_down() -> None:
     assert Case("1 1 1", "everysec", "master", "full disk").run() == "DOWN"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("end", restarts.DELAYED_ENDS)
+def test_a_stale_replica_does_not_replace_a_master_that_has_stopped_with_it(end: str) -> None:
+    assert restarts.Case("form 6 1", "aof", "stale, master restarted", end, "a last").run() == OK
+
+
+def test_a_master_that_wipes_its_replica_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(LostDataWait, "begin", lambda *_: None)
+
+    assert restarts.Case("cluster 2 1 1", "snapshots", "in sync", "kill a", "together").run() == "WIPE"
 
 
 def test_the_tables_have_every_case_and_no_failure_that_redis_lacks() -> None:
