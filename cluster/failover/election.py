@@ -237,13 +237,9 @@ def _has_reason(ctx: Context, master: Node, is_manual: bool) -> bool:
         return False
     if ctx.state.myself.is_master or not ctx.state.needs_master:
         return False
-    if is_manual:
-        return True
-    return (
-        is_down(ctx, master)
-        and not ctx.settings.cluster_replica_no_failover
-        and not _stops_with_older_data(ctx, master)
-    )
+    if not is_manual and _stops_with_older_data(ctx, master):
+        return False
+    return is_manual or (is_down(ctx, master) and not ctx.settings.cluster_replica_no_failover)
 
 
 def _stops_with_older_data(ctx: Context, master: Node) -> bool:

@@ -186,7 +186,8 @@ class SnapshotBound:
     def full_sync_loaded(self) -> None:
         if self._loads_file:
             self._received.clear()
-            self.index = NO_GUARANTEE if self._node.settings.rdb_del_sync_files else self._state_history.last_index
+            is_temporary = self._node.settings.rdb_del_sync_files or self._node.saves_nothing
+            self.index = NO_GUARANTEE if is_temporary else self._state_history.last_index
 
     def lower_bound_at_start(self) -> int:
         """Return the lower bound.

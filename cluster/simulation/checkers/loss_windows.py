@@ -59,11 +59,11 @@ def _cannot_compare(change: Succession) -> bool:
 
 
 def _is_yield(change: Succession) -> bool:
-    """Return whether a master that has just started gives way to a replica with keys that is not behind it."""
+    """Return whether a master that has just started gives way to a replica that is not behind it."""
     former, successor, checker = change.former, change.successor, change.checker
     loaded = checker.owners.loaded[former]
     is_fresh = change.is_offered or checker.files[former].versions == loaded
-    if not (is_fresh and change.has_complete_data and successor.key_count):
+    if not (is_fresh and change.has_complete_data and (successor.key_count or former.key_count)):
         return False
     if _cannot_compare(change):
         return True

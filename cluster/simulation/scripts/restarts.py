@@ -41,6 +41,11 @@ _CRASHED_SUCCESSOR: Final = f"""
     # A successor that has crashed during the loan yields to the lender, whose snapshot is newer.
     {_SNAPSHOTS}; {_PAIR}; {_OLD_SNAPSHOT}; writes off; wait 50; stop node0; {_BOTH_RETURN}
 """
+_QUICK_RETURN: Final = f"""
+    # A master that returns with an old snapshot before the crash timeout yields to its replica.
+    {_SNAPSHOTS}; {_PAIR}; send node0 SAVE; hurry 300; wait 400; writes off; wait 50; kill node0; start node0
+    expect node3 master 3000; expect-no-loss
+"""
 _PLANNED: Final = f"""
     # With its own files, a lender becomes a replica.
     {_PAIR}; stop node0; hurry 300; {_RETURN}; expect-no-loss; expect node3 master
@@ -139,6 +144,7 @@ SCENARIOS: Final = {
     "restart-old-snapshot": _fixed(
         "a master passes its role on, and its successor is killed before it has saved", _CRASHED_SUCCESSOR
     ),
+    "restart-at-once": _fixed("a master crashes, and returns at once with an old snapshot", _QUICK_RETURN),
     "restart-planned": _fixed("a master passes its role on and returns", _PLANNED),
     "restart-backup": _fixed("a master passes its role on and returns with a backup", _BACKUP),
     "restart-backup-now": _fixed("a master stops without a successor and returns with a backup", _BACKUP_NOW),

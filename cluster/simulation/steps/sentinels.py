@@ -61,8 +61,6 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
     values = {item: item.value_on(master) for item in world.clients.items if master.claims(item.slot)}
     if backup is None or all(None in with_absence([value]) for value in values.values()):
         return
-    if master.saves_nothing:  # The copy equals its own snapshot, so only the command shows the intent.
-        options = "NOSAVE", "NOW"
     world.clients.hurry(300)
     yield Wait(400)
     with world.clients.stopped():

@@ -102,6 +102,14 @@ MUTATIONS = [
         "restart-old-snapshot",
     ),
     Mutation(
+        "own-snapshot-is-backup",
+        "cluster/node/persistence/own_files.py",
+        "self.of_snapshot = Provenance.OWN if is_own else",
+        "self.of_snapshot = Provenance.OWN if False else",
+        "a master that restarts after a crash wipes its replica",
+        "restart-at-once",
+    ),
+    Mutation(
         "stop-saves-nothing",
         "cluster/node/process/shutdown.py",
         "if save or (save is None and server.settings.save):",
