@@ -96,6 +96,7 @@ def test_a_backup_may_be_put_in_place_before_the_stop_but_a_received_snapshot_is
         snapshot = master.directory / "dump.rdb"
         backup = snapshot.read_bytes()
         master.call("SET", "key", "accident")
+        master.call("SAVE")
         snapshot.write_bytes(backup)
         assert master.stop() == 0
         assert cluster.is_master(replica)
@@ -116,7 +117,7 @@ def test_a_backup_may_be_put_in_place_before_the_stop_but_a_received_snapshot_is
 
         replica.kill9()
         master.kill9()
-        snapshot.unlink()
+        snapshot.unlink(missing_ok=True)
         master.start()
         with pytest.raises(ReplyError, match="CLUSTERDOWN"):
             master.call("FUNCTION", "LOAD", "#!lua name=lost\nredis.register_function('f', function() end)")

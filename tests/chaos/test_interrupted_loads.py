@@ -70,7 +70,7 @@ def test_a_failover_does_not_interrupt_the_loads_of_other_replicas(kind: Kind) -
         cluster.wait_in_sync()
         loading.directives |= {"key-load-delay": LOAD_DELAY_US, "cluster-replica-no-failover": "yes"}
         loading.kill9()
-        (loading.directory / "dump.rdb").unlink()
+        (loading.directory / "dump.rdb").unlink(missing_ok=True)
         before = loads(loading)
         loading.restart(wait=False)  # With wait=True, this would wait for the end of the load.
         eventually(lambda: loads(loading) > before, message="the load")

@@ -22,7 +22,7 @@ def cluster() -> Iterator[ClusterFixture]:
         running.wait_in_sync()
         replica.kill9()
         master.kill9()
-        (replica.directory / "dump.rdb").unlink()  # The master's snapshot. A new container does not have it.
+        (replica.directory / "dump.rdb").unlink(missing_ok=True)  # A new container lacks the master's snapshot.
         replica.restart()
         yield running
 

@@ -15,6 +15,8 @@ import trio
 from cluster import system
 from cluster.errors import RdbError
 from cluster.keyspace.keyspace import Keyspace
+from cluster.node.persistence.file_digests import content_digest
+from cluster.persistence import stop_flag
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink
 from cluster.persistence.saver import SnapshotScheduler
@@ -490,3 +492,16 @@ def test_forking_inside_trio_leaves_the_loop_as_it_was(tmp_path: Path) -> None:
 
     assert [text for _level, text in lines].count("Background saving terminated with success") == 3
     assert content(load(tmp_path / "dump.rdb")[0]) == content(keyspace)
+
+
+def test_the_stop_flag_keeps_the_checksum_and_the_digest_valid(tmp_path: Path) -> None:
+    saver, _lines = given_saver(tmp_path, given_keyspace())
+    path = str(tmp_path / "dump.rdb")
+    assert not stop_flag.set_flag(path)
+    assert saver.save() and not stop_flag.has_flag(path)
+    digest = content_digest([path])
+
+    assert stop_flag.set_flag(path) and stop_flag.has_flag(path)
+
+    assert load(Path(path))[1].aux[stop_flag.STOP_FIELD] == stop_flag.SET
+    assert content_digest([path]) == digest != content_digest([path], with_stop_flag=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.persistence.stop_flag import without_flag
 from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
@@ -53,7 +54,7 @@ def test_a_restart_from_a_snapshot(steps: str, master: str, value: bytes | None)
     assert outcome(shard(SNAPSHOTS, "send node0 SAVE"), steps) == (master, value)
 
 
-@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])
+@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF, CACHE], ids=["snapshot", "aof", "cache"])
 @pytest.mark.parametrize("stop", ["stop node0", "stop node0 NOW", "stop node1; stop node0"])
 def test_replaced_files_are_restored_and_then_count_as_the_masters_own(settings: Configuration, stop: str) -> None:
     world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; wait 50; put-back node0 data")
@@ -62,9 +63,9 @@ def test_replaced_files_are_restored_and_then_count_as_the_masters_own(settings:
     assert outcome(world, f"{NEW}; {CRASH}")[1] == b"new"
 
 
-@pytest.mark.parametrize(("end", "value"), [("stop", b"old"), ("kill", b"new")])
-def test_a_missing_aof_is_a_restore_only_after_a_shutdown(end: str, value: bytes) -> None:
-    world = shard(AOF, f"send node0 SAVE; {NEW}; {end} node0; wait 50")
+@pytest.mark.parametrize(("restore", "value"), [("put-back node0 data", b"old"), ("", b"new")])
+def test_a_missing_aof_is_a_restore_only_if_the_snapshot_was_put_back(restore: str, value: bytes) -> None:
+    world = shard(AOF, f"send node0 SAVE; copy-folder node0; {NEW}; stop node0; wait 50; {restore}")
     world.nodes[0].disk.replace_files(f"{DIR}/appendonlydir", {})
 
     assert outcome(world, "start node0")[1] == value
@@ -73,11 +74,11 @@ def test_a_missing_aof_is_a_restore_only_after_a_shutdown(end: str, value: bytes
 @pytest.mark.parametrize(("options", "count"), [("NOSAVE", 1), ("NOSAVE NOW", 0), ("SAVE", 0)])
 def test_plain_nosave_keeps_the_old_snapshot(options: str, count: int) -> None:
     world = shard(SNAPSHOTS, f"send node0 SAVE; {NEW}")
-    snapshot = world.nodes[0].disk.read(DUMP)
+    snapshot = world.nodes[0].disk.read(DUMP) or b""
     outcome(world, f"stop node0 {options}; start node0")
     perform(world, "send node0 SAVE")
 
-    assert list(world.nodes[0].disk.files(DIR).values()).count(snapshot) == count
+    assert list(map(without_flag, world.nodes[0].disk.files(DIR).values())).count(snapshot) == count
 
 
 def test_an_older_volume_with_an_aof_yields() -> None:

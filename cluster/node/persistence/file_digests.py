@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.failover.data_files import Files
 from cluster.machine import MACHINE
 from cluster.node.persistence.emptied_files import has_logged_writes, was_emptied
+from cluster.persistence import stop_flag
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -28,8 +29,10 @@ def left_files(server: Server, *, has_saved: bool) -> list[Files]:
     A snapshot that an operator has put in place is left out, so the next start takes it for a backup.
     """
     is_foreign = not has_saved and not server.settings.appendonly and server.own_files.was_snapshot_replaced()
+    snapshot = [] if is_foreign else [server.saving.path()]
     return [
-        Files(content_digest([] if is_foreign else [server.saving.path()]), is_current=has_saved),
+        Files(content_digest(snapshot), is_current=has_saved),
+        Files(content_digest(snapshot, with_stop_flag=True)),  # As Hashslot 0.3 sees it after a downgrade.
         Files(content_digest(aof_paths(server)), is_current=server.settings.appendonly),
     ]
 
@@ -54,7 +57,7 @@ def aof_paths(server: Server) -> list[str]:
     return [directory.path(file.name) for file in directory.manifest.files]
 
 
-def content_digest(paths: Iterable[str]) -> str:
+def content_digest(paths: Iterable[str], *, with_stop_flag: bool = False) -> str:
     """Return a digest that a copy of the files has too. Missing and empty files add nothing."""
     content = hashlib.blake2b(digest_size=DIGEST_BYTES)
     for path in paths:
@@ -62,8 +65,10 @@ def content_digest(paths: Iterable[str]) -> str:
             with MACHINE.files.open_file(path, "rb") as file:
                 size = MACHINE.files.fstat(file.fileno()).st_size
                 head = file.read(END_BYTES)
-                file.seek(max(size - END_BYTES, 0))
-                tail = file.read(END_BYTES)
+                head = head if with_stop_flag else stop_flag.without_flag(head)
+                tail_start = max(size - END_BYTES, 0)
+                file.seek(max(tail_start, len(head)))
+                tail = head[tail_start:] + file.read(END_BYTES)
         except OSError:
             continue
         if head:

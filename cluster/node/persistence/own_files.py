@@ -22,6 +22,7 @@ from cluster.files.atomic_files import remove_quietly, write_all
 from cluster.gossip.state import Backup
 from cluster.machine import MACHINE
 from cluster.node.persistence.file_digests import NO_CONTENT, aof_paths, content_digest
+from cluster.persistence import stop_flag
 from cluster.persistence.snapshot import SAVE_FIELD
 from cluster.persistence.snapshot_head import read_head
 from cluster.replication.history import parse_span
@@ -36,11 +37,11 @@ _NONE: Final = "-"
 
 
 class Kind(enum.StrEnum):
-    """How the node came by its snapshot."""
+    """The state of the snapshot."""
 
-    SAVED = "saved"
-    LEFTOVER = "leftover"
-    """Received in a full sync, or saved by an earlier shutdown."""
+    RUNNING = "running"
+    FLAGGED = "flagged"
+    """Left by a shutdown without a save (persistence/stop_flag.py)."""
     FINAL = "final"
     """Saved by the shutdown."""
     ROLLBACK = "rollback"
@@ -53,7 +54,7 @@ class Record(NamedTuple):
     run_id: str = _NONE
     save_number: int = 0
     snapshot: str = NO_CONTENT
-    kind: str = Kind.SAVED
+    kind: str = Kind.RUNNING
     branch: str = _NONE
     """The position that HistoryTracker.branch has given to the data of this snapshot."""
     aof: str = _NONE
@@ -86,6 +87,8 @@ class OwnFiles:
         if found is not None:
             self._record, self._is_on_disk = found, True
             is_own = digest in (found.snapshot, NO_CONTENT) or self._is_later_save()
+            if found.kind == Kind.FLAGGED and digest == found.snapshot:
+                is_own = stop_flag.has_flag(self._snapshot_path)
             self.of_snapshot = Provenance.OWN if is_own else Provenance.RESTORED
         if digest != self._record.snapshot:
             self._record = Record(snapshot=digest, aof=self._record.aof)
@@ -109,8 +112,6 @@ class OwnFiles:
         if adapter.has_loaded_aof:  # After a crash, a shortened file may be the result of a power failure.
             is_own = record.aof in (_NONE, content_digest(aof_paths(self._server)))
             return Provenance.OWN if is_own else Provenance.RESTORED
-        if adapter.has_loaded_snapshot and record.aof not in (_NONE, NO_CONTENT) and record.kind == Kind.SAVED:
-            return Provenance.RESTORED  # The operator has moved the AOF away, to return to the last snapshot.
         return Provenance.ROLLED_BACK if record.kind == Kind.ROLLBACK else self.of_snapshot
 
     def _branch(self) -> None:
@@ -126,8 +127,9 @@ class OwnFiles:
         if self._is_adopted or (server.cluster is not None and server.cluster.backup is Backup.SURE):
             return
         self._is_adopted = True
-        kind = Kind.LEFTOVER if self._record.kind in (Kind.LEFTOVER, Kind.FINAL) else Kind.SAVED
-        self._write(self._record._replace(run_id=server.run_id, save_number=0, kind=kind, aof=_NONE), fsync=True)
+        self._write(
+            self._record._replace(run_id=server.run_id, save_number=0, kind=Kind.RUNNING, aof=_NONE), fsync=True
+        )
 
     def note_failback(self) -> None:
         """Note that this node has become the master with a backup."""
@@ -143,12 +145,12 @@ class OwnFiles:
             if not self._is_on_disk:
                 self._write(self._record, fsync=True)
 
-    def note_snapshot(self, kind: Kind = Kind.SAVED) -> None:
+    def note_snapshot(self, *, is_received: bool = False) -> None:
         """Note that this node has received a snapshot file, or that a save has ended, perhaps without success."""
         server = self._server
-        if server.saving.path() == self._snapshot_path and (kind is Kind.LEFTOVER or self._is_later_save()):
-            record = Record(server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path]), kind)
-            self._write(record, fsync=kind is Kind.LEFTOVER)
+        if server.saving.path() == self._snapshot_path and (is_received or self._is_later_save()):
+            record = Record(server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path]))
+            self._write(record, fsync=is_received)
 
     def was_snapshot_replaced(self) -> bool:
         """Return whether another program has replaced the snapshot since the start."""
@@ -164,12 +166,23 @@ class OwnFiles:
             return
         if server.stopping.has_saved:
             record = record._replace(kind=Kind.FINAL)
+        elif server.stopping.rolls_back and not server.settings.appendonly:
+            record = record._replace(kind=Kind.ROLLBACK)
+        elif self._can_be_overruled() and not self.was_snapshot_replaced() and stop_flag.set_flag(self._snapshot_path):
+            record = record._replace(kind=Kind.FLAGGED)
         if server.settings.appendonly:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
-        elif server.stopping.rolls_back:
-            record = record._replace(kind=Kind.ROLLBACK)
         if record != self._record:
             self._write(record, fsync=True)
+
+    def _can_be_overruled(self) -> bool:
+        """Return whether a replica or a successor could win against a restore that the next start does not notice."""
+        server = self._server
+        if not self._is_adopted:
+            return False
+        if server.engine is None:
+            return not server.replication.state.is_replica and server.replication.is_monitored()
+        return server.engine.graceful_shutdown.was_master
 
     # The files ----------------------------------------------------------------------------------------------
 

@@ -30,7 +30,6 @@ from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
-from cluster.node.persistence.own_files import Kind
 from cluster.node.replication.snapshot_check import SLICE_KEYS, SLICE_NS, SnapshotCheck
 from cluster.node.time_share import TimeShare
 from cluster.persistence.rdb_reader import SHORT_READ, Progress, RdbParser
@@ -139,7 +138,7 @@ class FileReceiver:
             try:
                 path = file.rename_to(name)  # Redis drops the old data first, and has none if this fails.
             finally:
-                server.own_files.note_snapshot(Kind.LEFTOVER)
+                server.own_files.note_snapshot(is_received=True)
             server.ignored_files.snapshot_received()
             self._file = None
             server.replication.perform(server.replication.engine.attach_to_new_history())

@@ -1,0 +1,53 @@
+"""The flag that a shutdown without a save sets in the node's last snapshot.
+
+An operator sends SAVE, copies the file, stops the master after an accident, and puts the copy back. If the shutdown
+saves nothing, the copy equals the node's own file, and the restore would look like a plain restart. The flag makes the
+two differ. It is an auxiliary field whose two values have the same CRC-64, so the file's checksum stays valid.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from cluster.machine import MACHINE
+
+STOP_FIELD: Final = b"hashslot-stop"
+CLEAR: Final = b"aaaaaaaaaaaaaaaaa"
+SET: Final = b"aiekfihldkeidoncn"
+_HEAD_BYTES: Final = 512
+_PREFIX: Final = STOP_FIELD + bytes([len(CLEAR)])
+
+
+def without_flag(head: bytes) -> bytes:
+    """Return the beginning of a snapshot as it was saved."""
+    return head.replace(_PREFIX + SET, _PREFIX + CLEAR, 1)
+
+
+def has_flag(path: str) -> bool:
+    """Return whether the flag of a snapshot is set."""
+    return _PREFIX + SET in _head(path)
+
+
+def set_flag(path: str) -> bool:
+    """Set the flag durably. Return False if the file has no such field, or cannot be written."""
+    if (offset := without_flag(_head(path)).find(_PREFIX + CLEAR)) < 0:
+        return False
+    try:
+        descriptor = MACHINE.files.open(path, os.O_WRONLY | os.O_CLOEXEC, 0)
+        try:
+            MACHINE.files.pwrite(descriptor, SET, offset + len(_PREFIX))
+            MACHINE.files.fsync(descriptor)
+        finally:
+            MACHINE.files.close(descriptor)
+    except OSError:
+        return False
+    return True
+
+
+def _head(path: str) -> bytes:
+    try:
+        with MACHINE.files.open_file(path, "rb") as file:
+            return file.read(_HEAD_BYTES)
+    except OSError:
+        return b""
