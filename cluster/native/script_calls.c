@@ -21,7 +21,6 @@ struct context {
 };
 
 /* The upvalues of `call`. */
-#define UPVALUE(number) (-10002 - (number))
 #define CONTEXT UPVALUE(1)
 #define RUN_ANY UPVALUE(2) /* the Lua function for any call */
 #define FINISH UPVALUE(3)  /* the Lua function that converts the reply in `left`, or raises the exception there */

@@ -1,7 +1,7 @@
-"""Loads ``redis.call`` and ``cjson`` in C (script_calls.c, script_json.c). ``LuaEngine._call`` is the reference.
+"""Loads ``redis.call`` and the fast paths of the Lua libraries (script_*.c).
 
 ``quicken`` wraps ``redis.call`` in the C fast path. ``take_outcome`` returns the reply of a call that C has run and
-left for Python to convert.
+left for Python to convert. ``LuaEngine._call`` is the reference.
 """
 
 from __future__ import annotations
@@ -34,6 +34,9 @@ def load_functions(lua_library: str, loadlib: Callable[[bytes, bytes], Any]) -> 
     module: Any = kernel
     if not module.IS_COMPILED or not _connect(module.connect_lua, lua_library):
         return {}
-    loaded = {name: loadlib(os.fsencode(module.__file__), name) for name in (b"quicken", b"to_json", b"from_json")}
+    loaded = {
+        name: loadlib(os.fsencode(module.__file__), name)
+        for name in (b"quicken", b"to_json", b"from_json", b"accelerate")
+    }
     has_failed = type(loaded[b"quicken"]) is tuple  # A tuple has None and the reason.
     return {} if has_failed else loaded | {b"take_outcome": module.take_outcome}

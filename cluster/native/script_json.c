@@ -11,26 +11,9 @@
 
 #define DEPTH_MAX 32 /* as in cjson.lua */
 #define SLOTS_MAX (3 * DEPTH_MAX + 8)
-#define SMALL_BYTES 8192
-#define OUTPUT_MAX (16 << 20) /* Shared subtables can make the output huge, and only Lua code is interruptible. */
 #define JSON_NULL 2 /* its position on the stack */
 
 static const char ESCAPED[] = "\"\\/\b\t\n\f\r", LETTERS[] = "\"\\/btnfr";
-
-/* A text that is being written. `size` also counts the bytes for which there is no room. */
-typedef struct {
-    char *start;
-    size_t size, room;
-} Text;
-
-/* Append bytes, and return 1. */
-static inline int add(Text *text, const char *bytes, size_t length)
-{
-    if (text->size + length <= text->room)
-        memcpy(text->start + text->size, bytes, length);
-    text->size += length;
-    return 1;
-}
 
 static int add_quoted(lua_State *L, Text *text, int index)
 {

@@ -177,7 +177,7 @@ class LuaEngine:
     def _install(self, registrar: FunctionRegistrar | None, lua_library: str) -> None:
         runtime = self._runtime
         in_c = load_functions(lua_library, runtime.eval(b"package.loadlib"))
-        install(runtime, in_c.get(b"to_json"), in_c.get(b"from_json"))
+        install(runtime, in_c.get(b"to_json"), in_c.get(b"from_json"), in_c.get(b"accelerate"))
         api = ScriptApi(self._host, registrar, self._table, lambda: self.debugger)
         functions: dict[bytes, Callable[..., Any]] = {
             b"call": self._call,

@@ -2,7 +2,7 @@
 
 They are written in Lua, one file each in this directory. Their calls do not leave the interpreter. Scripts therefore
 cannot reach Python through them, and values need no conversion. ``support.lua`` makes them behave like the C functions
-of Redis. The compiled build gives cjson two functions in C for usual documents (cluster/native/script_json.c).
+of Redis. The compiled build has fast paths in C for usual input (native/script_json.c, script_libraries.c).
 """
 
 from __future__ import annotations
@@ -26,9 +26,12 @@ def _null_pointer(lua_runtime: Any) -> Any:
     return take()
 
 
-def install(lua_runtime: Any, to_json: Any = None, from_json: Any = None) -> None:
+def install(lua_runtime: Any, to_json: Any = None, from_json: Any = None, accelerate: Any = None) -> None:
     """Add the four libraries to the globals of a lupa.lua51 runtime, which must still have its ``debug`` library."""
     support = _run(lua_runtime, "support")
     null = _null_pointer(lua_runtime)
     libraries = [_run(lua_runtime, name, support, null, to_json, from_json) for name in _LIBRARIES]
+    if accelerate is not None:
+        for name, library in zip(_LIBRARIES, libraries, strict=True):
+            support[b"add_fast_paths"](name.encode(), library, accelerate)
     lua_runtime.execute(f"{', '.join(_LIBRARIES)} = ...".encode(), *libraries)

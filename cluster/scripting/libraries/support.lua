@@ -13,7 +13,7 @@
 local ceil, floor, frexp, ldexp, huge = math.ceil, math.floor, math.frexp, math.ldexp, math.huge
 local byte, char, find, format = string.byte, string.char, string.find, string.format
 local error, pcall, select, tonumber, tostring, type, unpack = error, pcall, select, tonumber, tostring, type, unpack
-local getinfo = debug.getinfo
+local getinfo, next = debug.getinfo, next
 
 setfenv(1, {})
 
@@ -44,6 +44,19 @@ local function fail_without_position(message)
     error(message, 0)
 end
 
+-- The library functions that a fast path in C calls, so that the script is one stack level further away.
+local is_wrapped = {}
+
+-- Replaces the functions of a library that have a fast path; see cluster/native/script_libraries.c.
+function support.add_fast_paths(library_name, library, accelerate)
+    for name, reference in next, library do
+        local fast = accelerate(library_name .. "." .. name, reference)
+        if fast then
+            library[name], is_wrapped[reference] = fast, true
+        end
+    end
+end
+
 -- Creates the library function `name`, which calls body(argument count, arguments...).
 --
 -- The body returns one result, or a table of results and their number. Errors get the position of the script's call, so
@@ -64,10 +77,11 @@ function support.guard(name, body)
             error(result, 0)
         end
         local message, position = failure.message, failure.position
+        local level = is_wrapped[getinfo(1, "f").func] and 2 or 1
         if position then
-            local called = getinfo(1, "n")
+            local called = getinfo(level, "n")
             -- After a tail call in the script the name is missing, although a C function would know it.
-            local shown = called.name or (getinfo(2, "S").what == "tail" and name) or "?"
+            local shown = called.name or (getinfo(level + 1, "S").what == "tail" and name) or "?"
             if called.namewhat == "method" then
                 position = position - 1
             end
@@ -77,7 +91,7 @@ function support.guard(name, body)
                 message = format("bad argument #%d to '%s' (%s)", position, shown, message)
             end
         end
-        error(message, 2)
+        error(message, level + 1)
     end
 end
 

@@ -15,6 +15,13 @@ local native = { [sandbox.name] = true, ["=support"] = true, ["=cjson"] = true, 
 
 -- Functions in C that call functions of the sandbox.
 local callers = setmetatable({}, { __mode = "k" })
+for _, library in next, { cmsgpack, struct, bit } do
+    for _, value in next, library do
+        if type(value) == "function" then
+            callers[value] = true
+        end
+    end
+end
 
 -- Returns a table for an error that is a Python object. Removes our positions from a text. Returns other values
 -- unchanged.
