@@ -25,20 +25,20 @@ _SHARED_INTEGER_MAX: Final = 256
 class JsonValue:
     """A document, made of canonical text. See ``CollectionValue`` for the methods that all types have."""
 
-    __slots__ = ("_text", "size")
+    __slots__ = ("_json_text", "size")
     type_name: ClassVar[bytes] = b"ReJSON-RL"
 
     def __init__(self, text: bytes) -> None:
-        self._text: bytes | None = text
-        """None after a change of the open tree."""
+        self._json_text: bytes | None = text
+        """None after a change of the open tree. The RDB writer in C reads this slot (persistence/added_types.py)."""
         self.size = len(text)
 
     @property
     def text(self) -> bytes:
         """The canonical text."""
-        if self._text is None:
-            self._text = dump(_OPEN.trees[self][0])
-        return self._text
+        if self._json_text is None:
+            self._json_text = dump(_OPEN.trees[self][0])
+        return self._json_text
 
     @property
     def stays_open(self) -> bool:
@@ -55,7 +55,7 @@ class JsonValue:
 
     def tree_changed(self, tree: Any, growth: int) -> None:
         """Accept a change to the cached tree, which makes the text ``growth`` bytes longer."""
-        self._text = None
+        self._json_text = None
         self.size += growth
         if self.stays_open:
             _OPEN.keep(self, tree)
@@ -64,7 +64,7 @@ class JsonValue:
 
     def replace(self, text: bytes) -> None:
         """Store another canonical text, and drop the tree."""
-        self._text, self.size = text, len(text)
+        self._json_text, self.size = text, len(text)
         _OPEN.drop(self)
 
     def __len__(self) -> int:

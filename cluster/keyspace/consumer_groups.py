@@ -161,6 +161,8 @@ class PendingList:
 
     def ascending(self, start: StreamId = 0, end: StreamId = MAX_ID) -> Iterator[Pending]:
         """Yield the entries with ids from ``start`` to ``end``. Entries may be removed meanwhile, but not added."""
+        if not self._count:
+            return
         entries = self._entries
         for position in range(bisect_left(self._ids, start, self._first), bisect_right(self._ids, end, self._first)):
             pending = entries[position]

@@ -12,7 +12,6 @@ A slot is hidden from clients while an atomic slot migration imports it, or whil
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
 from typing import Final
 
 from cluster.keyspace.database import Database
@@ -45,15 +44,6 @@ class Policy(enum.Enum):
     def takes_all_keys(self) -> bool:
         """True if the policy may also evict keys without an expiry."""
         return self in (Policy.ALLKEYS_LRU, Policy.ALLKEYS_LFU, Policy.ALLKEYS_RANDOM)
-
-
-def saved_use(policy: str) -> Callable[[Database, bytes], tuple[int | None, int | None]] | None:
-    """Return a function for (idle seconds, counter) of a key, as a snapshot stores them under this policy, or None."""
-    if policy.endswith("lru"):
-        return lambda database, key: ((database.table.idle_ms(key) or 0) // 1000, None)
-    if policy.endswith("lfu"):
-        return lambda database, key: (None, database.table.frequency(key))
-    return None
 
 
 class Evictor:

@@ -11,8 +11,7 @@ Source: t_hash.c of Redis 7.4 (listpackEx, hashTypeSetEx). Units: Unix ms.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.keyspace.field_schedule import ScheduleEntry
@@ -22,8 +21,25 @@ from cluster.settings import Settings
 
 LATEST_MS: Final = 2**46 - 1
 """The latest expiry time that Redis accepts, in the year 4199. Valkey's later times are stored as this one."""
-_TIME_BYTES: Final = 80
-"""The memory of a time in a dict, with a short name."""
+_TIME_BYTES: Final = 40
+"""The memory of a time in a dict: nothing if its name and value are interned, and twice this if neither is."""
+_ENTRY_BYTES: Final = 130
+"""The memory of an entry in the schedule, without the bytes of its name."""
+_INTERNED_MAX: Final = 1024
+_INTERNED_BYTES_MAX: Final = 64
+_interned: Final[dict[object, object]] = {}
+
+
+def _intern(item: object) -> Any:
+    """Return a recently seen equal object if there is one. Hashes often share field names, and fields their times."""
+    known = _interned.get(item)
+    if known is not None:
+        return known
+    if len(_interned) >= _INTERNED_MAX:
+        _interned.clear()
+    if not isinstance(item, bytes) or len(item) <= _INTERNED_BYTES_MAX:
+        _interned[item] = item
+    return item
 
 
 class ExpiringHash(HashValue):
@@ -32,8 +48,9 @@ class ExpiringHash(HashValue):
     __slots__ = ("entry", "times")
 
     def __init__(self, ordinary: HashValue) -> None:
-        """Take over the fields of ``ordinary``, without copying them."""
-        self.fields = ordinary.fields
+        """Take over the fields of ``ordinary``, which must not be used afterwards."""
+        fields = ordinary.fields
+        self.fields = {_intern(name): text for name, text in fields.items()} if isinstance(fields, dict) else fields
         self.is_compact = ordinary.is_compact
         self.times: dict[bytes, float] | RankedTable = {} if isinstance(ordinary.fields, dict) else ranked(())
         self.entry: ScheduleEntry | None = None
@@ -54,7 +71,7 @@ class ExpiringHash(HashValue):
 
     def put_keeping_time(self, field: bytes, text: bytes, settings: Settings) -> bool:
         """Set a field; return True if it is new."""
-        is_new = super().put(field, text, settings)
+        is_new = super().put(_intern(field) if isinstance(self.fields, dict) else field, text, settings)
         if isinstance(self.times, dict) and not isinstance(self.fields, dict):
             self.times = ranked(self.times.items())
         return is_new
@@ -63,17 +80,30 @@ class ExpiringHash(HashValue):
         self._forget_time(field)
         return super().remove(field)
 
-    def in_order(self) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over fields and values. Redis has the expiring fields of a compact hash first, by their times."""
-        fields, times = self.fields, self.times
-        if not self.is_compact:
-            return iter(fields.items())
-        newest_first = list(times)[::-1]
-        names = sorted(newest_first, key=times.__getitem__) + [field for field in fields if field not in times]
-        return iter([(field, fields[field]) for field in names])
+    def in_order(self) -> list[tuple[bytes, bytes]]:
+        """Return fields and values. Redis has the expiring fields of a compact hash first, by their times."""
+        fields = self.fields
+        return [(field, fields[field]) for field in self.names_in_order()]
+
+    def names_in_order(self) -> list[bytes]:
+        """Return the fields of :meth:`in_order`."""
+        times = self.times
+        if not self.is_compact or not isinstance(times, dict):
+            return list(self.fields)
+        names: list[bytes] = []
+        is_sorted, previous_ms = True, float(LATEST_MS)
+        for field, at_ms in times.items():
+            names.append(field)
+            is_sorted, previous_ms = is_sorted and at_ms <= previous_ms, at_ms
+        names.reverse()  # Of equal times, the newest comes first.
+        if not is_sorted:
+            names.sort(key=times.__getitem__)
+        if len(names) < len(self.fields):
+            names += [field for field in self.fields if field not in times]
+        return names
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
-        return (0, list(self.in_order())) if self.is_compact else super().scan(cursor, count)
+        return (0, self.in_order()) if self.is_compact else super().scan(cursor, count)
 
     # Times --------------------------------------------------------------------------------------------------
 
@@ -88,7 +118,7 @@ class ExpiringHash(HashValue):
         times, entry = self.times, self.entry
         if isinstance(times, dict):
             times.pop(field, None)  # The order of equal times follows from the order of the dict.
-            times[field] = score
+            times[_intern(field)] = _intern(score)
         else:
             times.set(field, score)
         if entry is not None:
@@ -160,7 +190,7 @@ class ExpiringHash(HashValue):
         times, entry = self.times, self.entry
         size = super().memory_bytes(samples)
         if entry is not None:
-            size += sys.getsizeof(entry) + 2 * sys.getsizeof(entry.name)  # The schedule has a copy of the name.
+            size += _ENTRY_BYTES + 2 * len(entry.name)  # The schedule has a copy of the name.
         if not isinstance(times, dict):
             return size + times.memory_bytes
         return size + sys.getsizeof(times) + len(times) * _TIME_BYTES

@@ -48,6 +48,18 @@ def live_fields(keyspace: Keyspace, value: ExpiringHash) -> dict[bytes, bytes]:
     return fields
 
 
+def live_entries(keyspace: Keyspace, value: ExpiringHash) -> list[bytes]:
+    """Return the fields of :func:`live_fields`, each followed by its value."""
+    if value.due(keyspace.now_ms, 1):
+        return [text for item in live_fields(keyspace, value).items() for text in item]
+    fields = value.fields
+    entries: list[bytes] = []
+    for field in value.names_in_order():
+        entries.append(field)
+        entries.append(fields[field])
+    return entries
+
+
 def read_fields(db: Database, key: bytes, value: ExpiringHash, fields: list[bytes]) -> list[bytes | None]:
     """Return the values of fields, with None for missing and expired ones. A master deletes the expired ones."""
     keyspace = db.keyspace
@@ -78,8 +90,9 @@ def delete_expired(db: Database, key: bytes, value: ExpiringHash, fields: list[b
     if not len(value):
         db.remove(key)
     keyspace.expired_fields += len(expired)
-    for field in expired:
-        keyspace.propagate(db.index, Housekeeping((b"HDEL", key, field)))
+    if keyspace.collects_effects:
+        for field in expired:
+            keyspace.propagate(db.index, Housekeeping((b"HDEL", key, field)))
     keyspace.is_housekeeping = True
     try:
         db.members_removed(key, 0, "h", b"hexpired")

@@ -29,7 +29,7 @@ from typing import ClassVar, Final, final
 
 from cluster.keyspace.digest import mix
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
-from cluster.keyspace.strings import parse_int64
+from cluster.native.snapshots import list_node
 from cluster.settings import Settings
 
 NODE_ELEMENTS: Final = 128
@@ -48,9 +48,6 @@ _OBJECT_BYTES: Final = 48
 _LIST_TYPE: Final = (1).to_bytes(4, "big")
 _LISTPACK_FRAME_BYTES: Final = 7
 _LARGEST_LISTPACK_BYTES: Final = 65536
-_INTEGER_BITS: Final = (13, 16, 24, 32)
-_INTEGER_BYTES: Final = (3, 4, 5, 6, 10)
-"""The widths of signed integers in a listpack, and the sizes of their entries. The last size is for 64 bits."""
 
 Node = bytes | list[bytes]
 """A packed node, or an unpacked list."""
@@ -514,7 +511,7 @@ class ListValue:
         if len(self) + further > most or estimate > 3 * most_bytes:
             self.is_listpack = False
         elif estimate * self._density > most_bytes:
-            size = _LISTPACK_FRAME_BYTES + sum(map(_entry_bytes, self))
+            size = len(list_node(self.all_pieces()))
             self._density = size / estimate
             self.is_listpack = size <= most_bytes
 
@@ -523,6 +520,15 @@ class ListValue:
         if not self.is_listpack and self._text_bytes < _LARGEST_LISTPACK_BYTES:
             most, most_bytes = listpack_limits(settings.list_max_listpack_size)
             self.is_listpack = len(self) <= most // 2 and self._listpack_estimate() * self._density <= most_bytes // 2
+
+    def fits_listpack(self, most: int, most_bytes: int) -> bool:
+        """Return whether the list is a single listpack within these limits."""
+        if not self.is_listpack or len(self) > most:
+            return False
+        estimate = self._listpack_estimate()
+        return estimate <= most_bytes or (
+            estimate <= 3 * most_bytes and len(list_node(self.all_pieces())) <= most_bytes
+        )
 
     def _listpack_estimate(self) -> int:
         """Return an upper bound for the size of a listpack with the elements."""
@@ -561,16 +567,6 @@ def _length(elements: list[bytes]) -> int:
     for element in elements:
         size += len(element)
     return size
-
-
-def _entry_bytes(element: bytes) -> int:
-    """Return the size of an element in a listpack, with its backward length."""
-    number = parse_int64(element)
-    if number is not None:
-        bits = (~number if number < 0 else number).bit_length()
-        return 2 if 0 <= number < 128 else _INTEGER_BYTES[bisect_right(_INTEGER_BITS, bits)]
-    size = len(element) + (1 if len(element) < 64 else 2 if len(element) < 4096 else 5)
-    return size + (1 if size < 128 else 2 if size < 16383 else 3)
 
 
 def _node_length(node: Node, count: int) -> int:

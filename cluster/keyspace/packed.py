@@ -30,7 +30,9 @@ IS_LISTPACK: Final = 0x20
 MOST_ELEMENTS: Final = 512
 MOST_SEARCHED: Final = 128
 MOST_BYTES: Final = 8192
-"""Larger collections stay unpacked. MOST_SEARCHED is the limit for lists, and for those with a hash table in Redis."""
+"""Larger collections stay unpacked. MOST_SEARCHED is the limit for those with a hash table in Redis."""
+MOST_LIST_ELEMENTS: Final = MOST_BYTES // 2
+"""Only its size limits a packed list, and an element takes at least two bytes."""
 LIST: Final = 18
 SET: Final = 2
 INTSET: Final = 11
@@ -62,7 +64,7 @@ def pack(value: Any) -> PackedValue | None:
     elif kind is SetValue and len(value) <= MOST_ELEMENTS:
         code = SET if value.integers is None or value.has_outgrown else INTSET
         entries = list(value) if code == SET else value.integers
-    elif kind is ListValue and len(value) <= MOST_SEARCHED and value.is_listpack:
+    elif kind is ListValue and len(value) <= MOST_LIST_ELEMENTS and value.is_listpack:
         code = LIST
         entries = list(value)
     else:
@@ -123,7 +125,7 @@ def packing_limits(settings: Settings) -> tuple[tuple[int, int, int], ...]:
     hash_entries, zset_entries = settings.hash_max_listpack_entries, settings.zset_max_listpack_entries
     list_entries, list_bytes = listpack_limits(settings.list_max_listpack_size)
     return (
-        (LIST | IS_COMPACT, min(list_entries, MOST_SEARCHED), list_bytes),
+        (LIST | IS_COMPACT, list_entries, list_bytes),
         (COMPACT_HASH | IS_COMPACT, min(hash_entries, MOST_ELEMENTS), settings.hash_max_listpack_value),
         (SORTED_SET | IS_COMPACT, min(zset_entries, MOST_ELEMENTS), settings.zset_max_listpack_value),
         (INTSET | IS_COMPACT, min(settings.set_max_intset_entries, MOST_ELEMENTS), MOST_BYTES),

@@ -129,6 +129,34 @@ static inline int append_tag(Output *out, uint8_t tag, size_t size)
     return append_bytes(out, bytes, TAG_BYTES);
 }
 
+/* Append the next `count` entries of a listpack as a node. Return 0 if they are corrupt, or with an exception set. */
+static int append_node(Output *out, const uint8_t *data, size_t last, size_t *position, size_t count)
+{
+    int done = append_tag(out, '[', count);
+    for (Entry entry; done && count; count--) {
+        uint8_t digits[INT64_TEXT_MAX_BYTES];
+        if (!next_entry(data, last, position, &entry))
+            return 0;
+        spell(&entry, digits);
+        done = append_tag(out, 's', entry.length) && append_bytes(out, entry.text, entry.length);
+    }
+    return done;
+}
+
+PyObject *node_of_pack(const Pack *pack, size_t first, size_t count)
+{
+    size_t position = pack_offset(pack, first);
+    PyObject *node = NULL;
+    Output out;
+    begin(&out);
+    if (kind_of(pack) == LIST && append_node(&out, pack->data, pack->last, &position, count))
+        node = PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size);
+    else if (!PyErr_Occurred())
+        refuse();
+    end(&out);
+    return node;
+}
+
 /* packed_nodes(listpack): see snapshots.py. The nodes get equal shares of the elements. */
 PyObject *packed_nodes(PyObject *module, PyObject *listpack)
 {
@@ -146,14 +174,7 @@ PyObject *packed_nodes(PyObject *module, PyObject *listpack)
     begin(&out);
     for (size_t count; suits && left; left -= count, out.size = 0) {
         count = left / ((left + NODE_ELEMENTS - 1) / NODE_ELEMENTS);
-        suits = append_tag(&out, '[', count);
-        for (size_t index = 0; suits && index < count; index++) {
-            Entry entry;
-            uint8_t digits[INT64_TEXT_MAX_BYTES];
-            if ((suits = next_entry(data, size - 1, &position, &entry)))
-                spell(&entry, digits);
-            suits = suits && append_tag(&out, 's', entry.length) && append_bytes(&out, entry.text, entry.length);
-        }
+        suits = append_node(&out, data, size - 1, &position, count);
         node = suits ? Py_BuildValue("(y#n)", out.bytes, (Py_ssize_t)out.size, (Py_ssize_t)count) : NULL;
         suits = node && !PyList_Append(nodes, node);
         Py_XDECREF(node);

@@ -38,6 +38,21 @@ static uint8_t *put_literals(uint8_t *to, const uint8_t *limit, const uint8_t *f
     return to;
 }
 
+/* Return the number of equal bytes at the start of two texts, up to `most`. */
+static inline size_t common_prefix(const uint8_t *one, const uint8_t *other, size_t most)
+{
+    size_t count = 0;
+    for (uint64_t a, b; PY_LITTLE_ENDIAN && count + WORD_BYTES <= most; count += WORD_BYTES) {
+        memcpy(&a, one + count, WORD_BYTES);
+        memcpy(&b, other + count, WORD_BYTES);
+        if (a != b)
+            return count + (size_t)__builtin_ctzll(a ^ b) / 8;
+    }
+    while (count < most && one[count] == other[count])
+        count++;
+    return count;
+}
+
 /* Compress `length` bytes. Return the size of the result, or 0 if it does not fit into `room` bytes. */
 size_t lzf_compress(uint8_t *to, size_t room, const uint8_t *in, size_t length)
 {
@@ -63,12 +78,18 @@ size_t lzf_compress(uint8_t *to, size_t room, const uint8_t *in, size_t length)
             continue;
         }
         misses = 0;
-        out = put_literals(out, limit, in + literals_from, position - literals_from);
+        size_t run = position - literals_from;
+        if (run <= MAX_LITERALS && limit - out > MAX_LITERALS && length - literals_from >= MAX_LITERALS) {
+            *out = (uint8_t)(run - 1);
+            memcpy(out + 1, in + literals_from, MAX_LITERALS); /* A fixed size needs no call. */
+            out += run + (run != 0);
+        } else {
+            out = put_literals(out, limit, in + literals_from, run);
+        }
         if (!out || limit - out < 3)
             return 0;
-        size_t most = length - position < MAX_COPY ? length - position : MAX_COPY, count = 3;
-        while (count < most && in[candidate + count] == in[position + count])
-            count++;
+        size_t most = length - position < MAX_COPY ? length - position : MAX_COPY;
+        size_t count = 3 + common_prefix(in + candidate + 3, in + position + 3, most - 3);
         size_t offset = distance - 1;
         if (count < 9) {
             *out++ = (uint8_t)((count - 2) << 5 | offset >> 8);

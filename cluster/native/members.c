@@ -8,8 +8,10 @@
  */
 
 #include "members.h"
+#include "snapshots.h"
 #include <stddef.h>
 
+#define PIECE_BYTES 65536
 #define LARGE 8192 /* as in reclaim.py */
 
 PyObject *abandoned;
@@ -49,7 +51,7 @@ static size_t size_of(const Members *table, const Item *entry)
 static PyObject *value_of(const Members *table, const Item *entry)
 {
     return table->kind == TEXTS    ? new_object(text_of(table, entry))
-           : table->kind == SCORES ? PyFloat_FromDouble(score_of(entry))
+           : table->kind == RANKED ? PyFloat_FromDouble(score_of(entry))
                                    : Py_NewRef(Py_None);
 }
 
@@ -87,7 +89,7 @@ Item **find_entry(const Members *table, PyObject *member)
 /* Put an entry into the table. Return 0 if there is no memory: the entry is freed then. */
 static int add_entry(Members *table, Item *entry)
 {
-    if (!has_room(&table->index) || (table->kind == SCORES && !add_to_order(table, entry, score_of(entry)))) {
+    if (!has_room(&table->index) || (table->kind == RANKED && !add_to_order(table, entry, score_of(entry)))) {
         PyMem_Free(entry);
         return 0;
     }
@@ -99,14 +101,14 @@ static int add_entry(Members *table, Item *entry)
 /* Add a member, which must be new. Return 0 if there is no memory. */
 static int add_member(Members *table, PyObject *member, PyObject *text, double score)
 {
-    size_t size = offsetof(Item, bytes) + (table->kind == SCORES ? sizeof score : 0) + stored_size(member) +
+    size_t size = offsetof(Item, bytes) + (table->kind == RANKED ? sizeof score : 0) + stored_size(member) +
                   (table->kind == TEXTS ? stored_size(text) : 0);
     Item *entry = PyMem_Malloc(rounded(size));
     if (!entry)
         return 0;
     entry->hash = (uint32_t)PyObject_Hash(member);
     char *at = entry->bytes;
-    if (table->kind == SCORES) {
+    if (table->kind == RANKED) {
         memcpy(at, &score, sizeof score);
         at += sizeof score;
     }
@@ -189,13 +191,13 @@ static PyObject *set(Members *table, PyObject *const *args, Py_ssize_t nargs)
         PyErr_SetString(PyExc_TypeError, "set(member: bytes, value: bytes | float | None)");
         return NULL;
     }
-    double score = table->kind == SCORES ? PyFloat_AsDouble(args[1]) : 0;
+    double score = table->kind == RANKED ? PyFloat_AsDouble(args[1]) : 0;
     if (score == -1 && PyErr_Occurred())
         return NULL;
     Item **at = find_entry(table, args[0]);
     int is_stored = !at                      ? add_member(table, args[0], args[1], score)
                     : table->kind == TEXTS  ? change_text(table, at, args[1])
-                    : table->kind == SCORES ? change_score(table, *at, score)
+                    : table->kind == RANKED ? change_score(table, *at, score)
                                             : 1;
     return is_stored ? PyBool_FromLong(!at) : PyErr_NoMemory();
 }
@@ -246,18 +248,60 @@ static PyObject *scan_members(Members *table, PyObject *const *args, Py_ssize_t 
     return scan_index(&table->index, scanned_item, table, args, nargs);
 }
 
-/* An iterator over all members, values or items. */
+/* An iterator over all members, values or items. Without `read`, it yields pieces in RDB format. */
 typedef PyObject *Reader(const Members *table, const Item *entry);
 typedef struct {
     PyObject_HEAD
     Members *table;
     Reader *read;
     size_t place;
+    uint64_t compress_up_to;
 } Iterator;
+
+static int append_rdb_text(Output *out, Text text, uint64_t compress_up_to)
+{
+    return append_string(out, (const uint8_t *)text.bytes, text.size, text.size <= compress_up_to);
+}
+
+static int append_rdb_item(Output *out, const Members *table, const Item *entry, uint64_t compress_up_to)
+{
+    char score[8];
+    if (!append_rdb_text(out, member_of(table, entry), compress_up_to))
+        return 0;
+    if (table->kind == RANKED)
+        return !PyFloat_Pack8(score_of(entry), score, 1) && append_bytes(out, score, sizeof score);
+    return table->kind == ALONE || append_rdb_text(out, text_of(table, entry), compress_up_to);
+}
+
+static PyObject *next_piece(Iterator *iterator)
+{
+    const Members *table = iterator->table;
+    const Place *place = NULL;
+    size_t count = table->index.count, before = 0;
+    int done = 1;
+    Output out;
+    begin(&out);
+    for (; done && iterator->place < count && out.size < PIECE_BYTES; iterator->place++) {
+        if (before) {
+            place--;
+            if (--before >= 8) /* Neighbours by score lie far apart in memory. */
+                __builtin_prefetch(place[-8].entry->bytes);
+        } else if (table->order.count) {
+            place = place_at(&table->order, count - 1 - iterator->place, &before);
+        }
+        const Item *entry = place ? place->entry : ENTRIES(&table->index)[iterator->place];
+        done = append_rdb_item(&out, table, entry, iterator->compress_up_to);
+    }
+    PyObject *piece = done && out.size ? PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size) : NULL;
+    end(&out);
+    return piece;
+}
 
 static PyObject *next(Iterator *iterator)
 {
     const Index *index = &iterator->table->index;
+    if (!iterator->read)
+        return next_piece(iterator);
     return iterator->place < index->count ? iterator->read(iterator->table, ENTRIES(index)[iterator->place++]) : NULL;
 }
 
@@ -308,6 +352,47 @@ static PyObject *values(Members *table, PyObject *Py_UNUSED(unused))
     return iterate_with(table, value_of);
 }
 
+static PyObject *rdb_pieces(Members *table, PyObject *limit)
+{
+    uint64_t compress_up_to = PyLong_AsUnsignedLongLong(limit);
+    PyObject *iterator = PyErr_Occurred() ? NULL : iterate_with(table, NULL);
+    if (iterator)
+        ((Iterator *)iterator)->compress_up_to = compress_up_to;
+    return iterator;
+}
+
+/* Add the next member of a file. Return 0 if it is incomplete, corrupt or repeated, perhaps with an exception set. */
+static int load_member(Members *table, Input *in)
+{
+    PyObject *member = read_string(in), *text = NULL;
+    double score = 0;
+    int is_valid = member && !find_entry(table, member) && (table->kind != TEXTS || (text = read_string(in)));
+    if (is_valid && table->kind == RANKED) {
+        is_valid = in->end - in->at >= 8 && !isnan(score = PyFloat_Unpack8((const char *)in->at, 1));
+        in->at += is_valid ? 8 : 0;
+    }
+    if (is_valid && !(is_valid = add_member(table, member, text, score)))
+        PyErr_NoMemory();
+    Py_XDECREF(member);
+    Py_XDECREF(text);
+    return is_valid;
+}
+
+static PyObject *load_rdb(Members *table, PyObject *args)
+{
+    const uint8_t *data;
+    Py_ssize_t size, position, count;
+    if (!PyArg_ParseTuple(args, "y#nn", &data, &size, &position, &count))
+        return NULL;
+    Input in = {data + (position < 0 || position > size ? size : position), data + size};
+    for (; count > 0 && load_member(table, &in); count--)
+        position = in.at - data;
+    if (PyErr_Occurred() && !PyErr_ExceptionMatches(RdbError))
+        return NULL;
+    PyErr_Clear();
+    return PyLong_FromSsize_t(position);
+}
+
 static Members *new_table(PyTypeObject *type, int kind)
 {
     Members *table = (Members *)type->tp_alloc(type, 0);
@@ -327,7 +412,7 @@ static PyObject *copy(Members *table, PyObject *Py_UNUSED(unused))
 {
     Members *other = new_table(Py_TYPE(table), table->kind);
     int is_complete = other != NULL;
-    if (table->kind == SCORES) /* It is fastest in their order. */
+    if (table->kind == RANKED) /* It is fastest in their order. */
         for (size_t chunk = 0; chunk < table->order.count; chunk++)
             for (uint32_t place = 0; is_complete && place < ((uint32_t *)table->order.sizes.items)[chunk]; place++)
                 is_complete = copy_entry(other, ((Place *)((Chunk *)table->order.chunks.items)[chunk].places.items)[place].entry);
@@ -375,6 +460,8 @@ static PyMethodDef methods[] = {
     METHOD("scan", scan_members, METH_FASTCALL),
     METHOD("items", items, METH_NOARGS),
     METHOD("values", values, METH_NOARGS),
+    METHOD("rdb_pieces", rdb_pieces, METH_O),
+    METHOD("load_rdb", load_rdb, METH_VARARGS),
     METHOD("copy", copy, METH_NOARGS),
     METHOD("drain", drain, METH_O),
     METHOD("look_ahead", look_ahead, METH_FASTCALL),
@@ -417,7 +504,7 @@ static PyObject *create(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(
     int has_texts = 0;
     if (!PyArg_ParseTuple(args, "|p", &has_texts))
         return NULL;
-    return (PyObject *)new_table(type, type == &ranked_type ? SCORES : has_texts ? TEXTS : ALONE);
+    return (PyObject *)new_table(type, type == &ranked_type ? RANKED : has_texts ? TEXTS : ALONE);
 }
 
 /* Let reclaim.py free the entries. Return 0 if that fails. */

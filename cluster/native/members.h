@@ -13,7 +13,7 @@ typedef struct Item {
 
 #include "index.h"
 
-enum { ALONE, TEXTS, SCORES };
+enum { ALONE, TEXTS, RANKED };
 
 /* An element of a sorted set's ordered index. */
 typedef struct {
@@ -60,7 +60,7 @@ static inline Text read_text(const char *at)
 
 static inline Text member_of(const Members *table, const Item *entry)
 {
-    return read_text(entry->bytes + (table->kind == SCORES ? sizeof(double) : 0));
+    return read_text(entry->bytes + (table->kind == RANKED ? sizeof(double) : 0));
 }
 
 static inline double score_of(const Item *entry)
@@ -85,6 +85,8 @@ int add_to_order(Members *table, Item *entry, double score);
 void remove_from_order(Members *table, const Item *entry);
 void free_order(Order *order);
 size_t order_bytes(const Order *order);
+/* Return the place of a rank, which must exist, and set the number of places before it in the same array. */
+const Place *place_at(const Order *order, size_t rank, size_t *before);
 extern PyMethodDef ranking_methods[];
 
 #endif

@@ -13,13 +13,16 @@ Freeing a million members takes too long for one request. A large table that is 
 from __future__ import annotations
 
 import math
+import struct
 import sys
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Any, Final, Generic, Self, TypeVar
 
 from sortedcontainers import SortedList
 
 from cluster.native import kernel
+from cluster.native.rdb_strings import encode_string, string_batches
 from cluster.native.scan_order import NAME_BYTES, ScanOrder
 
 V = TypeVar("V")
@@ -37,6 +40,7 @@ _FEW: Final = 32
 _RANKED_BYTES: Final = 6 * _PLACE_BYTES
 """The approximate memory of an empty ranked table."""
 _WINDOW: Final = 256
+_SCORE: Final = struct.Struct("<d")
 
 
 class MemberTable(Generic[V]):
@@ -141,6 +145,18 @@ class MemberTable(Generic[V]):
         """Iterate over the values."""
         return map(self._values.__getitem__, self)
 
+    def rdb_pieces(self, compress_up_to: int) -> Iterator[bytes]:
+        """Yield the members with their values in RDB format, in pieces of any size. Do not change them meanwhile."""
+        texts: Iterable[Any] = chain.from_iterable(self.items()) if self._has_texts else self
+        return string_batches(texts, compress_up_to)
+
+    def load_rdb(self, data: bytes, position: int, count: int) -> int:
+        """Add up to ``count`` members in RDB format, and return the position after them. The caller reads the rest.
+
+        C stops before a member that is incomplete, corrupt or repeated. The reference adds none.
+        """
+        return position
+
     def copy(self) -> Self:
         """Return an independent copy."""
         other = type(self)(self._has_texts)
@@ -181,6 +197,11 @@ class RankedTable(MemberTable[float]):
         if self._order is not None and member in self._values:
             self._order.remove((self._values[member], member))
         return super().discard(member)
+
+    def rdb_pieces(self, compress_up_to: int) -> Iterator[bytes]:
+        """Yield the members with their scores in descending order, in which Redis inserts them fastest."""
+        for member, score in in_order(self, descending=True):
+            yield encode_string(member, compress=len(member) <= compress_up_to) + _SCORE.pack(score)
 
     def _in_order(self) -> SortedList:
         if self._order is not None:

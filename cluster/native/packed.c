@@ -131,7 +131,7 @@ static int next_string(const Pack *pack, size_t *position, Entry *entry)
 }
 
 /* Read the entry at `*position` and move past it. Return 0 at the end. */
-static int next(const Pack *pack, size_t *position, Entry *entry)
+static inline int next(const Pack *pack, size_t *position, Entry *entry)
 {
     if (*position >= pack->last)
         return 0;
@@ -149,7 +149,7 @@ static const uint8_t *text_of(const Entry *entry, char room[INT64_TEXT_MAX_BYTES
     *length = entry->length;
     if (entry->text)
         return entry->text;
-    *length = (size_t)snprintf(room, INT64_TEXT_MAX_BYTES + 2, "%lld", (long long)entry->number);
+    *length = put_signed((uint8_t *)room, entry->number);
     return (uint8_t *)room;
 }
 
@@ -239,7 +239,7 @@ static size_t skip(const Pack *pack, size_t position, size_t count)
 }
 
 /* Return where a field or member begins. A listpack is walked from its nearer end, by the sizes after its entries. */
-static size_t place_of(const Pack *pack, size_t index)
+size_t pack_offset(const Pack *pack, size_t index)
 {
     size_t behind = pack->count - index * entries_each(pack), position = pack->last;
     if (pack->width || has_strings(pack) || behind > pack->count / 2)
@@ -255,7 +255,7 @@ static size_t place_of(const Pack *pack, size_t index)
 
 PyObject *packed_entries(const Pack *pack, size_t first, size_t count)
 {
-    size_t position = place_of(pack, first), each = entries_each(pack);
+    size_t position = pack_offset(pack, first), each = entries_each(pack);
     PyObject *entries = PyList_New((Py_ssize_t)(count * each));
     Entry entry;
     for (size_t index = 0; entries && index < count * each; index++) {
@@ -511,10 +511,10 @@ int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t
     begin(&entry);
     int done = 1;
     for (Py_ssize_t index = 0; done && index < count; index++, pack->count++) {
-        const Word element = word_of(elements[index]);
-        size_t place = before < pack->count ? skip(pack, pack->first, before) : pack->last;
+        PyObject *element = elements[index];
+        size_t place = before < pack->count ? pack_offset(pack, before) : pack->last;
         entry.size = 0;
-        done = append_entry(&entry, element.text, element.size) &&
+        done = append_entry(&entry, (uint8_t *)PyBytes_AS_STRING(element), (size_t)PyBytes_GET_SIZE(element)) &&
                splice(out, pack, place, place, entry.bytes, entry.size);
     }
     end(&entry);
@@ -573,7 +573,8 @@ Py_ssize_t remove_members(Output *out, Pack *pack, PyObject *const *members, Py_
 
 void remove_span(Output *out, Pack *pack, size_t first, size_t count)
 {
-    splice(out, pack, place_of(pack, first), place_of(pack, first + count), (uint8_t *)"", 0);
+    size_t start = pack_offset(pack, first);
+    splice(out, pack, start, count == 1 ? skip(pack, start, 1) : pack_offset(pack, first + count), (uint8_t *)"", 0);
     pack->count -= count * entries_each(pack);
 }
 
@@ -597,8 +598,7 @@ size_t end_change(Output *out, const Pack *pack)
         put_little_endian(head + size + 4, pack->count, is_intset ? 4 : 2);
         size += is_intset ? INTSET_HEADER_BYTES : LISTPACK_HEADER_BYTES;
     }
-    int has_limit = has_strings(pack) || kind_of(pack) == LIST;
-    if (out->size - HEAD_ROOM + size > MOST_PACKED_BYTES || (has_limit && packed_size(pack) > MOST_SEARCHED))
+    if (out->size - HEAD_ROOM + size > MOST_PACKED_BYTES || (has_strings(pack) && packed_size(pack) > MOST_SEARCHED))
         return 0;
     memcpy(out->bytes + HEAD_ROOM - size, head, size);
     return HEAD_ROOM - size;

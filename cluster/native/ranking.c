@@ -81,6 +81,13 @@ static Position position_at(const Order *order, size_t rank)
     return (Position){chunk, (uint32_t)rank};
 }
 
+const Place *place_at(const Order *order, size_t rank, size_t *before)
+{
+    Position at = position_at(order, rank);
+    *before = at.place;
+    return &PLACES(&CHUNKS(order)[at.chunk])[at.place];
+}
+
 /* Chunks ------------------------------------------------------------------------------------------------------------- */
 
 /* Insert an empty chunk. Return 0 if there is no memory. */

@@ -102,16 +102,6 @@ int append_text(Output *out, PyObject *text, int compresses)
     return append_string(out, (uint8_t *)PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text), compresses);
 }
 
-int append_number(Output *out, PyObject *value)
-{
-    char text[INT64_TEXT_MAX_BYTES + 2];
-    long long number = PyLong_AsLongLong(value);
-    if (number == -1 && PyErr_Occurred())
-        return 0;
-    int size = snprintf(text, sizeof text, "%lld", number);
-    return append_string(out, (uint8_t *)text, (size_t)size, 0);
-}
-
 PyObject *encode_members(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 3 || !PyDict_CheckExact(arguments[0])) {

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import enum
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from cluster.native import lzf
@@ -30,6 +31,9 @@ COMPRESS_MIN_BYTES: Final = 21
 """Compressing shorter strings never saves space."""
 _INTEGER_TEXT_MAX_BYTES: Final = 11
 _FEW: Final = 4
+_BATCH_STRINGS: Final = 256
+LONG_BYTES: Final = 4096
+"""Longer strings form a piece of their own."""
 
 _LENGTH32 = struct.Struct(">BI")
 _LENGTH64 = struct.Struct(">BQ")
@@ -120,3 +124,19 @@ encode_members: Final[Callable[[dict[bytes, None], int, bool], bytes | None]] = 
 def encode_string(text: bytes, *, compress: bool) -> bytes:
     """Encode a single string."""
     return encode_strings((text,), compress)
+
+
+def string_batches(texts: Iterable[bytes], compress_up_to: int) -> Iterator[bytes]:
+    """Yield the encoded strings, with many short ones in one piece. Long ones are not copied."""
+    remaining = iter(texts)
+    while batch := list(islice(remaining, _BATCH_STRINGS)):
+        longest = max(map(len, batch))
+        if longest < LONG_BYTES:
+            yield encode_strings(batch, longest <= compress_up_to)
+            continue
+        for text in batch:
+            if len(text) < LONG_BYTES or len(text) <= compress_up_to:
+                yield encode_string(text, compress=len(text) <= compress_up_to)
+            else:
+                yield encode_length(len(text))
+                yield text

@@ -5,30 +5,28 @@
  */
 
 #include "snapshots.h"
+#include <structmember.h>
 
-/* Parameters shared by all keys. */
-typedef struct {
-    PyObject *expires, *encoders, *settings, *compress_up_to;
-    Py_ssize_t enough; /* Longer keys and values are left to the caller, who does not copy them. */
-    int compresses;
-} Context;
+enum { MODULE_EOF = 0, MODULE_STRING = 5 };
 
-/* Write what precedes a value: the expiry, the type and the key. */
-static int append_head(Output *out, int code, PyObject *key, const Context *context)
+/* Write what precedes a value: the expiry, the last use, the type and the key. */
+static int append_head(Output *out, int code, const Record *record, int compresses)
 {
-    PyObject *expire_ms = PyDict_GET_SIZE(context->expires) ? PyDict_GetItemWithError(context->expires, key) : NULL;
-    if ((!expire_ms && PyErr_Occurred()) || !reserve(out, 10))
+    if (!reserve(out, 9 + 10 + 1))
         return 0;
-    if (expire_ms) {
-        long long when = PyLong_AsLongLong(expire_ms);
-        if (when == -1 && PyErr_Occurred())
-            return 0;
+    if (record->expires) {
         out->bytes[out->size] = EXPIRETIME_MS;
-        put_little_endian(out->bytes + out->size + 1, (uint64_t)when, 8);
+        put_little_endian(out->bytes + out->size + 1, (uint64_t)record->expire_ms, 8);
         out->size += 9;
     }
+    if (record->usage)
+        out->bytes[out->size++] = (uint8_t)record->usage;
+    if (record->usage == IDLE)
+        out->size += put_length(out->bytes + out->size, record->use);
+    else if (record->usage)
+        out->bytes[out->size++] = (uint8_t)record->use;
     out->bytes[out->size++] = (uint8_t)code;
-    return append_text(out, key, context->compresses);
+    return append_string(out, record->key, record->key_size, compresses);
 }
 
 /* Copy `count` strings from a packed value, and compress them if the file has to be compressed. */
@@ -52,13 +50,13 @@ static Outcome copy_strings(Output *out, Input *in, uint64_t count, int compress
 }
 
 /* Write a packed value, and compress its texts if necessary. */
-static Outcome write_packed(Output *out, PyObject *key, PyObject *value, const Context *context)
+static Outcome write_packed(Output *out, const Record *record, int compresses)
 {
-    const uint8_t *bytes = (uint8_t *)PyBytes_AS_STRING(value);
-    Input in = {bytes + 1, bytes + PyBytes_GET_SIZE(value)};
+    const uint8_t *bytes = record->value;
+    Input in = {bytes + 1, bytes + record->value_size};
     int code = bytes[0] & CODE_MASK, has_strings = code == SET || code == HASH;
     uint64_t count = 1;
-    if (!append_head(out, code, key, context))
+    if (!append_head(out, code, record, compresses))
         return FAILED;
     if (has_strings && !(bytes[0] & HAS_LONG_TEXTS))
         return append_bytes(out, in.at, (size_t)(in.end - in.at)) ? WRITTEN : FAILED;
@@ -69,60 +67,72 @@ static Outcome write_packed(Output *out, PyObject *key, PyObject *value, const C
     }
     if (has_strings && (!read_length(&in, &count) || !append_length(out, count)))
         return FAILED;
-    return copy_strings(out, &in, code == HASH ? 2 * count : count, context->compresses);
+    return copy_strings(out, &in, code == HASH ? 2 * count : count, compresses);
 }
 
-/* Return the size of the pieces that an encoder in Python has returned, or `most` if they are not all small. */
-static Py_ssize_t size_of(PyObject *pieces, Py_ssize_t most)
+int append_record(Output *out, const Record *record, int compresses)
 {
-    Py_ssize_t size = 0;
-    if (!PyTuple_CheckExact(pieces))
-        return most;
-    for (Py_ssize_t index = 0; index < PyTuple_GET_SIZE(pieces) && size < most; index++) {
-        PyObject *piece = PyTuple_GET_ITEM(pieces, index);
-        size = PyBytes_CheckExact(piece) && PyBytes_GET_SIZE(piece) < most ? size + PyBytes_GET_SIZE(piece) : most;
-    }
-    return size;
+    if (record->form == AS_STRING)
+        return append_head(out, STRING, record, compresses) &&
+               append_string(out, record->value, record->value_size, compresses);
+    if (record->form == AS_MODULE)
+        return append_head(out, MODULE_2, record, compresses) && append_length(out, record->module_id) &&
+               append_length(out, MODULE_STRING) && append_string(out, record->value, record->value_size, compresses) &&
+               append_length(out, MODULE_EOF);
+    if (write_packed(out, record, compresses) == WRITTEN)
+        return 1;
+    if (!PyErr_Occurred())
+        PyErr_SetString(PyExc_ValueError, "a packed value is corrupt");
+    return 0;
 }
 
-/* Write what an encoder in Python returns, if that is small. */
-static Outcome write_encoded(Output *out, PyObject *key, PyObject *value, const Context *context)
+/* Return a borrowed reference to the text of an object of one of `text_types`, or NULL. PyObject_GetAttr would change
+ * the reference count of the text. */
+static PyObject *module_text(PyObject *object, PyObject *text_types, uint64_t *module_id)
 {
-    PyObject *encoder = PyDict_GetItemWithError(context->encoders, (PyObject *)Py_TYPE(value)), *pieces;
-    int code;
-    if (!encoder)
-        return PyErr_Occurred() ? FAILED : LEFT;
-    PyObject *encoded = PyObject_CallFunctionObjArgs(encoder, value, context->compress_up_to, context->settings, NULL);
-    if (!encoded || !PyArg_ParseTuple(encoded, "iO", &code, &pieces)) {
-        Py_XDECREF(encoded);
-        return FAILED;
-    }
-    Outcome outcome = LEFT;
-    if (size_of(pieces, context->enough) < context->enough) {
-        outcome = append_head(out, code, key, context) ? WRITTEN : FAILED;
-        for (Py_ssize_t index = 0; outcome == WRITTEN && index < PyTuple_GET_SIZE(pieces); index++) {
-            PyObject *piece = PyTuple_GET_ITEM(pieces, index);
-            if (!append_bytes(out, PyBytes_AS_STRING(piece), (size_t)PyBytes_GET_SIZE(piece)))
-                outcome = FAILED;
+    for (const PyMemberDef *slot = Py_TYPE(object)->tp_members; slot && slot->name; slot++) {
+        PyObject *id = slot->type == T_OBJECT_EX ? PyDict_GetItemString(text_types, slot->name) : NULL;
+        if (id) {
+            *module_id = PyLong_AsUnsignedLongLong(id);
+            return PyErr_Occurred() ? NULL : *(PyObject **)((char *)object + slot->offset);
         }
     }
-    Py_DECREF(encoded);
-    return outcome;
+    return NULL;
 }
+
+int borrow_value(Record *record, PyObject *object, PyObject *text_types)
+{
+    const char *text;
+    record->form = (PyObject *)Py_TYPE(object) == PackedValue ? AS_PACKED : AS_STRING;
+    if (!PyBytes_Check(object) && !PyByteArray_CheckExact(object)) {
+        record->form = AS_MODULE;
+        object = text_types ? module_text(object, text_types, &record->module_id) : NULL;
+        if (!object || !PyBytes_Check(object))
+            return 0;
+    }
+    if (read_buffer(object, &text, &record->value_size) < 0)
+        return 0;
+    record->value = (const uint8_t *)text;
+    return 1;
+}
+
+/* Parameters shared by all keys of a dict. */
+typedef struct {
+    PyObject *expires;
+    size_t enough; /* Longer keys and values are left to the caller, who does not copy them. */
+    int compresses;
+} Context;
 
 static Outcome write_entry(Output *out, PyObject *key, PyObject *value, const void *shared)
 {
     const Context *context = shared;
-    if (PyBytes_GET_SIZE(key) >= context->enough)
+    Record record = {.key = (uint8_t *)PyBytes_AS_STRING(key), .key_size = (size_t)PyBytes_GET_SIZE(key)};
+    if (!borrow_value(&record, value, NULL) || record.key_size >= context->enough || record.value_size >= context->enough)
         return LEFT;
-    if (PyLong_CheckExact(value))
-        return append_head(out, STRING, key, context) && append_number(out, value) ? WRITTEN : FAILED;
-    if (PyBytes_Check(value) && PyBytes_GET_SIZE(value) >= context->enough)
-        return LEFT;
-    if (PyBytes_CheckExact(value))
-        return append_head(out, STRING, key, context) && append_text(out, value, context->compresses) ? WRITTEN : FAILED;
-    Outcome outcome = (PyObject *)Py_TYPE(value) == PackedValue ? write_packed(out, key, value, context) : LEFT;
-    return outcome == LEFT ? write_encoded(out, key, value, context) : outcome;
+    PyObject *expire_ms = PyDict_GET_SIZE(context->expires) ? PyDict_GetItemWithError(context->expires, key) : NULL;
+    if ((record.expires = expire_ms != NULL))
+        record.expire_ms = PyLong_AsLongLong(expire_ms);
+    return !PyErr_Occurred() && append_record(out, &record, context->compresses) ? WRITTEN : FAILED;
 }
 
 PyObject *encode_table(PyObject *table, Py_ssize_t position, size_t enough, Writer *write, const void *context)
@@ -153,20 +163,9 @@ PyObject *encode_table(PyObject *table, Py_ssize_t position, size_t enough, Writ
 
 PyObject *encode_entries(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 7 || !PyDict_CheckExact(arguments[0]) || !PyDict_CheckExact(arguments[2]) ||
-        !PyDict_CheckExact(arguments[5])) {
-        PyErr_SetString(PyExc_TypeError, "encode_entries(table: dict, position: int, expires: dict, enough: int, "
-                                         "compress_up_to: int, encoders: dict, settings: Settings)");
-        return NULL;
-    }
+    if (count != 5 || !PyDict_CheckExact(arguments[0]) || !PyDict_CheckExact(arguments[2]))
+        return PyErr_Format(PyExc_TypeError, "encode_entries(table: dict, position, expires: dict, enough, compresses)");
     Py_ssize_t position = PyLong_AsSsize_t(arguments[1]);
-    Context context = {.expires = arguments[2],
-                       .encoders = arguments[5],
-                       .settings = arguments[6],
-                       .compress_up_to = arguments[4],
-                       .enough = PyLong_AsSsize_t(arguments[3]),
-                       .compresses = PyObject_IsTrue(arguments[4])};
-    if (PyErr_Occurred())
-        return NULL;
-    return encode_table(arguments[0], position, (size_t)context.enough, write_entry, &context);
+    const Context context = {arguments[2], PyLong_AsSize_t(arguments[3]), PyObject_IsTrue(arguments[4])};
+    return PyErr_Occurred() ? NULL : encode_table(arguments[0], position, context.enough, write_entry, &context);
 }

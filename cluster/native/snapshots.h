@@ -130,6 +130,23 @@ typedef enum { FAILED, WRITTEN, LEFT } Outcome;
 typedef Outcome Writer(Output *out, PyObject *key, PyObject *value, const void *context);
 PyObject *encode_table(PyObject *table, Py_ssize_t position, size_t enough, Writer *write, const void *context);
 
+/* A key with a value that C can write. All pointers are borrowed, so that no reference count changes. */
+typedef struct {
+    const uint8_t *key, *value;
+    size_t key_size, value_size;
+    enum { AS_STRING, AS_PACKED, AS_MODULE } form;
+    uint64_t module_id;
+    int expires, usage; /* `usage` is IDLE, FREQ or 0. */
+    int64_t expire_ms;
+    uint64_t use;
+} Record;
+
+/* rdb_writing.c: set the value of a record. Return 0 if Python must encode the object, or with an exception set.
+ * `text_types` may be NULL; see Table.encode_part in table.py. */
+int borrow_value(Record *record, PyObject *object, PyObject *text_types);
+/* Return 0 with an exception set if that fails. */
+int append_record(Output *out, const Record *record, int compresses);
+
 /* Write the lowest `width` bytes of a number, the lowest first. */
 static inline void put_little_endian(uint8_t *to, uint64_t number, int width)
 {
@@ -154,6 +171,7 @@ enum {
     SET = 2,
     HASH = 4,
     ZSET_2 = 5,
+    MODULE_2 = 7,
     SET_INTSET = 11,
     HASH_LISTPACK = 16,
     ZSET_LISTPACK = 17,
@@ -229,29 +247,30 @@ static inline int parse_integer(const uint8_t *text, size_t size, int64_t *numbe
 {
     int negative = size && text[0] == '-';
     size_t position = negative;
-    if (position == size || size > INT64_TEXT_MAX_BYTES)
+    if (position == size)
         return 0;
     if (text[position] == '0') {
         *number = 0;
         return size == 1;
     }
-    uint64_t most = (uint64_t)INT64_MAX + negative, value = 0;
+    if (size - position >= INT64_TEXT_MAX_BYTES) /* Up to 19 digits cannot overflow `value`. */
+        return 0;
+    uint64_t value = 0;
     for (; position < size; position++) {
         unsigned digit = (unsigned)text[position] - '0';
-        if (digit > 9 || value > (most - digit) / 10)
+        if (digit > 9)
             return 0;
         value = value * 10 + digit;
     }
     *number = negative ? (int64_t)(0 - value) : (int64_t)value;
-    return 1;
+    return value <= (uint64_t)INT64_MAX + negative;
 }
 
-/* rdb_strings.c: append a string in the shortest of its forms, given as bytes, as a text or as an integer. These
+/* rdb_strings.c: append a string in the shortest of its forms, given as bytes or as an object. These
  * functions and the next ones return 0, with an exception set, if there is no memory.
  */
 int append_string(Output *out, const uint8_t *text, size_t size, int compresses);
 int append_text(Output *out, PyObject *text, int compresses);
-int append_number(Output *out, PyObject *value);
 
 int append_length(Output *out, uint64_t length);
 /* Write a length; return the number of its bytes. */
@@ -288,6 +307,10 @@ size_t packed_size(const Pack *pack);
 PyObject *packed_item(const Pack *pack, PyObject *name);
 /* Return `count` fields or members from a position on, each followed by its text or score. */
 PyObject *packed_entries(const Pack *pack, size_t first, size_t count);
+/* list_nodes.c: return the same elements of a list as one node of keyspace/lists.py. */
+PyObject *node_of_pack(const Pack *pack, size_t first, size_t count);
+/* Return the offset of a field, member or element. */
+size_t pack_offset(const Pack *pack, size_t index);
 PyObject *packed_rank(const Pack *pack, PyObject *member);
 /* Return the indexes of all equal elements of a list. */
 PyObject *packed_matches(const Pack *pack, PyObject *element);

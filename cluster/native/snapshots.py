@@ -111,7 +111,7 @@ cut_entries: Final = chosen("cut_entries", _cut_nothing)
 """``cut_entries(data, position, most, database, version)`` returns the fields of the next usual keys as in
 rdb_entries.py, the position after them, and the bytes that the following key is known to lack."""
 rdb_runs: Final = runs_of(chosen("encode_entries", None))
-"""``rdb_runs(values, expires, chunk_bytes, compress_up_to, encoders, settings)`` encodes keys for an RDB file."""
+"""``rdb_runs(values, expires, chunk_bytes, compresses)`` encodes keys for an RDB file."""
 command_runs: Final = runs_of(chosen("encode_commands", None))
 """``command_runs(values, expires, chunk_bytes)`` encodes keys as commands."""
 list_bounds: Final = chosen("list_bounds", list_bounds_in_python)

@@ -21,6 +21,7 @@
 #include <structmember.h>
 
 #define SHORT_BYTES 1024 /* Longer texts are objects, which replies can share. */
+#define COPIED_BYTES 16384 /* Copying a longer text costs more than copy-on-write of its first page. */
 #define CANDIDATES 16
 #define SAMPLES_MAX 64
 #define SIZE_SAMPLES 128
@@ -356,6 +357,16 @@ static Held held_by(const Item *entry)
     return held;
 }
 
+/* Like value_of(), while another process shares the memory. A new reference to a text would make the kernel copy the
+ * page with its reference count, so a text of up to `most_bytes` is copied instead. */
+static PyObject *unshared_value(const Item *entry, Py_ssize_t most_bytes)
+{
+    PyObject *object = held_by(entry).object;
+    if (object && PyBytes_CheckExact(object) && PyBytes_GET_SIZE(object) <= most_bytes)
+        return PyBytes_FromStringAndSize(PyBytes_AS_STRING(object), PyBytes_GET_SIZE(object));
+    return value_of(entry);
+}
+
 /* Mark a key for remeasuring: callers may modify its object, which may be NULL. Return 0 if there is no memory. */
 static inline int lend(Table *table, PyObject *key, PyObject *object)
 {
@@ -364,7 +375,9 @@ static inline int lend(Table *table, PyObject *key, PyObject *object)
 
 static inline PyObject *lent_value(Table *table, PyObject *key, const Item *entry)
 {
-    return lend(table, key, held_by(entry).object) ? value_of(entry) : NULL;
+    if (!lend(table, key, held_by(entry).object))
+        return NULL;
+    return table->clock->notes_uses ? value_of(entry) : unshared_value(entry, COPIED_BYTES);
 }
 
 /* Record a key if its value is large. Return 0 if there is no memory. */
@@ -743,6 +756,16 @@ static PyObject *entries(Table *table, PyObject *const *args, Py_ssize_t nargs)
     return read_span(&pack, args + 2, &first, &count) ? packed_entries(&pack, first, count) : NULL;
 }
 
+static PyObject *node(Table *table, PyObject *const *args, Py_ssize_t nargs)
+{
+    Pack pack;
+    PyObject *other;
+    size_t first, count;
+    if (!open_arguments(table, args, nargs, 2, &pack, &other))
+        return other;
+    return read_span(&pack, args + 2, &first, &count) ? node_of_pack(&pack, first, count) : NULL;
+}
+
 /* Store a changed value, or remove the key of an empty one. Return `result`, or NotImplemented if the value is too large to
  * be packed. */
 static PyObject *end_use(Table *table, PyObject *key, Item **at, Output *out, const Pack *pack, PyObject *result)
@@ -799,7 +822,7 @@ static PyObject *add_words(Table *table, PyObject *const *args, Addition additio
     pack.data = (uint8_t *)"";
     if (at && !open_value(table, args[0], *at, kind_of(&pack), &pack, &other))
         return other;
-    if (size > MOST_PACKED_BYTES)
+    if (size > MOST_PACKED_BYTES || count > MOST_PACKED_BYTES / 2)
         return Py_NewRef(Py_NotImplemented);
     Output out;
     if (!begin_change(&out, &pack))
@@ -1119,7 +1142,7 @@ static int put_item(PyObject *dict, PyObject *key, PyObject *value)
 static int copy_entry(const Table *table, const Item *entry, PyObject *values, PyObject *expiries)
 {
     PyObject *key = key_of(entry);
-    int is_complete = put_item(values, key, key ? value_of(entry) : NULL);
+    int is_complete = put_item(values, key, key ? unshared_value(entry, MOST_PACKED_BYTES) : NULL);
     if (is_complete && entry->expiry)
         is_complete = put_item(expiries, key, PyLong_FromLongLong(EXPIRIES(table)[entry->expiry - 1].at_ms));
     Py_XDECREF(key);
@@ -1138,6 +1161,59 @@ static PyObject *part(Table *table, PyObject *const *args, Py_ssize_t nargs)
     for (; is_complete && count && place < table->index.count; count--, place++)
         is_complete = copy_entry(table, ENTRIES(&table->index)[place], values, expiries);
     PyObject *result = is_complete ? PyTuple_Pack(2, values, expiries) : NULL;
+    Py_XDECREF(values);
+    Py_XDECREF(expiries);
+    return result;
+}
+
+/* Fill in a record whose `usage` is set. `digits` receives the text of an integer. Return as borrow_value() does. */
+static int borrow_entry(Record *record, const Table *table, const Item *entry, PyObject *text_types, uint8_t *digits)
+{
+    int kind = entry->flags & KIND;
+    record->key = (const uint8_t *)entry->bytes;
+    record->key_size = entry->key_size;
+    record->value = record->key + entry->key_size;
+    record->value_size = entry->value_size;
+    record->form = kind == PACKED ? AS_PACKED : AS_STRING;
+    record->use = record->usage == FREQ ? (uint32_t)counter_of(table->clock, entry)
+                                        : idle_ticks(table->clock, entry) / (1000 / TICK_MS);
+    if ((record->expires = entry->expiry != 0))
+        record->expire_ms = EXPIRIES(table)[entry->expiry - 1].at_ms;
+    if (kind == NUMBER) {
+        int64_t number;
+        memcpy(&number, record->value, sizeof number);
+        record->value_size = put_signed(digits, number);
+        record->value = digits;
+    }
+    return kind != OBJECT || borrow_value(record, held_by(entry).object, text_types);
+}
+
+static PyObject *encode_part(Table *table, PyObject *args)
+{
+    Py_ssize_t first, count, enough, written = 0;
+    PyObject *text_types;
+    int compresses;
+    Record record = {0};
+    if (!PyArg_ParseTuple(args, "nnnpiO!", &first, &count, &enough, &compresses, &record.usage, &PyDict_Type, &text_types))
+        return NULL;
+    PyObject *values = PyDict_New(), *expiries = PyDict_New();
+    int done = values && expiries;
+    uint8_t digits[INT64_TEXT_MAX_BYTES];
+    Output out;
+    begin(&out);
+    for (size_t place = (size_t)first; done && count > 0 && place < table->index.count; count--, place++) {
+        const Item *entry = ENTRIES(&table->index)[place];
+        if (!borrow_entry(&record, table, entry, text_types, digits) || record.key_size + record.value_size >= (size_t)enough) {
+            done = !PyErr_Occurred() && copy_entry(table, entry, values, expiries);
+        } else if (PyDict_GET_SIZE(values) || out.size >= (size_t)enough) {
+            break;
+        } else {
+            done = append_record(&out, &record, compresses);
+            written++;
+        }
+    }
+    PyObject *result = done ? Py_BuildValue("(y#nOO)", out.bytes, (Py_ssize_t)out.size, written, values, expiries) : NULL;
+    end(&out);
     Py_XDECREF(values);
     Py_XDECREF(expiries);
     return result;
@@ -1341,6 +1417,7 @@ static PyMethodDef table_methods[] = {
     METHOD("size", size_of_value, METH_FASTCALL),
     METHOD("item", item, METH_FASTCALL),
     METHOD("entries", entries, METH_FASTCALL),
+    METHOD("node", node, METH_FASTCALL),
     METHOD("rank", rank, METH_FASTCALL),
     METHOD("below", below, METH_FASTCALL),
     METHOD("set_fields", set_hash_fields, METH_FASTCALL),
@@ -1367,6 +1444,7 @@ static PyMethodDef table_methods[] = {
     METHOD("set_use", set_use, METH_FASTCALL),
     METHOD("scan", scan_keys, METH_FASTCALL),
     METHOD("part", part, METH_FASTCALL),
+    METHOD("encode_part", encode_part, METH_VARARGS),
     METHOD("slot_size", slot_size, METH_O),
     METHOD("slot_sizes", slot_sizes, METH_O),
     METHOD("keys_with", keys_with, METH_VARARGS),

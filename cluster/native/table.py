@@ -320,6 +320,10 @@ class Table:
         """
         return self._collection(key)
 
+    def node(self, key: bytes, kind: int, start: int, end: int) -> Any:
+        """Like :meth:`entries` for a list, but return one packed node (keyspace/lists.py)."""
+        return self.entries(key, kind, start, end)
+
     def rank(self, key: bytes, kind: int, member: bytes) -> Any:
         """Return the rank of a member, or None."""
         return self._collection(key)
@@ -554,6 +558,17 @@ class Table:
     def part(self, first: int, count: int) -> tuple[dict[bytes, Any], dict[bytes, int]]:
         """Return the values and the expiry times of ``count`` keys from a position on; fewer at the end."""
         return self._part_of(self._all_keys()[first : first + count])
+
+    def encode_part(
+        self, first: int, count: int, chunk_bytes: int, compresses: bool, usage: int, text_types: dict[str, int]
+    ) -> tuple[bytes, int, dict[bytes, Any], dict[bytes, int]]:
+        """Return some keys from a position on in RDB format, their number, and a :meth:`part` with the next keys.
+
+        Both together have up to ``count`` keys, and at least one. Only C encodes keys: about ``chunk_bytes`` of strings
+        and packed values, without writing to their memory. ``usage`` is the opcode IDLE or FREQ, or 0. ``text_types``
+        maps the name of an attribute in ``__slots__`` to a module id; bytes in it are saved as that module's value.
+        """
+        return b"", 0, *self.part(first, count)
 
     def keys_with(self, text: bytes, first: int, count: int) -> list[bytes]:
         """Return those of ``count`` keys from a position on that contain ``text``."""

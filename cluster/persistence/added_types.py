@@ -9,6 +9,7 @@ not a public interface.
 
 from __future__ import annotations
 
+import functools
 import importlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -50,6 +51,9 @@ class AddedType:
     """The value of REPLCONF capa by which a replica of Hashslot says that it has the type."""
 
 
+_import_once: Final = functools.cache(importlib.import_module)
+
+
 def _save_document(document: Any, compress_up_to: int) -> Iterable[bytes]:
     return (bytes((ModuleOpcode.STRING,)), *string_pieces(document.text, compress_up_to))
 
@@ -57,7 +61,7 @@ def _save_document(document: Any, compress_up_to: int) -> Iterable[bytes]:
 def _load_document(cursor: Cursor, reader: str) -> Any:
     data = read_text(cursor)
     try:
-        return getattr(importlib.import_module("cluster.documents.stored"), reader)(data)
+        return getattr(_import_once("cluster.documents.stored"), reader)(data)
     except (ValueError, ImportError) as error:
         raise cursor.error(f"A JSON document cannot be loaded: {error}") from None
 
@@ -92,6 +96,8 @@ DOCUMENT: Final = AddedType(
     capability=b"json",
 )
 ADDED_TYPES: Final = (VECTOR_SET, DOCUMENT)
+TEXT_TYPES: Final = {"_json_text": DOCUMENT.module_id}
+"""The types that are saved as a single string, by the attribute that holds it; see ``Table.encode_part``."""
 
 _BY_NAME: Final = {kind.name: kind for kind in ADDED_TYPES}
 _BY_ID: Final = {known: kind for kind in ADDED_TYPES for known in kind.loaders}

@@ -9,8 +9,8 @@ client connection open. It logs through the parent. This module does not depend 
 
 The exit status is 0 for success and 1 for failure. An end by SIGUSR1 does not count as a failure.
 
-Reading a Python object changes its reference count. A child that reads all keys therefore copies most pages with keys
-and values. INFO reports this copy-on-write memory.
+Reading a Python object changes its reference count, which copies its page. The compiled build avoids that for most
+values (native/rdb_writing.c). INFO reports this copy-on-write memory.
 
 See redisFork in server.c, childinfo.c. Log texts are Redis's.
 """

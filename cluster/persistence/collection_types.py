@@ -5,23 +5,22 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable
 from typing import Any, Final
 
 from cluster.compat.families import Family
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.lists import ListValue
+from cluster.keyspace.lists import ListValue, listpack_limits
 from cluster.keyspace.packed import unpack
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
-from cluster.native.members import in_order
 from cluster.native.table import PackedValue
 from cluster.persistence.added_types import added_layout
 from cluster.persistence.expiring_hash_layout import expiring_hash_layout
 from cluster.persistence.rdb_layouts import (
-    LIST_NODE_BYTES,
     compact_zset_layout,
     hash_layout,
     intset_array_layout,
@@ -33,9 +32,6 @@ from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import NO_LIMIT, STRING_ENCODERS, Encoder
 from cluster.persistence.stream_layout import stream_layout
 from cluster.settings import Settings
-
-_LIST_NODE_BYTES: Final = (4096, 8192, 16384, 32768, 65536)
-"""The node sizes for list-max-listpack-size -1 to -5."""
 
 
 def _encode_hash(value: HashValue, compress_up_to: int, settings: Settings) -> tuple[int, Iterable[bytes]]:
@@ -53,14 +49,14 @@ def _encode_set(value: SetValue, compress_up_to: int, settings: Settings) -> tup
 def _encode_sorted_set(value: SortedSetValue, compress_up_to: int, settings: Settings) -> tuple[int, Iterable[bytes]]:
     if value.is_compact:
         return compact_zset_layout(dict(value.scores.items()), compress_up_to)
-    return zset_layout(in_order(value.scores, descending=True), len(value), compress_up_to)
+    return zset_layout(value.scores, compress_up_to)
 
 
 def _encode_list(value: ListValue, compress_up_to: int, settings: Settings) -> tuple[int, Iterable[bytes]]:
-    limit = settings.list_max_listpack_size
-    if limit >= 0:
-        return list_layout(value.all_pieces(), compress_up_to, LIST_NODE_BYTES, max(limit, 1))
-    return list_layout(value.all_pieces(), compress_up_to, _LIST_NODE_BYTES[min(-limit, len(_LIST_NODE_BYTES)) - 1])
+    node_entries, node_bytes = listpack_limits(settings.list_max_listpack_size)
+    if value.fits_listpack(node_entries, node_bytes):  # Like a packed list, so that both builds write the same.
+        node_bytes = sys.maxsize
+    return list_layout(value.all_pieces(), compress_up_to, node_bytes, node_entries)
 
 
 ENCODERS: Final[dict[type, Encoder]] = {

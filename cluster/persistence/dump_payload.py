@@ -19,7 +19,7 @@ from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_string
 from cluster.native.snapshots import rdb_runs, read_keys
 from cluster.native.table import PackedValue
 from cluster.persistence.added_types import added_type_in, module_id_in, shown_id
-from cluster.persistence.collection_types import ENCODERS, encode_value
+from cluster.persistence.collection_types import encode_value
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import (
@@ -50,7 +50,7 @@ def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None
         return _with_checksum(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))
     compress_up_to = COMPRESS_MAX_BYTES if settings.rdbcompression else 0
     if type(value) is PackedValue and len(value) <= COMPRESS_MAX_BYTES:
-        ((entry, _count, _key, _value),) = rdb_runs({b"": value}, {}, MOST_BYTES, compress_up_to, ENCODERS, settings)
+        ((entry, _count, _key, _value),) = rdb_runs({b"": value}, {}, MOST_BYTES, compress_up_to > 0)
         return _with_checksum(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.
     family = family or settings.compat_mode.family
     code, pieces = encode_value(value, settings, compress_up_to=compress_up_to, family=family)

@@ -116,8 +116,12 @@ def expiring_hash_layout(value: ExpiringHash, compress_up_to: int, family: Famil
 
 
 def _redis_listpack(value: ExpiringHash, compress_up_to: int) -> Iterable[bytes]:
-    rows = [(field, text, b"%d" % (value.expire_at(field) or 0)) for field, text in value.in_order()]
-    return _TIME.pack(value.earliest_ms()), *string_pieces(encode_listpack(chain.from_iterable(rows)), compress_up_to)
+    entries: list[bytes | float] = []
+    for field in value.names_in_order():
+        entries.append(field)
+        entries.append(value.fields[field])
+        entries.append(value.times.get(field) or b"0")  # A whole float is written as an integer.
+    return _TIME.pack(value.earliest_ms()), *string_pieces(encode_listpack(entries), compress_up_to)
 
 
 def _redis_table(value: ExpiringHash, compress_up_to: int) -> Iterator[bytes]:

@@ -11,16 +11,20 @@ See rdbSaveObject in rdb.c; quicklist.c, t_zset.c (zzlInsertAt). Streams: stream
 
 from __future__ import annotations
 
-import struct
 from array import array
 from collections.abc import Collection, Iterable, Iterator
-from itertools import chain, islice, pairwise
+from itertools import chain, pairwise
 from typing import Final
 
 from cluster.keyspace.members import AnyMembers
 from cluster.native.listpack_entries import encode_listpack
-from cluster.native.members import MemberTable
-from cluster.native.rdb_strings import encode_length, encode_members, encode_string, encode_strings
+from cluster.native.members import MEMBER_TABLE, MemberTable, RankedTable
+from cluster.native.rdb_strings import (
+    LONG_BYTES,
+    encode_length,
+    encode_members,
+    string_batches,
+)
 from cluster.native.snapshots import Piece, list_bounds, list_node
 from cluster.persistence import intset
 from cluster.persistence.rdb_format import RdbType
@@ -33,11 +37,6 @@ LIST_NODE_BYTES: Final = 8192
 """The size for list-max-listpack-size -2. Redis also applies it to nodes that are limited by count."""
 LIST_PLAIN_BYTES: Final = 1 << 30
 """Longer elements form a node of their own, without a listpack."""
-
-_BATCH_STRINGS: Final = 256
-_LONG_BYTES: Final = 4096
-"""Longer strings form a piece of their own."""
-_DOUBLE = struct.Struct("<d")
 
 
 # Lists --------------------------------------------------------------------------------------------------------
@@ -73,18 +72,6 @@ def _list_pieces(pieces: list[Piece], bounds: list[int], compress_up_to: int) ->
 # Sets and hashes ----------------------------------------------------------------------------------------------
 
 
-def _strings(texts: Iterable[bytes], compress_up_to: int) -> Iterator[bytes]:
-    """Yield the encoded strings, with many short ones in one piece."""
-    remaining = iter(texts)
-    while batch := list(islice(remaining, _BATCH_STRINGS)):
-        longest = max(map(len, batch))
-        if longest >= _LONG_BYTES:
-            for text in batch:
-                yield from string_pieces(text, compress_up_to)
-        else:
-            yield encode_strings(batch, longest <= compress_up_to)
-
-
 def _counted(count: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
     yield encode_length(count)
     yield from pieces
@@ -92,11 +79,13 @@ def _counted(count: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 def set_layout(members: Collection[bytes] | MemberTable[None], compress_up_to: int) -> Layout:
     """Lay out a set of any members."""
+    if isinstance(members, MEMBER_TABLE):
+        return RdbType.SET, _counted(len(members), members.rdb_pieces(compress_up_to))
     if type(members) is dict:
-        encoded = encode_members(members, _LONG_BYTES, compress_up_to >= _LONG_BYTES)
+        encoded = encode_members(members, LONG_BYTES, compress_up_to >= LONG_BYTES)
         if encoded is not None:
             return RdbType.SET, (encode_length(len(members)) + encoded,)
-    return RdbType.SET, _counted(len(members), _strings(members, compress_up_to))
+    return RdbType.SET, _counted(len(members), string_batches(members, compress_up_to))
 
 
 def intset_array_layout(members: array[int], compress_up_to: int) -> Layout:
@@ -109,7 +98,9 @@ def hash_layout(fields: AnyMembers[bytes], compact: bool, compress_up_to: int) -
     items = chain.from_iterable(fields.items())
     if compact:
         return RdbType.HASH_LISTPACK, string_pieces(encode_listpack(items), compress_up_to)
-    return RdbType.HASH, _counted(len(fields), _strings(items, compress_up_to))
+    if isinstance(fields, MEMBER_TABLE):
+        return RdbType.HASH, _counted(len(fields), fields.rdb_pieces(compress_up_to))
+    return RdbType.HASH, _counted(len(fields), string_batches(items, compress_up_to))
 
 
 # Sorted sets --------------------------------------------------------------------------------------------------
@@ -122,20 +113,6 @@ def compact_zset_layout(scores: dict[bytes, float], compress_up_to: int) -> Layo
     return RdbType.ZSET_LISTPACK, string_pieces(entries, compress_up_to)
 
 
-def zset_layout(descending: Iterable[tuple[bytes, float]], count: int, compress_up_to: int) -> Layout:
-    """Lay out a sorted set from (member, score) pairs. Redis inserts members fastest in descending order."""
-    return RdbType.ZSET_2, _counted(count, _scored(descending, compress_up_to))
-
-
-def _scored(pairs: Iterable[tuple[bytes, float]], compress_up_to: int) -> Iterator[bytes]:
-    remaining = iter(pairs)
-    pack = _DOUBLE.pack
-    while batch := list(islice(remaining, _BATCH_STRINGS)):
-        if max(len(member) for member, _score in batch) >= _LONG_BYTES:
-            for member, score in batch:
-                yield from string_pieces(member, compress_up_to)
-                yield pack(score)
-            continue
-        yield b"".join(
-            [encode_string(member, compress=len(member) <= compress_up_to) + pack(score) for member, score in batch]
-        )
+def zset_layout(scores: RankedTable, compress_up_to: int) -> Layout:
+    """Lay out a large sorted set."""
+    return RdbType.ZSET_2, _counted(len(scores), scores.rdb_pieces(compress_up_to))

@@ -323,7 +323,8 @@ class RdbParser:
         while count != limit:
             most = _KEYS_AT_ONCE if limit < 0 else min(limit - count, _KEYS_AT_ONCE)
             keys, cursor.position = read_keys(cursor.data, cursor.position, most, sink.packing_limits, sink.uses)
-            sink.keys(self._database, self._without_expired(keys))
+            if keys:
+                sink.keys(self._database, self._without_expired(keys))
             count += len(keys)
             if len(keys) < most:
                 break

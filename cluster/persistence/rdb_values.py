@@ -11,7 +11,7 @@ The decoded forms are:
   listpack.
 * set: list[bytes] without duplicates, an array of integers in ascending order, or a table if it is large.
 * hash: dict[bytes, bytes], or a table if it is large.
-* sorted set: dict[bytes, float], or a ranked table if it is large; no score is NaN.
+* sorted set: dict[bytes, float], or a ranked table unless it is a short listpack; no score is NaN.
 * stream: :class:`StreamValue` as it is stored.
 
 Every layout is checked as by Redis's ``sanitize-dump-payload yes``, so no loaded value is inconsistent. Damage raises
@@ -31,7 +31,7 @@ from typing import Any, Final, TypeVar
 from cluster.errors import DeepDamage, RdbError
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.lists import ListValue
-from cluster.keyspace.members import table_of
+from cluster.keyspace.members import SMALL_MEMBERS, table_of
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.native.members import MEMBER_TABLE, MemberTable, RankedTable, ranked
@@ -205,9 +205,11 @@ def _check_claim(count: int, cursor: Cursor) -> None:
 
 def _table(count: int, cursor: Cursor, *, has_texts: bool) -> MemberTable[Any]:
     """Read ``count`` members or fields directly into a table, without another copy of them."""
-    _check_claim(count, cursor)
+    if count > MANY:
+        _check_claim(count, cursor)
     table = MEMBER_TABLE(has_texts)
-    cursor.read_members(table.set, count, has_texts)
+    cursor.position = table.load_rdb(cursor.data, cursor.position, count)
+    cursor.read_members(table.set, count - len(table), has_texts)
     if len(table) != count:
         raise cursor.error("Duplicate hash fields detected" if has_texts else "Duplicate set members detected")
     return table
@@ -215,7 +217,7 @@ def _table(count: int, cursor: Cursor, *, has_texts: bool) -> MemberTable[Any]:
 
 def _read_set(cursor: Cursor) -> list[bytes] | MemberTable[None]:
     count = _count(cursor)
-    if count <= MANY:
+    if count <= SMALL_MEMBERS:
         return _distinct([cursor.string() for _ in range(count)], cursor)
     return _table(count, cursor, has_texts=False)
 
@@ -323,28 +325,30 @@ def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[byte
 # Sorted sets --------------------------------------------------------------------------------------------------
 
 
-def _read_scored(cursor: Cursor, read_score: Callable[[], float]) -> dict[bytes, float] | RankedTable:
+def _read_scored(cursor: Cursor, *, is_binary: bool) -> RankedTable:
     count = _count(cursor)
     if count > MANY:
         _check_claim(count, cursor)
-    scores: dict[bytes, float] | RankedTable = ranked(()) if count > MANY else {}
-    put = scores.__setitem__ if isinstance(scores, dict) else scores.set
-    for number in range(count):
+    scores = ranked(())
+    if is_binary:
+        cursor.position = scores.load_rdb(cursor.data, cursor.position, count)
+    read_score = cursor.double if is_binary else cursor.text_double
+    for number in range(len(scores), count):
         member, score = cursor.string(), read_score()
         if math.isnan(score):
             raise cursor.error("Zset with NAN score detected")
-        put(member, score)
+        scores.set(member, score)
         if len(scores) == number:
             raise cursor.error("Duplicate zset fields detected")
     return scores
 
 
 def _read_zset(cursor: Cursor) -> dict[bytes, float] | RankedTable:
-    return _read_scored(cursor, cursor.text_double)
+    return _read_scored(cursor, is_binary=False)
 
 
 def _read_zset_2(cursor: Cursor) -> dict[bytes, float] | RankedTable:
-    return _read_scored(cursor, cursor.double)
+    return _read_scored(cursor, is_binary=True)
 
 
 def _scored_pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[bytes, float] | RankedTable:

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_integer, encode_length, encode_string, encode_strings
 from cluster.native.snapshots import rdb_runs
-from cluster.native.table import PlainText
+from cluster.native.table import PlainText, Table
 from cluster.persistence.crc64 import bulk_crc64
 from cluster.persistence.rdb_format import MAGIC, RDB_VERSION, VALKEY_9_VERSION, VALKEY_MAGIC, Opcode, RdbType
 from cluster.settings import Settings
@@ -28,6 +28,7 @@ CHUNK_BYTES: Final = 1 << 16
 NO_LIMIT: Final = 1 << 62
 """A value for ``compress_up_to`` that allows any size."""
 
+_KEYS_AT_ONCE: Final = 1024
 _EXPIRE: Final = struct.Struct("<Bq")
 
 Encoder = Callable[[Any, int, Settings], tuple[int, Iterable[bytes]]]
@@ -93,6 +94,8 @@ class RdbWriter:
         self._put(VALKEY_MAGIC + b"%03d" % version if version == VALKEY_9_VERSION else MAGIC + b"%04d" % version)
 
     def _put(self, piece: bytes) -> None:
+        if len(piece) >= CHUNK_BYTES:
+            self.flush()  # A large piece is written separately, so that it is not copied into a chunk.
         self._parts.append(piece)
         self._size += len(piece)
         if self._size >= CHUNK_BYTES:
@@ -109,14 +112,9 @@ class RdbWriter:
             self._crc = self._update_crc(chunk, self._crc)
         self.write(chunk)
 
-    def _put_large(self, piece: bytes) -> None:
-        """Write a large piece separately, so that it is not copied into a chunk."""
-        self.flush()
-        self._put(piece)
-
     def _put_string(self, text: bytes) -> None:
         for piece in string_pieces(text, self.compress_up_to):
-            (self._put_large if len(piece) >= CHUNK_BYTES else self._put)(piece)
+            self._put(piece)
 
     def aux(self, name: bytes, text: bytes) -> None:
         """Write a name and a value that describe the file."""
@@ -175,20 +173,37 @@ class RdbWriter:
             self._put(bytes((code,)))
             self._put_string(key)
         for piece in pieces:
-            (self._put_large if len(piece) >= CHUNK_BYTES else self._put)(piece)
+            self._put(piece)
 
     def table(self, values: dict[bytes, Any], expires: dict[bytes, int]) -> Iterator[int]:
         """Write the keys of a dict with their values and expiry times. Yield the number of written keys now and then.
 
         Do not change the dict meanwhile.
         """
-        runs = rdb_runs(values, expires, CHUNK_BYTES, self.compress_up_to, self.encoders, self.settings)
+        runs = rdb_runs(values, expires, CHUNK_BYTES, self.compress_up_to > 0)
         for chunk, count, other_key, other_value in runs:
             if chunk:
                 self._put(chunk)
             if other_key is not None:
                 self.entry(other_key, other_value, expires.get(other_key))
             yield count + (other_key is not None)
+
+    def simple_keys(
+        self, table: Table, usage: int, text_types: dict[str, int]
+    ) -> Iterator[tuple[int, dict[bytes, Any], dict[bytes, int]]]:
+        """Write the keys that a table encodes itself; see ``Table.encode_part``.
+
+        After each run of them, yield their number, and the values and expiry times of keys that the caller must write.
+        """
+        first = 0
+        while first < len(table):
+            chunk, count, values, expires = table.encode_part(
+                first, _KEYS_AT_ONCE, CHUNK_BYTES, self.compress_up_to > 0, usage, text_types
+            )
+            if chunk:
+                self._put(chunk)
+            first += count + len(values)
+            yield count, values, expires
 
     def finish(self) -> None:
         """Write the end mark and the checksum (zero if it is off)."""

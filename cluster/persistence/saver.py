@@ -22,11 +22,10 @@ import attrs
 from cluster import clock
 from cluster.compat.families import Family
 from cluster.files.atomic_files import write_all
-from cluster.keyspace.eviction import saved_use
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child
-from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, write_snapshot
+from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, saved_use, write_snapshot
 from cluster.persistence.write_marker import WriteMarker
 from cluster.replication.server_view import SaveInfo
 from cluster.settings import Settings

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
@@ -32,8 +33,9 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.packed import packing_limits
 from cluster.machine import MACHINE
 from cluster.persistence import stop_flag
+from cluster.persistence.added_types import TEXT_TYPES
 from cluster.persistence.collection_types import FAMILY_ENCODERS
-from cluster.persistence.rdb_format import RDB_VERSION, VERSION_WITH_EXPIRING_FIELDS
+from cluster.persistence.rdb_format import RDB_VERSION, VERSION_WITH_EXPIRING_FIELDS, Opcode
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
 from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import RdbWriter
@@ -47,9 +49,6 @@ if TYPE_CHECKING:
 
 Log = Callable[[str, str], None]
 """A function ``log(level, text)``. The level is a value of the loglevel directive."""
-Usage = Callable[[Database, bytes], tuple[int | None, int | None]]
-"""A function ``usage(database, key)`` that returns (idle seconds, access frequency). At most one of them is set, as
-maxmemory-policy requires."""
 
 AUTOSYNC_BYTES: Final = 4 * 1024 * 1024
 """With rdb-save-incremental-fsync, data is synced to the disk each time this size was written, and not only at the
@@ -100,9 +99,15 @@ class SnapshotOptions:
     include_keys: bool = True
     slots: Sequence[int] = ()
     """The only slots whose keys are written; none for all keys."""
-    usage: Usage | None = None
+    usage: Opcode | None = None
+    """IDLE to save the idle time of each key, or FREQ to save its LFU counter."""
     family: Family | None = None
     """Whether expiring hash fields get Redis's or Valkey's layout. None: follow the compatibility mode."""
+
+
+def saved_use(policy: str) -> Opcode | None:
+    """Return ``SnapshotOptions.usage`` for a maxmemory-policy."""
+    return {"lru": Opcode.IDLE, "lfu": Opcode.FREQ}.get(policy[-3:])
 
 
 def write_snapshot(
@@ -185,12 +190,17 @@ def _write_database(
     writer.select(database.index, keys, min(database.table.expiring, keys))
     is_simple = options.usage is None and not options.key_save_delay_us
     next_progress = count + PROGRESS_KEYS
-    for values, expires in parts_of_slots(database, slots) if slots else database.parts():
+    runs: Iterator[tuple[int, dict[bytes, Any], dict[bytes, int]]]
+    if slots or options.key_save_delay_us:
+        runs = ((0, *part) for part in (parts_of_slots(database, slots) if slots else database.parts()))
+    else:
+        runs = writer.simple_keys(database.table, options.usage or 0, TEXT_TYPES)
+    for encoded, values, expires in runs:
         if is_simple:
             steps = writer.table(values, expires)
         else:
             steps = _write_one_by_one(database, values, expires, writer, options, count)
-        for written in steps:
+        for written in chain((encoded,), steps):
             count += written
             if count >= next_progress:
                 next_progress = count + PROGRESS_KEYS
@@ -208,9 +218,10 @@ def _write_one_by_one(
     count: int,
 ) -> Iterator[int]:
     """Write the keys of a dict with their last use, or with a delay after each. ``count`` were written before."""
-    usage = options.usage
+    has_idle_time, has_frequency = options.usage is Opcode.IDLE, options.usage is Opcode.FREQ
     for number, (key, value) in enumerate(values.items(), count):
-        idle_s, frequency = (None, None) if usage is None else usage(database, key)
+        idle_s = database.idle_ms(key) // 1000 if has_idle_time else None
+        frequency = database.frequency(key) if has_frequency else None
         writer.entry(key, value, expires.get(key), idle_s, frequency)
         if options.key_save_delay_us:
             writer.flush()  # Show readers the keys written so far, as Redis's small buffers do.

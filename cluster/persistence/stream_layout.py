@@ -260,7 +260,8 @@ def _read_group(cursor: Cursor, version: int, stream: StreamValue) -> Group:
         if raw_id in unowned:
             raise cursor.error("Duplicated global PEL entry loading stream consumer group")
         unowned[raw_id] = Pending(int.from_bytes(raw_id, "big"), b"", cursor.milliseconds(), cursor.length())
-    group.pending = PendingList.of(list(unowned.values()))
+    if unowned:
+        group.pending = PendingList.of(list(unowned.values()))
     for _ in range(cursor.length()):
         _read_consumer(cursor, version, group, unowned)
     if version >= 5:
@@ -346,6 +347,8 @@ def _id_as_bytes(entry_id: StreamId) -> bytes:
 
 
 def _lengths_of(entry_id: StreamId) -> bytes:
+    if not entry_id:
+        return b"\0\0"
     return encode_length(entry_id >> 64) + encode_length(entry_id & MAX_PART)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.keyspace.lists import ListValue
-from cluster.keyspace.packed import MOST_SEARCHED
+from cluster.keyspace.packed import MOST_BYTES
 from cluster.native.table import PackedValue
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import HarnessClient, ServerHarness
@@ -160,9 +160,18 @@ def test_small_lists_stay_packed(
 
 
 def test_a_list_at_the_limit_of_packing_is_unpacked_once(bench: ServerHarness, client: HarnessClient) -> None:
-    client.ask("RPUSH", "k", *range(MOST_SEARCHED))
-    client.pipeline(("MULTI",), ("LPUSH", "k", "x"), ("LTRIM", "k", 0, MOST_SEARCHED - 1), ("EXEC",))
+    client.ask("RPUSH", "k", *["x" * 62] * (MOST_BYTES // 64 - 1))
+    client.pipeline(("MULTI",), ("LPUSH", "k", "x" * 62), ("LTRIM", "k", 0, -2), ("EXEC",))
     assert type(bench.server.keyspace.databases[0].table.peek(b"k")) is ListValue
+
+
+def test_only_its_size_limits_a_packed_list(bench: ServerHarness, client: HarnessClient, each_build: str) -> None:
+    ids = [b"%d" % (number % 2 and 10**9 + number) for number in range(1000)]
+    client.ask("RPUSH", "k", *ids)
+    assert client.ask("LRANGE", "k", 700, 900) == encode(*ids[700:901])
+    assert client.ask("LREM", "k", -499, 0) == b":499\r\n"
+    assert client.ask("LRANGE", "k", 0, -1) == encode(b"0", *ids[1::2])
+    assert each_build != "C" or type(bench.server.keyspace.databases[0].table.peek(b"k")) is PackedValue
 
 
 def test_rotating_a_single_element_keeps_the_expiry_time(client: HarnessClient) -> None:

@@ -19,10 +19,11 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack
+from cluster.native.members import ranked
 from cluster.persistence import rdb_layouts
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.dump_payload import dump, restore
-from cluster.persistence.rdb_format import RdbType
+from cluster.persistence.rdb_format import Opcode, RdbType
 from cluster.persistence.rdb_reader import LoadPolicy
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
@@ -121,8 +122,8 @@ def assert_holds_the_strings(real: RealRedis) -> None:
         SnapshotOptions(compress=False),
         SnapshotOptions(checksum=False),
         SnapshotOptions(save_info=Place(), used_memory_bytes=1 << 40, is_aof_base=True),
-        SnapshotOptions(usage=lambda _database, _key: (1000, None)),
-        SnapshotOptions(usage=lambda _database, _key: (None, 7)),
+        SnapshotOptions(usage=Opcode.IDLE),
+        SnapshotOptions(usage=Opcode.FREQ),
     ],
     ids=["default", "uncompressed", "no checksum", "place in the stream", "idle time", "frequency"],
 )
@@ -336,7 +337,7 @@ def test_our_layouts_of_collections_load_in_a_real_server_with_its_encodings(rea
         (rdb_layouts.hash_layout({b"f": b"1", b"g": b"text"}, True, 0), {b"f": b"1", b"g": b"text"}, b"listpack"),
         (rdb_layouts.hash_layout(fields, False, 0), fields, b"hashtable"),
         (rdb_layouts.compact_zset_layout(dict(ascending[-9:]), 0), dict(ascending[-9:]), b"listpack"),
-        (rdb_layouts.zset_layout(reversed(ascending), len(members), 0), members, b"skiplist"),
+        (rdb_layouts.zset_layout(ranked(ascending), 0), members, b"skiplist"),
         (stream_layout(held, 0), comparable(b"k", held), b"stream"),
     ]
     with real.client() as client:

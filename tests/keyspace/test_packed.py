@@ -206,7 +206,7 @@ def test_files_are_loaded_and_written_alike(sample: tuple[int, bytes], settings:
         assert dump(value) == dump(expected)
         if type(value) is PackedValue:
             chunk, count, position, left, _ = compiled_kernel().encode_entries(
-                {b"k": value}, 0, {}, MOST_BYTES, compress_up_to, {}, SETTINGS
+                {b"k": value}, 0, {}, MOST_BYTES, compress_up_to
             )
             assert (count, position, left) == (1, -1, None)
             assert dump(loaded(chunk[0], chunk[3:], settings)) == dump(expected)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import struct
 from collections import Counter
 from types import ModuleType
 from typing import Any
@@ -12,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.native import members as reference
+from tests.persistence.kernel import compiled_kernel
 from tests.support import c_modules
 from tests.support.costs import traced_memory
 
@@ -242,3 +244,26 @@ def test_requests_that_run_soon(compiled: ModuleType) -> None:
         table.set(request[2], None)
     table.look_ahead([*requests, [b"SADD"], None, [b"SADD", b"k", 1]], 20, 2)
     assert len(table) == 40
+
+
+@pytest.mark.parametrize(("name", "values"), [("MemberTable", [None]), ("MemberTable", TEXTS), ("RankedTable", SCORES)])
+def test_rdb_format(name: str, values: list[Any]) -> None:
+    model, table, loaded = (getattr(each, name)(values is TEXTS) for each in (reference, *[compiled_kernel()] * 2))
+    for number, member in enumerate([*MEMBERS, *(b"%070d" % number for number in range(1200))]):
+        for each in (model, table):
+            each.set(member, values[number % len(values)])
+    plain, compressed = (b"".join(table.rdb_pieces(limit)) for limit in (0, 4096))
+    assert plain == b"".join(model.rdb_pieces(0))
+    assert len(compressed) < len(plain)
+    position = 0
+    for size in [*range(300), len(compressed)]:
+        position = loaded.load_rdb(compressed[:size], position, len(model) - len(loaded))
+        assert position <= size
+    assert (position, dict(loaded.items())) == (len(compressed), dict(model.items()))
+
+
+@pytest.mark.parametrize("bad", [b"\1a", b"\1b" + struct.pack("<d", float("nan")), b"\xc3\1\5\xff", b"\xc4"])
+def test_loading_stops_before_a_repeated_or_corrupt_member(bad: bytes) -> None:
+    table = compiled_kernel().RankedTable()
+    assert table.load_rdb(b"\1a" + bytes(8) + bad + bytes(8), 0, 2) == 10
+    assert list(table.items()) == [(b"a", 0.0)]

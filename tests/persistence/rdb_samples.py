@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from cluster.errors import RdbError
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.sorted_sets import SortedSetValue
+from cluster.native.members import RankedTable
 from cluster.persistence import rdb_values
 from cluster.persistence.collection_types import ENCODERS
 from cluster.persistence.crc64 import crc64
@@ -56,6 +57,8 @@ def shown(plain: Any) -> Any:
         return list(plain)
     if isinstance(plain, array):
         return [b"%d" % number for number in plain]
+    if isinstance(plain, RankedTable):
+        return dict(plain.items())
     if isinstance(plain, SortedSetValue):
         return dict(plain.scores.items())
     return plain

@@ -8,16 +8,19 @@ from itertools import chain
 import pytest
 from hiredis import Reader
 
+from cluster.documents.value import JsonValue
 from cluster.keyspace import values
 from cluster.keyspace.keyspace import Keyspace
+from cluster.keyspace.lists import ListValue
 from cluster.keyspace.packed import packing_limits, unpack
 from cluster.native import snapshots
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_strings
-from cluster.native.table import PackedValue
+from cluster.native.table import PackedValue, PlainText
 from cluster.persistence import aof_base_writer, rdb_reader, rdb_writer
+from cluster.persistence.added_types import TEXT_TYPES
 from cluster.persistence.dump_payload import dump
-from cluster.persistence.rdb_format import RdbType
+from cluster.persistence.rdb_format import Opcode, RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, write_snapshot
 from cluster.settings import Settings
@@ -166,3 +169,47 @@ def test_it_writes_the_same_commands(keyspace: Keyspace, repl_history: str) -> N
     with with_kernel():
         assert snapshots.command_runs is not snapshots.one_by_one
         assert contents(keyspace if repl_history == "commands" else loaded(file)) == expected
+
+
+@pytest.mark.parametrize("usage", [None, Opcode.IDLE, Opcode.FREQ])
+def test_the_table_encodes_keys_itself_under_each_policy(usage: Opcode | None) -> None:
+    def filled() -> Keyspace:
+        edited = JsonValue(b'["%b"]' % (b"x" * 5000))
+        edited.tree_changed(edited.tree(), 0)
+        simple = [
+            b"12",
+            -(2**63),
+            b"x" * 3000,
+            bytearray(b"ab"),
+            PlainText(b"1"),
+            JsonValue(b"[1]"),
+            ListValue.of([b"a"]),
+        ]
+        made = Keyspace()
+        made.clock.counts_uses = usage is Opcode.FREQ
+        for number, value in enumerate([*simple, edited, b"y" * 70_000, *simple * 30]):
+            made.databases[0].load(b"%d" % number, value, 2**50 + number if number % 2 else None)
+            made.databases[0].set_use(b"%d" % number, number * 100, number)
+        return made
+
+    options = SnapshotOptions(compress=False, usage=usage)
+    expected = snapshot(filled(), options)
+    with with_kernel():
+        assert snapshot(filled(), options) == expected
+        found = filled()
+        _chunk, count, left, _expiries = found.databases[0].table.encode_part(
+            0, 99, 65536, True, usage or 0, TEXT_TYPES
+        )
+        assert (count, list(left)) == (7, [b"7", b"8"])
+
+
+def test_reading_a_string_during_a_save_leaves_its_reference_count_alone() -> None:
+    text = bytes(3000)
+    with with_kernel():
+        shared = Keyspace()
+        database = shared.databases[0]
+        database.load(b"k", text, None)
+        assert database.read(b"k") is text
+        shared.share_with_child(True)
+        for found in (database.read(b"k"), dict(database.items())[b"k"]):
+            assert found == text and found is not text

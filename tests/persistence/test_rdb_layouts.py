@@ -12,6 +12,7 @@ from cluster.keyspace.members import table_of
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue, Trim
 from cluster.native.listpack_entries import compact_score_text
+from cluster.native.members import ranked
 from cluster.native.rdb_strings import encode_length
 from cluster.persistence import intset, rdb_layouts
 from cluster.persistence.rdb_cursor import Cursor
@@ -94,7 +95,7 @@ def test_sorted_sets(members: dict[bytes, float], compact: bool, limit: int) -> 
     if compact:
         layout = rdb_layouts.compact_zset_layout(members, limit)
     else:
-        layout = rdb_layouts.zset_layout(reversed(ascending), len(members), limit)
+        layout = rdb_layouts.zset_layout(ranked(ascending), limit)
     code, plain = read(layout)
     assert code == (RdbType.ZSET_LISTPACK if compact else RdbType.ZSET_2)
     assert plain == members

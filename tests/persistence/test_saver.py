@@ -20,7 +20,7 @@ from cluster.persistence import stop_flag
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink
 from cluster.persistence.saver import SnapshotScheduler
-from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
+from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file, saved_use
 from cluster.settings import SavePoint, Settings
 from tests.support.fake_clock import FakeClock
 from tests.support.waiting import PATIENCE, eventually
@@ -429,12 +429,18 @@ def test_key_usage_goes_into_the_file_and_comes_back(tmp_path: Path) -> None:
         def log(self, level: str, text: str) -> None:
             pass
 
-    usage = {b"key:0": (100_000, None), b"key:1": (None, 255)}
-    options = SnapshotOptions(usage=lambda _database, key: usage[key])
-    save_file(given_keyspace(2), str(tmp_path), "dump.rdb", options, 0, print)
-    list(load_file(str(tmp_path / "dump.rdb"), Collect(), LoadPolicy(), None))
+    for policy, use in {
+        "allkeys-lru": (100_000, None),
+        "volatile-lfu": (None, 255),
+        "noeviction": (None, None),
+    }.items():
+        keyspace = given_keyspace(1)
+        keyspace.clock.counts_uses = policy.endswith("lfu")
+        keyspace.databases[0].set_use(b"key:0", 100_000, 255)
+        save_file(keyspace, str(tmp_path), "dump.rdb", SnapshotOptions(usage=saved_use(policy)), 0, print)
+        list(load_file(str(tmp_path / "dump.rdb"), Collect(), LoadPolicy(), None))
 
-    assert seen == usage
+        assert seen == {b"key:0": use}
 
 
 def test_the_report_descriptor_stays_open_until_the_end_is_told() -> None:

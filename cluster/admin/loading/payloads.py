@@ -267,7 +267,7 @@ def shape_of(entry: Entry) -> Shape:
 
 def _list_shape(value: ListValue) -> Shape:
     size, count = sum(map(len, value)), len(value)
-    if count <= MOST_SEARCHED and size <= NODE_BYTES:
+    if size + 2 * count <= MOST_BYTES:
         return Shape("small list", size, count)
     is_packed = count > 2 * NODE_ELEMENTS and size * NODE_ELEMENTS <= NODE_BYTES * count
     return Shape("packed list" if is_packed else "list", size, count)

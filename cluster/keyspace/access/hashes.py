@@ -12,7 +12,7 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.expiring_hashes import ExpiringHash
-from cluster.keyspace.field_expiry import delete_expired, is_expired, live_fields, read_fields, without_expired
+from cluster.keyspace.field_expiry import delete_expired, is_expired, live_entries, read_fields, without_expired
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.members import sample, sample_positions
 from cluster.native.table import HASH
@@ -77,8 +77,9 @@ class Hash(Collection):
         value = self._value
         if value is None:
             return []
-        fields = live_fields(self.db.keyspace, value) if isinstance(value, ExpiringHash) else value.fields
-        return [text for item in fields.items() for text in item]
+        if isinstance(value, ExpiringHash):
+            return live_entries(self.db.keyspace, value)
+        return [text for item in value.fields.items() for text in item]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         value = self._value

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from cluster.keyspace.database import Database
 
 _KIND: Final[int] = LIST
+_FEW_REMOVALS: Final = 32
+"""Each removal copies a packed list, so LREM unpacks the list for more."""
 
 
 @final
@@ -51,9 +53,9 @@ class List(Collection):
 
     def pieces(self, start: int, stop: int) -> list[tuple[Node, int, int]]:
         """Return the same elements as parts of nodes, which ``bulk_strings`` encodes without unpacking them."""
-        if self._value is None:
-            return [(self.slice(start, stop), 0, stop - start)]
-        return self._value.pieces(start, stop)
+        if self._is_packed and start < stop:
+            return [(self.db.table.node(self.key, _KIND, start, stop - 1), 0, stop - start)]
+        return [([], 0, 0)] if self._value is None else self._value.pieces(start, stop)
 
     def find(self, element: bytes, count: int, most: int = 0, backwards: bool = False) -> list[int]:
         """Return the indexes of up to ``count`` matches among the first ``most`` elements. 0 stands for all."""
@@ -148,10 +150,12 @@ class List(Collection):
 
     def remove(self, element: bytes, count: int) -> int:
         """Remove equal elements as LREM does, and signal the change; return how many."""
+        found = self.find(element, abs(count), 0, count < 0) if self._is_packed else []
+        if len(found) > _FEW_REMOVALS:
+            self._value = self._unpack()
         if self._value is not None:
             removed = self._value.remove(element, count)
         else:
-            found = self.find(element, abs(count), 0, count < 0)
             if count >= 0:
                 found.reverse()
             for index in found:
