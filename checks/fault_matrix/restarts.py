@@ -110,7 +110,7 @@ class _SimulatedShard:
             1, appendonly=case.files == "aof", appendfsync="always", cluster_stop_wait=3, **DIRECTIVES
         )
         perform(world, case.cluster)
-        self._a = world.owner_of(0)
+        self._a = _master(world)
         self._b = next(node for node in world.nodes if node.master is self._a is not node)
         self._loaded: dict[Node, int] = {}
         world.names |= {"a": [self._a], "b": [self._b]}
@@ -133,7 +133,13 @@ class _SimulatedShard:
     def settle(self) -> tuple[int, int]:
         world = self._world
         world.run_while(lambda: convergence.why_not_converged(world) or convergence.lag(world))
-        return _value(world.owner_of(0)), max(self._loaded.values())
+        return _value(_master(world)), max(self._loaded.values())
+
+
+def _master(world: BareWorld) -> Node:
+    master = world.owner_of(0)
+    assert master is not None
+    return master
 
 
 def _value(node: Node) -> int:
