@@ -22,6 +22,11 @@ OPEN_BYTES_MAX: Final = 8 * 1024 * 1024
 _SHARED_INTEGER_MAX: Final = 256
 
 
+def _trimmed(text: bytes) -> bytes:
+    """Return a copy of a text. The results of ``dump`` hide up to half their size again in unused capacity."""
+    return b"".join((text, b""))
+
+
 class JsonValue:
     """A document, made of canonical text. See ``CollectionValue`` for the methods that all types have."""
 
@@ -29,7 +34,7 @@ class JsonValue:
     type_name: ClassVar[bytes] = b"ReJSON-RL"
 
     def __init__(self, text: bytes) -> None:
-        self._json_text: bytes | None = text
+        self._json_text: bytes | None = _trimmed(text)
         """None after a change of the open tree. The RDB writer in C reads this slot (persistence/added_types.py)."""
         self.size = len(text)
 
@@ -37,7 +42,7 @@ class JsonValue:
     def text(self) -> bytes:
         """The canonical text."""
         if self._json_text is None:
-            self._json_text = dump(_OPEN.trees[self][0])
+            self._json_text = _trimmed(dump(_OPEN.trees[self][0]))
         return self._json_text
 
     @property
@@ -64,7 +69,7 @@ class JsonValue:
 
     def replace(self, text: bytes) -> None:
         """Store another canonical text, and drop the tree."""
-        self._json_text, self.size = text, len(text)
+        self._json_text, self.size = _trimmed(text), len(text)
         _OPEN.drop(self)
 
     def __len__(self) -> int:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import sys
+import tracemalloc
 from functools import partial
 from typing import Any
 
 import pytest
 
 from cluster.documents import text, value
-from cluster.documents.value import JsonValue
+from cluster.documents.value import JsonValue, document_from
 from tests.support.costs import allocated_bytes
 from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
@@ -275,3 +276,13 @@ def test_a_replica_does_all_that_its_master_has_done(client: HarnessClient, monk
     client.pipeline(*writes)
     client.session.is_master_link = False
     assert client.ask("JSON.GET", "k").endswith(b"$3\r\n[2]\r\n")
+
+
+def test_a_document_keeps_no_unused_capacity_of_the_encoder() -> None:
+    text = b'{"a":"%b"}' % (b"x" * 30_000)
+    tracemalloc.start()
+    try:
+        document = document_from(text)
+        assert tracemalloc.get_traced_memory()[0] < 1.1 * document.memory_bytes(0)
+    finally:
+        tracemalloc.stop()
