@@ -192,10 +192,7 @@ class Checker:
                     return Reason.DATABASE, position
         if not selector.allows_request(row.name, row.acl_names, argv):
             return Reason.COMMAND, 0
-        # For a single key with all permissions, the flags of the command's key spec do not matter.
-        if row.has_keys and not (
-            selector.all_keys or (row.single_key and selector.allows_key(argv[1], READ_AND_WRITE))
-        ):
+        if row.has_keys and not (selector.all_keys or _has_full_access(selector, row, argv)):
             for position, flags in self._find_keys(row, argv):
                 if "not_key" not in flags and not selector.allows_key(argv[position], _needed(flags)):
                     return Reason.KEY, position
@@ -209,6 +206,24 @@ class Checker:
                 if not selector.allows_channel(argv[position], is_pattern=channels.are_patterns):
                     return Reason.CHANNEL, position
         return None
+
+
+def _has_full_access(selector: Selector, row: Command, argv: list[bytes]) -> bool:
+    """Return True if all keys are easy to find and may be read and written. After False, the key specs decide."""
+    if row.single_key:
+        return selector.allows_key(argv[1], READ_AND_WRITE)
+    if row.runs_script and len(argv) > 2 and len(argv[2]) < 4 and argv[2].isdigit():
+        position, last, step = 3, 2 + int(argv[2]), 1
+    elif row.has_key_range and row.declaration.find_keys is None and row.key_step > 0:
+        position, step = row.first_key, row.key_step
+        last = row.last_key if row.last_key >= 0 else len(argv) + row.last_key
+    else:
+        return False
+    while position <= last:
+        if position >= len(argv) or not selector.allows_key(argv[position], READ_AND_WRITE):
+            return False
+        position += step
+    return True
 
 
 def _needed(flags: list[str]) -> int:

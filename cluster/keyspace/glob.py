@@ -4,8 +4,8 @@
 literally, also when case is ignored. An unterminated class ends with the pattern. An empty name matches only the empty
 pattern and ``*``.
 
-A literal text, with or without a star at its end, is compared directly. Other patterns are compiled to a regular
-expression once, which sees only the names that contain the pattern's literal start and longest text.
+A pattern of literal texts and stars is compared directly. Other patterns are compiled to a regular expression once,
+which sees only the names that contain the pattern's literal start and longest text.
 
 Each star becomes an atomic, lazy group, so that no pattern takes exponential time. The time is at most proportional to
 the length of the pattern multiplied by that of the name. A regular expression needs a hundred times the memory of its
@@ -40,10 +40,14 @@ class Glob:
         self._within = b"" if ignore_case or is_long else text_within(rest)
         self._match: Callable[[bytes], object] | None = None
         """The test of the whole name, if the prefix does not decide."""
+        self._texts: list[bytes] = []
+        """The text after each star, if the pattern has no other special character."""
         if is_long and pattern.count(b"*") > STARS_MAX and _has_too_many_stars(pattern):
             self._match = lambda name: False
         elif is_long:
             self._match = partial(match_step_by_step, pattern, ignore_case=ignore_case)
+        elif len(rest) > 1 and not ignore_case and rest.translate(None, b"?[\\") == rest:
+            self._texts = rest.split(b"*")[1:]
         elif rest and not self._is_prefix:
             self._match = re.compile(rb"(?!\Z)" + _translate(pattern, ignore_case), re.DOTALL).match
 
@@ -52,8 +56,21 @@ class Glob:
         if not name.startswith(self._prefix):
             return False
         if self._match is not None:
-            return self._within in name and bool(self._match(name))
+            return name.find(self._within) >= 0 and bool(self._match(name))  # ``in`` is slower for bytes.
+        if self._texts:
+            return self._has_texts(name)
         return self._is_prefix or len(name) == len(self._prefix)
+
+    def _has_texts(self, name: bytes) -> bool:
+        position, suffix = len(self._prefix), self._texts[-1]
+        if not name or not name.endswith(suffix):
+            return False
+        for index in range(len(self._texts) - 1):
+            position = name.find(self._texts[index], position)
+            if position < 0:
+                return False
+            position += len(self._texts[index])
+        return position + len(suffix) <= len(name)
 
 
 _recent_glob: Final = lru_cache(maxsize=256)(Glob)
@@ -78,6 +95,11 @@ def text_within(pattern: bytes) -> bytes:
         else:
             pattern_at += 2 if pattern[pattern_at : pattern_at + 1] == b"\\" else 1
     return longest
+
+
+def may_begin_with(pattern: bytes, start: bytes) -> bool:
+    """Return False if the literal beginning of ``pattern`` rules out every name that begins with ``start``."""
+    return start.startswith(_literal_at(pattern[: len(start)], 0, ignore_case=False))
 
 
 def ends_with_star(pattern: bytes) -> bool:

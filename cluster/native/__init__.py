@@ -14,5 +14,5 @@ The reference implementations, by subject:
 * RDB: snapshots.py, rdb_strings.py, listpack_entries.py, lzf.py.
 * Inner loops of commands: bit_loops.py, registers.py, partial_sort.py.
 
-choice.py, records.py and script_calls.py connect Python with the compiled code.
+choice.py, command_encoding.py, records.py and script_calls.py connect Python with the compiled code.
 """

@@ -113,7 +113,7 @@ class EventLoop:
             self._feed.feed(effects)
 
     def replicate_requests(self, requests: list[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
-        """Hand over requests that are each a unit of execution, and are propagated as they are.
+        """Hand over commands that are each a unit of execution.
 
         ``encoded`` is the client's input if it contains exactly these requests, in their canonical RESP form.
         """

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -54,6 +54,8 @@ REPAIR_INTERVAL_S_MAX: Final = 60
 SYNC_AHEAD_BYTES: Final = 4 << 20
 """A rewrite syncs this much unsynced data in the background first, because clients wait for the sync at its start."""
 _OPEN_FLAGS: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
+_ON: Final = AofState.ON
+"""Each write compares with this, and looking up a member of an enum is slow."""
 
 
 class AppendOnlyFile:
@@ -173,7 +175,7 @@ class AppendOnlyFile:
 
     # Writing ----------------------------------------------------------------------------------------------------
 
-    def feed(self, effects: Sequence[tuple[int, list[bytes]]]) -> None:
+    def feed(self, effects: list[tuple[int, list[bytes]]]) -> None:
         """Add the effects of a unit, as (database, command) pairs. The next flush writes them."""
         if not self._takes_effects() or not effects:
             return
@@ -186,7 +188,7 @@ class AppendOnlyFile:
         self._take(encode_unit(effects, self._selected_database, self._selects_after_multi))
         self._selected_database = effects[-1][0]
 
-    def feed_requests(self, requests: Sequence[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
+    def feed_requests(self, requests: list[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
         """Add requests that are units of their own. The next flush writes them. ``encoded``: see encode_requests."""
         if self._takes_effects():
             self._take(encode_requests(requests, self._selected_database, encoded))
@@ -194,7 +196,7 @@ class AppendOnlyFile:
 
     def _takes_effects(self) -> bool:
         # Before the first rewrite starts, nothing is logged, because the rewrite will write the whole data set.
-        return self._state is AofState.ON or (self._state is AofState.WAIT_REWRITE and self.rewrites.is_running)
+        return self._state is _ON or (self._state is AofState.WAIT_REWRITE and self.rewrites.is_running)
 
     def _take(self, data: bytes) -> None:
         if self._settings.aof_timestamp_enabled:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import sys
 from bisect import bisect_left, bisect_right
+from typing import Final
 
 from cluster.compat.families import Family
 
@@ -24,9 +25,9 @@ CHUNK_BYTES = 16 * 1024
 """The approximate size of chunks into which small appends are joined. A separate object for each 30-byte command would
 take 100 bytes."""
 
-_BYTES_HEADER = 33
-_SMALL_BLOCK_BYTES = 512
-_INTEGER_BYTES = 32
+_BYTES_HEADER: Final = 33
+_SMALL_BLOCK_BYTES: Final = 512
+_INTEGER_BYTES: Final = 32
 _MERGE_AFTER_APPENDS = 64
 _COMPACT_AFTER_DROPS = 64
 
@@ -90,7 +91,7 @@ class Backlog:
     def append(self, data: bytes) -> None:
         """Add the next bytes of the stream. Call :meth:`trim` afterwards, with the replicas' slowest cursor."""
         chunk_limit = max(CHUNK_BYTES, self.size_bytes // 16)
-        if len(data) > chunk_limit:
+        if len(data) > chunk_limit + chunk_limit // 4:  # A small excess is not worth a copy.
             # Split a huge value. As a single chunk it would keep the backlog huge until all of it can be dropped.
             for start in range(0, len(data), chunk_limit):
                 self._append_chunk(data[start : start + chunk_limit])

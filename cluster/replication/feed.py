@@ -21,9 +21,7 @@ beforeSleep), networking.c (client-output-buffer-limit).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from cluster.replication.backlog import Backlog, object_bytes
+from cluster.replication.backlog import CHUNK_BYTES, Backlog, object_bytes
 from cluster.replication.effects import (
     CloseReplica,
     CollectEffects,
@@ -108,7 +106,7 @@ class ReplicationFeed:
 
     # --- producing the stream ----------------------------------------------------------------------------------------
 
-    def feed(self, commands: Sequence[tuple[int, list[bytes]]]) -> None:
+    def feed(self, commands: list[tuple[int, list[bytes]]]) -> None:
         """Replicate the effects of a unit (a command, a transaction or a script) as (database, command) pairs.
 
         Replicas get several effects as one transaction, so that no client sees half of the unit.
@@ -131,7 +129,7 @@ class ReplicationFeed:
         self._unsettled += pieces
         self.state.master_repl_offset += sum(map(len, pieces))
 
-    def feed_requests(self, requests: Sequence[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
+    def feed_requests(self, requests: list[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
         """Replicate requests that are units of their own. ``encoded``: see :func:`encode_requests`."""
         if not self.active:
             return
@@ -167,6 +165,10 @@ class ReplicationFeed:
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)
 
+    def has_news_for_replicas(self) -> bool:
+        """Return whether this event-loop iteration has added writes that replicas will get at its end."""
+        return self.active and len(self._unsettled) > 0 and len(self.replicas) > 0
+
     def settle(self) -> None:
         """Move new bytes to the backlog. Call this before using the backlog or the replicas' cursors."""
         if self._unsettled:
@@ -178,10 +180,13 @@ class ReplicationFeed:
         unsettled = self._unsettled
         backlog = self.backlog
         if backlog is not None:
-            if self.state.master_repl_offset - backlog.next_offset < LARGE_BYTES:
+            if self.state.master_repl_offset - backlog.next_offset < CHUNK_BYTES:
                 backlog.append(unsettled[0] if len(unsettled) == 1 else b"".join(unsettled))
             else:
-                for piece in joined_unless_large(unsettled):
+                for piece in joined_unless_large(unsettled, CHUNK_BYTES // 2):
+                    if len(piece) <= LARGE_BYTES:
+                        backlog.append(piece)
+                        continue
                     for start in range(0, len(piece), LARGE_BYTES):
                         backlog.append(piece[start : start + LARGE_BYTES])
                         backlog.trim(self._first_needed())  # The next part can use the freed memory.

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections import deque
 from io import BytesIO
+from typing import Final
 
 from cluster.native.kernel import scan
 from cluster.replication.unit_encoding import joined_unless_large
@@ -28,11 +29,11 @@ BULK_MAX_BYTES = (1 << 32) - 1
 """The longest value. proto-max-bulk-len does not apply: the master has accepted the value under its own limit."""
 HEADER_MAX_BYTES = 64 * 1024
 
-_STAR = 0x2A
-_DOLLAR = 0x24
-_CR = 0x0D
-_LF = 0x0A
-_BETWEEN = -1
+_STAR: Final = 0x2A
+_DOLLAR: Final = 0x24
+_CR: Final = 0x0D
+_LF: Final = 0x0A
+_BETWEEN: Final = -1
 
 _WINDOW_BYTES = 64 * 1024
 _PAUSE_MAX = 256
@@ -212,7 +213,7 @@ class StreamParser:
     def release(self) -> list[bytes]:
         """Return the bytes of the commands taken since the last call, with the empty lines before and between them.
 
-        They are in one piece, unless a piece has more than LARGE_BYTES.
+        They are in one piece, unless that would copy a piece of more than half a window.
         """
         pieces = self._release_up_to(self._end)
         if _WINDOW_BYTES < self._position == len(self._buffer):
@@ -234,7 +235,7 @@ class StreamParser:
                 piece = piece[:wanted]
             pieces.append(piece)
             self._released += len(piece)
-        return joined_unless_large(pieces) if len(pieces) > 1 else pieces
+        return joined_unless_large(pieces, _WINDOW_BYTES // 2) if len(pieces) > 1 else pieces
 
     def _after_line_end(self, position: int) -> int:
         """Skip an empty line, which masters send to keep the link alive. Other text means that the position is lost."""

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
 from typing import Final
 
 from cluster.keyspace.effects import Housekeeping
@@ -46,7 +45,7 @@ class StreamMetadata:
             self._change_databases.append(database)
             self._count_entry()
 
-    def note_unit(self, offset: int, commands: Sequence[tuple[int, list[bytes]]], data: bytes) -> None:
+    def note_unit(self, offset: int, commands: list[tuple[int, list[bytes]]], data: bytes) -> None:
         """Note the commands of a unit. ``data`` is their encoding, which begins at ``offset``."""
         self.note_database(offset, commands[0][0])
         if len(commands) == 1:
@@ -57,7 +56,7 @@ class StreamMetadata:
         if any(type(argv) is Housekeeping for _, argv in commands):
             end = 0
             for _, argv in commands:
-                encoded = encode_command(tuple(argv))
+                encoded = encode_command(argv)
                 end = data.index(encoded, end) + len(encoded)  # Only MULTI and SELECT stand between the commands.
                 if type(argv) is Housekeeping:
                     self._note_housekeeping(offset + end)

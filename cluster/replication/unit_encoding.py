@@ -6,10 +6,9 @@ Source: server.c (propagatePendingCommands), replication.c (replicationFeedSlave
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from typing import Final
 
-import hiredis
+from cluster.native.command_encoding import pack_command
 
 NO_DATABASE = -1
 """No database is selected yet, so that SELECT precedes the next command."""
@@ -17,10 +16,10 @@ NO_DATABASE = -1
 LARGE_BYTES: Final = 1 << 20
 """Data of this size is copied as seldom as possible. Each copy stalls the node, and so its heartbeats."""
 
-_MULTI = b"*1\r\n$5\r\nMULTI\r\n"
-_EXEC = b"*1\r\n$4\r\nEXEC\r\n"
+_MULTI: Final = b"*1\r\n$5\r\nMULTI\r\n"
+_EXEC: Final = b"*1\r\n$4\r\nEXEC\r\n"
 
-encode_command: Callable[[tuple[bytes, ...]], bytes] = hiredis.pack_command  # type: ignore[assignment]
+encode_command: Final = pack_command
 
 
 def encode_select(database: int) -> bytes:
@@ -38,19 +37,19 @@ def has_large_arg(argv: list[bytes]) -> bool:
 
 
 def large_chunks(database: int, argv: list[bytes], selected_database: int) -> list[bytes]:
-    """Encode a command without a copy of its words. hiredis makes several."""
+    """Encode a command without a copy of its words."""
     parts = [b"" if database == selected_database else encode_select(database), b"*%d\r\n" % len(argv)]
     for word in argv:
         parts += (b"$%d\r\n" % len(word), word, b"\r\n")
     return parts
 
 
-def joined_unless_large(pieces: list[bytes]) -> list[bytes]:
+def joined_unless_large(pieces: list[bytes], large_bytes: int = LARGE_BYTES) -> list[bytes]:
     """Return the same bytes in few pieces, without a copy of a large piece."""
     result: list[bytes] = []
     first = 0
     for index, piece in enumerate(pieces):
-        if len(piece) > LARGE_BYTES:
+        if len(piece) > large_bytes:
             result += (b"".join(pieces[first:index]), piece)
             first = index + 1
     result.append(b"".join(pieces[first:]))
@@ -58,7 +57,7 @@ def joined_unless_large(pieces: list[bytes]) -> list[bytes]:
 
 
 def encode_requests(
-    requests: Sequence[tuple[int, list[bytes]]], selected_database: int, encoded: bytes | None = None
+    requests: list[tuple[int, list[bytes]]], selected_database: int, encoded: bytes | None = None
 ) -> bytes:
     """Encode several units of one command each, for a reader that has ``selected_database`` selected.
 
@@ -69,26 +68,24 @@ def encode_requests(
         return encoded if database == selected_database else encode_select(database) + encoded
     if len(requests) == 1:
         return encode_unit(requests, selected_database)
-    if requests[0][0] == selected_database and all(database == selected_database for database, _argv in requests):
-        return b"".join([encode_command(tuple(argv)) for _database, argv in requests])
     parts = []
     for database, argv in requests:
         if database != selected_database:
             parts.append(encode_select(database))
             selected_database = database
-        parts.append(encode_command(tuple(argv)))
+        parts.append(encode_command(argv))
     return b"".join(parts)
 
 
 def encode_unit(
-    commands: Sequence[tuple[int, list[bytes]]], selected_database: int, selects_after_multi: bool = False
+    commands: list[tuple[int, list[bytes]]], selected_database: int, selects_after_multi: bool = False
 ) -> bytes:
     """Encode a unit of (database, command) pairs. The reader has ``selected_database`` selected."""
     database, argv = commands[0]
     if len(commands) == 1:
         if has_large_arg(argv):
             return b"".join(large_chunks(database, argv, selected_database))
-        data = encode_command(tuple(argv))
+        data = encode_command(argv)
         return data if database == selected_database else encode_select(database) + data
     parts = [_MULTI]
     if database != selected_database and not selects_after_multi:
@@ -98,6 +95,6 @@ def encode_unit(
         if database != selected_database:
             parts.append(encode_select(database))
             selected_database = database
-        parts.append(encode_command(tuple(argv)))
+        parts.append(encode_command(argv))
     parts.append(_EXEC)
     return b"".join(parts)

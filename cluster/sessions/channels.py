@@ -14,7 +14,7 @@ import enum
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.keyspace.glob import Matcher, compile_glob, text_within
+from cluster.keyspace.glob import Matcher, compile_glob, may_begin_with, text_within
 from cluster.resp.encode import bulk, bulk_array, integer
 from cluster.sessions.session import Session
 from cluster.slots.hashing import key_slot
@@ -60,6 +60,10 @@ def _text_bytes(kind: Kind, name: bytes) -> int:
     return 2 * len(name) if kind is Kind.PATTERN else len(name)
 
 
+def _may_hear_keyspace(kind: Kind, name: bytes) -> bool:
+    return may_begin_with(name, b"__keyspace@") if kind is Kind.PATTERN else name.startswith(b"__keyspace@")
+
+
 def shown_count(client: Session, kind: Kind) -> int:
     """Return the count shown in a confirmation.
 
@@ -102,6 +106,10 @@ class ChannelTable:
         """The functions of the patterns whose text was found in a channel. Compiling them all would take long."""
         self._slots: dict[int, set[bytes]] = {}
         """Shard channels by hash slot, for slots that have any."""
+        self.keyspace_names = 0
+        """The number of subscribed channels and patterns that a ``__keyspace@`` message might reach."""
+        self.unheard_events: dict[bytes, int] = {}
+        """Events whose ``__keyevent@`` channel is known to have no subscriber, each with the index of its database."""
 
     # Subscribing ----------------------------------------------------------------------------------------------
 
@@ -119,6 +127,8 @@ class ChannelTable:
         table = self.subscribers[kind]
         if name not in table:
             table[name] = {}
+            self.keyspace_names += _may_hear_keyspace(kind, name)
+            self.unheard_events.clear()
             if kind is Kind.PATTERN:
                 self._texts[name] = text_within(name).decode("latin-1")
             elif kind is Kind.SHARD:
@@ -151,6 +161,7 @@ class ChannelTable:
     def _forget(self, kind: Kind, name: bytes) -> None:
         """Remove a name after its last subscriber has gone."""
         del self.subscribers[kind][name]
+        self.keyspace_names -= _may_hear_keyspace(kind, name)
         if kind is Kind.PATTERN:
             del self._texts[name]
             self._matchers.pop(name, None)

@@ -30,12 +30,17 @@ class KeyspaceEvents:
             database.announce_new(has_target and bool(wanted & NOTIFY_NEW))
 
     def _notify(self, event_class: str, event: bytes, key: bytes, database_index: int) -> None:
-        if not self._channels.has_subscribers():
+        channels = self._channels
+        if not channels.has_subscribers():
+            return
+        is_unheard = channels.unheard_events.get(event, -1) == database_index
+        if is_unheard and not channels.keyspace_names:
             return
         wanted = self._settings.notify_keyspace_events
         if not wanted & EVENT_CLASSES[event_class] or self._keyspace.hidden.has_key(key):
             return
-        if wanted & NOTIFY_KEYSPACE:
-            self._channels.publish(b"__keyspace@%d__:%b" % (database_index, key), event)
-        if wanted & NOTIFY_KEYEVENT:
-            self._channels.publish(b"__keyevent@%d__:%b" % (database_index, event), key)
+        if wanted & NOTIFY_KEYSPACE and channels.keyspace_names:
+            channels.publish(b"__keyspace@%d__:%b" % (database_index, key), event)
+        if wanted & NOTIFY_KEYEVENT and not is_unheard:
+            if not channels.publish(b"__keyevent@%d__:%b" % (database_index, event), key):
+                channels.unheard_events[event] = database_index

@@ -146,3 +146,16 @@ def test_a_later_rule_applies_to_a_request_that_was_allowed() -> None:
             acl.apply(user, rule)
         found = acl.check(user, ROWS[request.split()[0].lower()], request.encode().split())
         assert (found and found.reason) == reason, rules
+
+
+def test_a_forbidden_key_is_refused_at_every_position_of_every_command() -> None:
+    """The shortcut for users with full access to the keys must find the same keys as the key specs."""
+    acl = AccessControl(Settings(), read_records, key_positions_or_none)
+    user = acl.with_rules(b"someone", [b"+@all", b"&*", b"~2"])
+    for row in filter(lambda row: row.has_keys, ROWS.values()):
+        for length in filter(row.accepts, range(2, 9)):
+            for position in range(1, length):
+                argv = [b"secret" if index == position else b"2" for index in range(length)]
+                keys = [index for index, flags in key_positions_or_none(row, argv) if "not_key" not in flags]
+
+                assert (acl.check(user, row, argv) is not None) == (position in keys), (row.name, argv)

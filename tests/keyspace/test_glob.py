@@ -78,6 +78,10 @@ names = st.lists(
 @example(pattern=b"\\", name=b"\\")
 @example(pattern=b"*\n", name=b"a\n")
 @example(pattern=b"a*b*", name=b"ab")
+@example(pattern=b"a*a", name=b"a")
+@example(pattern=b"*ab*b", name=b"ab")
+@example(pattern=b"*b*a*", name=b"ab")
+@example(pattern=b"**", name=b"")
 @example(pattern=b"**", name=b"")
 def test_a_pattern_matches_what_the_rules_say(pattern: bytes, name: bytes) -> None:
     assert matches(pattern, name) == _is_expected(pattern, name)

@@ -119,3 +119,16 @@ def test_new_is_said_of_keys_that_were_not_there() -> None:
     database.put(b"b", b"1")
 
     assert heard == [(b"new", b"a"), (b"new", b"b"), (b"expired", b"b"), (b"new", b"b")]
+
+
+@pytest.mark.parametrize("name", ["__keyevent@0__:set", "__keyspace@0__:k", "*:k", "_?keyspace*", "\\__keyspace@*"])
+def test_a_new_subscriber_gets_an_event_that_nobody_heard_before(bench: ServerHarness, name: str) -> None:
+    listener, client = bench.connect(), bench.connect()
+    client.ask("CONFIG", "SET", "notify-keyspace-events", "KEA")
+    listener.ask("SUBSCRIBE", "other")
+    client.ask("SET", "k", "v")
+
+    listener.ask("PSUBSCRIBE" if "*" in name else "SUBSCRIBE", name)
+    client.pipeline(("SELECT", 1), ("SET", "x", "v"), ("SELECT", 0), ("SET", "k", "v"), ("SET", "k", "v"))
+
+    assert listener.read().count(b"@0__:") == 2

@@ -350,7 +350,7 @@ class Reactor:
                 client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
                 if client.read_bytes != READ_BYTES:
                     received += self._read_big_value(client)
-                elif size >= AFTER_SHORT_READ and self._has_bus_messages():
+                elif size >= AFTER_SHORT_READ and self._writes_to_other_nodes():
                     received += self._read_once_more(client)
                 if clock_ns() > ends_ns:
                     break
@@ -366,16 +366,18 @@ class Reactor:
         self.output.flush()
         return left
 
-    def _has_bus_messages(self) -> bool:
+    def _writes_to_other_nodes(self) -> bool:
         """Return whether this event-loop iteration ends with writes to other nodes, as after PUBLISH."""
+        if self._server.replication.feed.has_news_for_replicas():
+            return True
         engine = self._server.engine
         return engine is not None and self._server.event_loop.has_changes and len(engine.context.bus_effects) > 0
 
     def _read_once_more(self, client: Client) -> int:
         """Read and run more of a pipeline that has filled a read; return the number of bytes.
 
-        An event-loop iteration with publications ends with a write to every node. This way, two reads share those
-        writes.
+        An event-loop iteration with publications or replicated commands ends with writes to other nodes. This way, two
+        reads share those writes, and the one to the client.
         """
         if client.closed or client.fd not in self._clients or client.blocked is not None or client.close_after_reply:
             return 0

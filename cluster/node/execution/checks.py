@@ -123,9 +123,11 @@ class CommandChecks:
 
         # 1. Flags. A script counts with its declared flags and EXEC with its queue, so that each is checked as a whole.
         flags = self._flags_of(cmd, argv) if cmd.runs_script else cmd.flags
+        may_reconfigure = transaction is None and flags & Flag.ADMIN != 0
         if cmd.is_exec and transaction is not None:
             for queued_cmd, queued_argv in transaction.queue:
                 flags |= self._flags_of(queued_cmd, queued_argv) & _OF_ANY_QUEUED
+                may_reconfigure = may_reconfigure or not queued_cmd.uses_only_keys
         is_write = flags & Flag.WRITE != 0
 
         # 2. Permissions. They come first, so that a client without them is told nothing about the node, and evicts no
@@ -188,7 +190,7 @@ class CommandChecks:
         elif cmd.uses_data and not self._may_use_data(client, cmd):
             return not client.close_after_reply and self._postpone(client, argv)
         # A change of mode or slots is last, because it may ask the other members. In a transaction, EXEC does that.
-        if server.mode_changes is not None and (cmd.is_exec or (transaction is None and flags & Flag.ADMIN)):
+        if may_reconfigure and server.mode_changes is not None:
             try:
                 return server.mode_changes.admit_mode_change(client, cmd, argv) or self._postpone(client, argv)
             except CommandError as refusal:

@@ -2,7 +2,7 @@
 
 One request runs to completion before the next; its effects are handed to replication as one unit.
 
-Consecutive writes that are propagated as they are wait in a batch. The batch is handed over before any other effect,
+Consecutive writes that each propagate one command wait in a batch. The batch is handed over before any other effect,
 before a command that uses more than its keys, and when the client's requests end.
 
 When the time slice is over, a client's further requests are deferred (clients/time_slices.py, run_queue.py).
@@ -67,6 +67,8 @@ class Dispatcher:
         self._depth = 0
         self._batch: list[tuple[int, list[bytes]]] = []
         self._batch_writer: Session | None = None
+        self._batch_is_verbatim = True
+        """False if the batch has a rewritten command, such as PEXPIREAT for EXPIRE."""
         self.replies_first = server.settings.compat_mode.replies_first
         self._limits_whole_input = server.settings.compat_mode.limits_whole_input
 
@@ -159,7 +161,7 @@ class Dispatcher:
         finally:
             self._handlers.end_series()
             if self._batch_writer is not None:
-                self._end_batch(encoded if len(self._batch) == count else None)
+                self._end_batch(encoded if self._batch_is_verbatim and len(self._batch) == count else None)
         return left
 
     def _defer(self, client: Client, requests: list[list[bytes]]) -> None:
@@ -325,11 +327,18 @@ class Dispatcher:
         if client.tracking is not None:
             self._server.tracking.remember(client, cmd, argv)
         if self._keyspace.collects_effects and not client.has_failed and not client.prevent_propagation:
-            if client.propagated_commands is not None:
-                for effect in client.propagated_commands:
-                    self._keyspace.effects.append((client.db.index, effect))
+            may_batch = in_series and cmd.uses_only_keys and self._depth == 0 and not self._keyspace.effects
+            rewritten = client.propagated_commands
+            if rewritten is not None:
+                if may_batch and len(rewritten) == 1 and type(rewritten[0]) is list:
+                    self._batch.append((client.db.index, rewritten[0]))
+                    self._batch_writer = client
+                    self._batch_is_verbatim = False
+                else:
+                    for effect in rewritten:
+                        self._keyspace.effects.append((client.db.index, effect))
             elif cmd.is_write and self._keyspace.dirty != dirty_before:
-                if in_series and cmd.uses_only_keys and self._depth == 0 and not self._keyspace.effects:
+                if may_batch:
                     self._batch.append((client.db.index, argv))
                     self._batch_writer = client
                 else:
@@ -388,6 +397,7 @@ class Dispatcher:
         writer = self._batch_writer
         if writer is not None:
             batch, self._batch, self._batch_writer = self._batch, [], None
+            self._batch_is_verbatim = True
             self._server.event_loop.replicate_requests(batch, encoded)
             self._note_written(writer)
 

@@ -96,7 +96,7 @@ class ImportStream:
 
     def _run_until(self, deadline_ns: int) -> bool:
         link, parser = self._link, self._parser
-        runs_batches = self._server.conditions.is_ordinary and self._session.user.is_unrestricted and link.takes_data
+        runs_batches = self._server.conditions.is_ordinary and link.takes_data
         if self._server.search is not None and self._server.search.followers:
             runs_batches = False  # With an index, a batch could take far longer than a slice.
         while not link.failure:
@@ -131,6 +131,8 @@ class ImportStream:
             if cmd is None or not (cmd.is_write and cmd.is_quick and cmd.single_key):
                 break
             if not cmd.accepts(len(argv)) or not slots[key_slot(argv[1])]:
+                break
+            if self._server.acl.check(session.user, cmd, argv, session.db.index) is not None:
                 break
             arg_count += len(argv)
             end += 1

@@ -11,7 +11,7 @@ Source: networking.c (commandProcessed for CLIENT_MASTER).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.durability.failed_commands import changes_data
@@ -26,14 +26,16 @@ if TYPE_CHECKING:
 
 SLICE_NS = 2_000_000
 """The time for which commands may run before other trio tasks run."""
-_LOOK_AT_CLOCK_EVERY = 16
-_BATCH_MAX = 64
+_LOOK_AT_CLOCK_EVERY: Final = 16
+_BATCH_MAX: Final = 64
 """The maximum number of commands that run between two clock checks."""
 _SHOWN_STREAM_BYTES = 256
 _ONLY_ABOUT_ROLES = (b"cluster setslot", b"cluster failover")
 """Commands of a Valkey master that change no data. A replica refuses them if it does not know a node yet."""
 _IGNORE_SELECTED_DATABASE = (b"flushall", b"swapdb", b"publish", b"spublish", b"function", b"script", b"cluster")
 _INDEX_DIGITS_MAX = 10
+_MULTI: Final = [b"MULTI"]
+_EXEC: Final = [b"EXEC"]
 
 
 class MasterStream:
@@ -126,26 +128,31 @@ class MasterStream:
         return more
 
     def _run_batch(self, deadline_ns: int) -> bool:
-        """Run the next writes of keys together; return whether the time is over."""
+        """Run the next writes of keys together, also whole transactions of them; return whether the time is over."""
         parser, session = self._parser, self._session
         parser.read_ahead()
         while session.transaction is None and parser.next_ahead < len(parser.ahead):
-            batch = self._next_writes()
-            if not batch:
+            ahead, first = parser.ahead, parser.next_ahead
+            opens = ahead[first] == _MULTI
+            end = self._end_of_writes(first + 1 if opens else first)
+            if opens and end < len(ahead) and ahead[end] == _EXEC:
+                # No time slice ends inside it, so the commands before it need not be counted as applied first.
+                parser.take_up_to(end + 1)
+                self._run_all(ahead[first : end + 1])
+            elif opens or end == first:
                 break
-            left = self._server.dispatcher.run_requests(session, batch, None, 1)
-            parser.take_up_to(parser.next_ahead + (len(batch) if left < 0 else left))
-            for argv, reply in zip(batch, session.out, strict=False):  # Each write has one reply.
-                if reply[:1] == b"-":
-                    self._report(argv, reply)
-            session.out.clear()
+            else:
+                batch = ahead[first:end]
+                left = self._server.dispatcher.run_requests(session, batch, None, 1)
+                parser.take_up_to(end if left < 0 else first + left)
+                self._check_replies(batch)
             if session.closed or self._server.time_slices.is_over or clock.monotonic_ns() > deadline_ns:
                 return True
         return False
 
-    def _next_writes(self) -> list[list[bytes]]:
-        """Return the next commands as far as they only write keys, and cannot block."""
-        ahead, first = self._parser.ahead, self._parser.next_ahead
+    def _end_of_writes(self, first: int) -> int:
+        """Return the index up to which the commands that were read ahead only write keys, and cannot block."""
+        ahead = self._parser.ahead
         end, stop, name = first, min(first + _BATCH_MAX, len(ahead)), b""
         while end < stop:
             if end == first or ahead[end][0] != name:
@@ -154,7 +161,7 @@ class MasterStream:
                 if cmd is None or not (cmd.uses_only_keys and cmd.is_write) or cmd.flags & Flag.BLOCKING:
                     break
             end += 1
-        return ahead[first:end]
+        return end
 
     def _must_wait(self, argv: list[bytes]) -> bool:
         """Return whether a pause holds back this command: CLIENT PAUSE applies to the master's stream too."""
@@ -187,15 +194,25 @@ class MasterStream:
                 self.asked_ms = server.event_loop.now_ms
                 if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_marker(argv[2]):
                     return  # Log markers are frequent, and need none of the checks.
+        self._run_all([argv])
+
+    def _run_all(self, commands: list[list[bytes]]) -> None:
+        """Run one command or one whole transaction, and report its errors."""
+        server, session = self._server, self._session
         statistics = server.statistics
         failures = statistics.error_replies + statistics.internal_errors
-        server.dispatcher.run_requests(session, [argv])
-        for reply in session.out:
-            if reply[:1] == b"-":
-                self._report(argv, reply)
+        server.dispatcher.run_requests(session, commands)
+        self._check_replies(commands)
         if session.last_command == b"exec" and failures != statistics.error_replies + statistics.internal_errors:
             self._note_gap(b"exec")  # The errors of its commands are inside its reply.
-        session.out.clear()
+
+    def _check_replies(self, commands: list[list[bytes]]) -> None:
+        """Report the errors among the replies, and drop them all. Only the last command can have several replies."""
+        replies = self._session.out
+        for index, reply in enumerate(replies):
+            if reply.startswith(b"-"):
+                self._report(commands[min(index, len(commands) - 1)], reply)
+        replies.clear()
 
     def _skips(self, cmd: Command, argv: list[bytes]) -> bool:
         """Track SELECT, also inside a transaction. Return True if the command needs a database that this node lacks."""

@@ -154,11 +154,12 @@ def test_a_call_is_charged_neither_with_the_call_nor_with_the_pause_before_it(
 def test_a_call_is_not_charged_with_handing_over_the_write_before_it(
     still_time: FakeClock, bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    client.ask("SET", "k", "1", "PXAT", "1")  # With the deletion of this key, INCR has two effects and joins no batch.
     monkeypatch.setattr(bench.server.keyspace, "collects_effects", True)
     for name in ("replicate", "replicate_requests"):
         monkeypatch.setattr(bench.server.event_loop, name, lambda *_arguments: still_time.pass_ms(20))
     began_ms = clock.monotonic_ms()
-    client.pipeline(("SETEX", "k", "100", "v"), ("LRANGE", "l", "0", "1"), ("MSET", "k", "v"), ("PING",))
+    client.pipeline(("INCR", "k"), ("LRANGE", "l", "0", "1"), ("MSET", "k", "v"), ("PING",))
     assert clock.monotonic_ms() - began_ms == 40
     assert [(row.calls, row.usec) for row in bench.server.commands.used_rows()] == [(1, 0)] * 4
 
@@ -340,3 +341,24 @@ def test_a_key_expires_behind_a_slow_command_of_the_same_pipeline(
         assert client.pipeline(("SET", "k", "v", "PX", 500), (slow, "*"), ("GET", "k")).endswith(b"$-1\r\n")
         transaction = [("MULTI",), ("SET", "k", "v", "PX", 500), (slow, "*"), ("GET", "k"), ("EXEC",)]
         assert client.pipeline(*transaction).endswith(b"$1\r\nv\r\n")
+
+
+def test_a_pipeline_with_a_rewritten_write_is_not_replicated_verbatim(bench: ServerHarness) -> None:
+    feed, client = bench.server.replication.feed, bench.connect()
+    feed.create_backlog()
+    bench.server.conditions.refresh()
+
+    client.pipeline(("SET", "k", "v"), ("EXPIREAT", "k", 10**10), ("INCR", "n"))
+
+    expected = [("SELECT", 0), ("SET", "k", "v"), ("PEXPIREAT", "k", 10**13), ("INCR", "n")]
+    assert feed.backlog is not None
+    assert feed.backlog.read(1, 1000) == b"".join(encode(*command) for command in expected)
+
+
+@pytest.mark.parametrize(("write", "failed"), [(b"INCR n", b""), (b"INCR text", b"exec"), (b"INCR", b"INCR")])
+def test_a_replica_notices_a_failure_in_a_transaction(bench: ServerHarness, write: bytes, failed: bytes) -> None:
+    _stream(bench, [line.split() for line in (b"SET text x", b"MULTI", b"SET a 1", write, b"EXEC", b"SET b 2")])
+
+    assert bench.server.replication.state.failed_command == failed
+    reset_statistics(bench.server)  # A failed command of the master counts as an internal error.
+    assert bench.connect().ask("EXISTS", "a", "b") == (b":1\r\n" if failed == b"INCR" else b":2\r\n")
