@@ -2,7 +2,7 @@
 
 A complete run takes about 50 minutes on two cores. --quick makes a tenth of the requests, and writes nothing.
 `lost-machine` needs root, `ip` and `etcd`. Without them, a complete run leaves it out and says so.
-`other-tools` needs a package index.
+`other-tools` and BullMQ in `production` need a package index.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from benchmarks import (
     other_tools,
     passed_on,
     persistence,
+    production,
     publishing,
     replicated,
     report,
@@ -106,6 +107,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "commands": lambda progress: commands.measure(few, scale, progress),
         "everyday": lambda progress: everyday.measure(few, scale, progress),
         "every-command": lambda progress: everyday.measure_commands(few, scale, progress),
+        "production": lambda progress: production.measure(few, scale, progress),
         "monitoring": lambda progress: monitoring.measure(3, scale, progress),
         "cluster-mode": lambda progress: throughput.measure(few, scale, progress),
         "publishing": lambda progress: publishing.measure(few, scale, progress),

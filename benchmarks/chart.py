@@ -15,6 +15,7 @@ BARS: Final = (
     ("failover after a hang", "outage", "SIGSTOP"),
     ("atomic migration, CPU time", "whole-moves", "2,000,000 keys"),
     ("everyday requests, CPU time", "everyday", "all cases, -P 16"),
+    ("production node, CPU time", "production", "production, master"),
     ("loading a snapshot", "persistence", "load at start"),
     ("every command, CPU time", "every-command", "all cases, -P 16"),
     ("memory of an idle node", "memory", "resident memory"),

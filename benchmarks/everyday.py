@@ -104,10 +104,10 @@ def _rows(
         for server in (ours, *peers, *others):
             own_all_slots(server)
         for name, case in cases.items():
-            data = _batches(_runs(case.data, sorted(numbers)), LOADING_PIPELINE) if case.data else []
-            runs = _runs(case.requests, numbers)
+            data = join_runs(encode_runs(case.data, sorted(numbers)), LOADING_PIPELINE) if case.data else []
+            runs = encode_runs(case.requests, numbers)
             for pipeline in pipelines:
-                batches = _batches(runs, pipeline)
+                batches = join_runs(runs, pipeline)
                 further = others if pipeline == pipelines[-1] else []
                 costs: dict[Server, list[float]] = defaultdict(list)
                 for _ in range(repetitions):
@@ -122,7 +122,7 @@ def _rows(
     return rows
 
 
-def _runs(text: str, numbers: Iterable[int]) -> list[Batch]:
+def encode_runs(text: str, numbers: Iterable[int]) -> list[Batch]:
     """Encode the requests in `text` once for each number."""
     requests = [[word.encode() for word in shlex.split(part)] for part in text.split(";")]
     runs = []
@@ -133,7 +133,7 @@ def _runs(text: str, numbers: Iterable[int]) -> list[Batch]:
     return runs
 
 
-def _batches(runs: Sequence[Batch], pipeline: int) -> list[Batch]:
+def join_runs(runs: Sequence[Batch], pipeline: int) -> list[Batch]:
     """Join whole runs to batches of at most `pipeline` requests. A longer run is a batch of its own."""
     step = max(1, pipeline // runs[0].requests)
     parts = (runs[first : first + step] for first in range(0, len(runs), step))
@@ -154,7 +154,7 @@ def _costs_us(
             requests, end, before_ns = 0, time.monotonic() + seconds, cpu_ns(server)
             try:
                 while requests < first_requests if first_requests else time.monotonic() < end:
-                    requests += _exchange(connections, supply)
+                    requests += exchange(connections, supply)
             except ReplyError as refusal:
                 if server.kind == "ours" or not str(refusal).startswith("ERR unknown"):
                     raise
@@ -172,13 +172,13 @@ def _prepared(server: Server, case: Case, data: Sequence[Batch]) -> Iterator[lis
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(server.raw()) for _ in range(CONNECTIONS)]
         for batch in data:
-            _exchange(connections[:1], [batch])
+            exchange(connections[:1], [batch])
         if case.greeting:
-            _exchange(connections, _runs(case.greeting, range(CONNECTIONS)))
+            exchange(connections, encode_runs(case.greeting, range(CONNECTIONS)))
         yield connections
 
 
-def _exchange(connections: Sequence[RawConnection], batches: Iterable[Batch]) -> int:
+def exchange(connections: Sequence[RawConnection], batches: Iterable[Batch]) -> int:
     """Send a batch on each connection, then read all replies. Return their number. Raises an error reply."""
     pairs = list(zip(connections, batches, strict=False))
     for connection, batch in pairs:
