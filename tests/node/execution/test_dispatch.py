@@ -154,12 +154,13 @@ def test_a_call_is_charged_neither_with_the_call_nor_with_the_pause_before_it(
 def test_a_call_is_not_charged_with_handing_over_the_write_before_it(
     still_time: FakeClock, bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client.ask("SET", "k", "1", "PXAT", "1")  # With the deletion of this key, INCR has two effects and joins no batch.
+    client.ask("SET", "k", "1", "PXAT", "1")  # With its deletion, SETBIT has two effects and joins no batch.
+    reset_statistics(bench.server)
     monkeypatch.setattr(bench.server.keyspace, "collects_effects", True)
     for name in ("replicate", "replicate_requests"):
         monkeypatch.setattr(bench.server.event_loop, name, lambda *_arguments: still_time.pass_ms(20))
     began_ms = clock.monotonic_ms()
-    client.pipeline(("INCR", "k"), ("LRANGE", "l", "0", "1"), ("MSET", "k", "v"), ("PING",))
+    client.pipeline(("SETBIT", "k", "0", "1"), ("LRANGE", "l", "0", "1"), ("MSET", "k", "v"), ("PING",))
     assert clock.monotonic_ms() - began_ms == 40
     assert [(row.calls, row.usec) for row in bench.server.commands.used_rows()] == [(1, 0)] * 4
 
