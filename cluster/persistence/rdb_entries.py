@@ -6,6 +6,7 @@ needed for one chunk of the file and the keys in it.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterator
 from itertools import groupby, repeat
 from operator import attrgetter
@@ -131,7 +132,54 @@ class _Libraries(RdbSink):
         self.sources.append(source)
 
 
-class EntryParser(RdbParser):
+class SkippingParser(RdbParser):
+    """A parser that checks a file's structure, types and checksum, but passes no key to its sink.
+
+    It decodes only values that cannot be skipped, and the first one of each module type.
+    """
+
+    def __init__(self, sink: RdbSink, policy: LoadPolicy) -> None:
+        super().__init__(sink, policy)
+        self._module_ids: set[int] = set()
+
+    def _entry(self) -> bool:
+        """Try the native reader first. Python would rescan a large collection with each chunk that arrives."""
+        count, missing_bytes = self._cut(1)
+        if missing_bytes:
+            raise ShortRead(missing_bytes)
+        return count > 0 or super()._entry()
+
+    def _run_of_keys(self, limit: int) -> int:
+        return 0 if self.done else self._cut(limit)[0]
+
+    def _cut(self, most: int) -> tuple[int, int]:
+        """Pass the next usual keys. Return their number, and the bytes that the following key is known to lack."""
+        cursor = self._cursor
+        rows, cursor.position, missing = cut_entries(cursor.data, cursor.position, most, self._database, self.version)
+        return len(rows), missing
+
+    def _key(self, code: int) -> None:
+        cursor = self._cursor
+        cursor.string()
+        with contextlib.suppress(EmptyValue):
+            if code == RdbType.MODULE_2:
+                self._pass_module()
+            elif code in _SKIPPERS:
+                _SKIPPERS[code](cursor)
+            else:
+                read_value(code, cursor, templates=self._templates)
+
+    def _pass_module(self) -> None:
+        cursor = self._cursor
+        start, module_id = cursor.position, cursor.length()
+        cursor.skip_module_data()
+        if module_id not in self._module_ids:
+            cursor.position = start
+            read_value(RdbType.MODULE_2, cursor)
+            self._module_ids.add(module_id)
+
+
+class EntryParser(SkippingParser):
     """A parser of one file. With ``decodes`` it checks every value, as a file without a checksum needs it."""
 
     def __init__(self, total_bytes: int, *, decodes: bool = False) -> None:
@@ -148,19 +196,8 @@ class EntryParser(RdbParser):
             entries, self._entries = self._entries, []
             yield from (list(portion) for _, portion in groupby(entries, attrgetter("database")))
 
-    def _entry(self) -> bool:
-        """Try the native reader first. Python would rescan a large collection with each chunk that arrives."""
-        count, missing_bytes = self._cut(1)
-        if missing_bytes:
-            raise ShortRead(missing_bytes)
-        return count > 0 or super()._entry()
-
-    def _run_of_keys(self, limit: int) -> int:
-        return self._cut(limit)[0]
-
     def _cut(self, most: int) -> tuple[int, int]:
-        """Take the next usual keys. Return their number, and the bytes that the following key is known to lack."""
-        if self._decodes or self.done or not (self._expire_ms is self._idle_s is self._frequency is None):
+        if self._decodes or not (self._expire_ms is self._idle_s is self._frequency is None):
             return 0, 0
         cursor = self._cursor
         rows, cursor.position, missing = cut_entries(cursor.data, cursor.position, most, self._database, self.version)

@@ -1,7 +1,8 @@
 """Checks that a snapshot is loadable while it arrives, before it replaces the replica's data and its file.
 
 Without the check, a master that was upgraded to a newer RDB version would empty its replica, and leave it a file from
-which it cannot start. Values are decoded and discarded, so the check needs no memory for a second data set.
+which it cannot start. Values are skipped, because the checksum covers them. With ``rdbchecksum no`` or
+``sanitize-dump-payload yes`` they are decoded and discarded, which takes about as long as the load.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import trio
 
 from cluster.errors import RdbError
 from cluster.node.time_share import TimeShare
+from cluster.persistence.rdb_entries import SkippingParser
 from cluster.persistence.rdb_reader import Progress, RdbParser, RdbSink
 from cluster.scripting.functions import Collection
 
@@ -29,7 +31,8 @@ class SnapshotCheck:
 
     def __init__(self, server: Server, size_bytes: int | None, keep_alive: Callable[[], None]) -> None:
         sink = _DiscardingSink(server.loader.sink(server.keyspace, libraries=Collection()))
-        self._parser = RdbParser(sink, attrs.evolve(server.loader.policy(), total_bytes=size_bytes))
+        policy = attrs.evolve(server.loader.policy(), total_bytes=size_bytes)
+        self._parser = (SkippingParser if policy.verify_checksum and policy.accepts_damage else RdbParser)(sink, policy)
         self._share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)
         self._keep_alive = keep_alive
         self._failure: str | None = None
