@@ -344,6 +344,8 @@ class KeyspaceSink(RdbSink):
         self.databases = keyspace.databases
         self.allow_duplicates = allow_duplicates
         """True if keys in the file may replace existing ones (DEBUG RELOAD NOFLUSH)."""
+        self.repairs_duplicates = False
+        """True if the later of two keys of one name wins, with a warning. It then sets ``allow_duplicates``."""
         self._log = log
         self._on_expired = on_expired
         self._on_function = on_function
@@ -365,7 +367,12 @@ class KeyspaceSink(RdbSink):
         duplicate = self.databases[database].load_all(keys, self.allow_duplicates)
         if duplicate is not None:
             name = duplicate.decode("utf-8", "backslashreplace")
-            raise RdbError(f"RDB has duplicated key '{name}' in DB {database}")
+            text = f"RDB has duplicated key '{name}' in DB {database}"
+            if not self.repairs_duplicates:
+                raise RdbError(text)
+            self.log("warning", f"{text}. The last value of each such key is loaded.")
+            self.allow_duplicates = True
+            self.databases[database].load_all(keys, True)
         if self.uses:
             self.databases[database].set_uses(self.uses)
             self.uses = []

@@ -151,7 +151,7 @@ class FileReceiver:
             parser = await self._load(path)
         except OSError as problem:
             raise ReceiveError(f"{step}: {problem.strerror}") from None
-        except RdbError as problem:  # The check stores no keys, so it misses a duplicate.
+        except RdbError as problem:  # The check misses a malformed value under a correct checksum.
             remove_quietly(server.saving.path())  # The node could not start from this file.
             raise ReceiveError(f"{step}: {problem}") from None
         self._loading = False
@@ -167,6 +167,8 @@ class FileReceiver:
         share.begin_slice()
         keys, _delay_s = _slice(server)
         sink = server.loader.sink(server.keyspace)
+        # The old data is gone, so a refusal would leave nothing. A durable member must not guess, however.
+        sink.repairs_duplicates = not server.replication.state.rules.is_durable
         loaded_keys = 0
         for parser in load_file(path, sink, server.loader.policy(), clock.system_unix_ms() // 1000, keys):
             server.loader.last_load = parser.counts
@@ -179,6 +181,9 @@ class FileReceiver:
                 self._keep_alive()
                 await trio.sleep(delay_s)
                 share.begin_slice()
+        if sink.allow_duplicates:  # The node could not start from this file. The next save point replaces it.
+            remove_quietly(path)
+            server.keyspace.dirty += 1
         return parser
 
     def _remove_if_unwanted(self) -> None:

@@ -10,6 +10,7 @@ import trio
 from cluster.node.replication import snapshot_receiver
 from cluster.persistence.aof_adapter import AofState
 from tests.support.sessions import ServerHarness
+from tests.support.wire import encode
 
 EMPTY_SNAPSHOT = b"REDIS0010\xff" + bytes(8)
 
@@ -69,13 +70,17 @@ UNREADABLE = {
     "type": b"REDIS0010\x00\x01k\x01v\x70\x01k\xff" + bytes(8),
     "database": b"REDIS0010\xfe\x14\x00\x01k\x01v\xff" + bytes(8),
     "library": b"REDIS0010\xf5\x0c#!js name=a\n\xff" + bytes(8),
+    "module": b"REDIS0010\x00\x01a\x01v\x07\x01k\x81unknown!\x00\xff" + bytes(8),
     "checksum": EMPTY_SNAPSHOT[:-1] + b"x",
     "truncated": EMPTY_SNAPSHOT[:-1],
 }
 
 
+@pytest.mark.parametrize("size", [1, 100])
 @pytest.mark.parametrize("snapshot", UNREADABLE.values(), ids=list(UNREADABLE))
-def test_an_unreadable_snapshot_replaces_neither_data_nor_file(bench: ServerHarness, snapshot: bytes) -> None:
+def test_an_unreadable_snapshot_replaces_neither_data_nor_file(
+    bench: ServerHarness, snapshot: bytes, size: int
+) -> None:
     client = bench.connect()
     bench.server.settings.rdb_key_save_delay = 0
     client.pipeline(("SET", "old", 1), ("SAVE",))
@@ -84,8 +89,8 @@ def test_an_unreadable_snapshot_replaces_neither_data_nor_file(bench: ServerHarn
 
     async def receive() -> None:
         await receiver.begin(None)
-        for byte in snapshot:
-            await receiver.write(bytes([byte]))
+        for start in range(0, len(snapshot), size):
+            await receiver.write(snapshot[start : start + size])
         await receiver.finish()
 
     with pytest.raises(snapshot_receiver.ReceiveError):
@@ -96,15 +101,27 @@ def test_an_unreadable_snapshot_replaces_neither_data_nor_file(bench: ServerHarn
     assert {path: path.read_bytes() for path in Path().iterdir()} == files
 
 
+def test_a_duplicate_key_does_not_empty_the_replica(bench: ServerHarness) -> None:
+    keys = b"".join(b"\x00\x01%c\x01%c" % (key, value) for key, value in (b"a1", b"b2", b"a3", b"c4"))
+    receiver = snapshot_receiver.FileReceiver(bench.server, lambda: None)
+    trio.run(receiver.begin, None)
+    trio.run(receiver.write, EMPTY_SNAPSHOT[:9] + keys + EMPTY_SNAPSHOT[9:])
+
+    trio.run(receiver.finish)
+
+    assert bench.connect().ask("MGET", "a", "b", "c") == encode(3, 2, 4)
+    assert bench.server.keyspace.dirty and not Path("dump.rdb").exists()
+
+
 def test_a_load_that_fails_late_leaves_incomplete_data_and_no_file(bench: ServerHarness) -> None:
     """Incomplete data keeps the emptied replica from being elected."""
     state = bench.server.replication.state
     state.has_complete_data = True
     receiver = snapshot_receiver.FileReceiver(bench.server, lambda: None)
     trio.run(receiver.begin, None)
-    trio.run(receiver.write, EMPTY_SNAPSHOT[:9] + b"\x00\x01k\x01v" * 2 + EMPTY_SNAPSHOT[9:])
+    trio.run(receiver.write, EMPTY_SNAPSHOT[:9] + b"\x10\x01k\x03bad" + EMPTY_SNAPSHOT[9:])
 
-    with pytest.raises(snapshot_receiver.ReceiveError, match="duplicated key"):
+    with pytest.raises(snapshot_receiver.ReceiveError):
         trio.run(receiver.finish)
     receiver.abandon()
 
