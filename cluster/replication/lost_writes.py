@@ -111,12 +111,19 @@ def parse_commands(data: bytes) -> list[Command]:
     return commands
 
 
-def has_writes(stream: bytes) -> bool:
-    """Return whether a part of the stream has more than pings and messages, or cannot be parsed."""
+def deleted_names(stream: bytes) -> set[bytes] | None:
+    """Return the keys that a part of the stream deletes; None if it has other writes, or cannot be parsed."""
     try:
-        return any(command[0].upper() not in (*MESSAGES, b"SELECT") for command in parse_commands(stream))
+        commands = parse_commands(stream)
     except ValueError:
-        return True
+        return None
+    names: set[bytes] = set()
+    for name, *arguments in commands:
+        if name.upper() in (b"DEL", b"UNLINK"):
+            names.update(arguments)
+        elif name.upper() not in (*MESSAGES, *_NO_WRITES, b"SELECT"):
+            return None
+    return names
 
 
 def keys_by_count(commands: Iterable[tuple[int, Command]], keys_of: Callable[[Command], list[bytes]]) -> dict[Key, int]:

@@ -64,6 +64,8 @@ class SafetySnapshots:
         self._server = server
         self._watches: dict[str, _Watch] = {}
         """By file name."""
+        self.dropped_deletions: dict[str, set[bytes]] = {}
+        """If the last full sync has dropped only deletions: their keys, by the position of its safety snapshot."""
 
     def __len__(self) -> int:
         return len(self._watches)
@@ -167,7 +169,7 @@ class SafetySnapshots:
             if has_present_data(server):
                 break
         await trio.lowlevel.checkpoint_if_cancelled()
-        if self._still_has_data_of(watch.file):
+        if self._are_deletions_in_effect(watch.file) or self._still_has_data_of(watch.file):
             watch.update(attrs.evolve(watch.file, state=State.QUIET, is_proven=False))
             if not watch.file.is_on_disk:
                 self._remove(watch.path)
@@ -180,6 +182,18 @@ class SafetySnapshots:
         self.log_verdict(watch.path, watch.file)
         if is_proven and server.events is not None:
             server.events.note_safety_snapshot(file.name, file.missing)
+
+    def _are_deletions_in_effect(self, file: SafetySnapshot) -> bool:
+        """Return whether only deletions were dropped, and no key has returned.
+
+        A replica gets an expiry as DEL. A master that lacks this DEL expires the key again, so nothing is lost.
+        """
+        names = self.dropped_deletions.pop(file.position, None)
+        if names is None:
+            return False
+        databases, now_ms = filter(len, self._server.keyspace.databases), clock.unix_ms()
+        expiries = (each.expire_at(name) for each in databases for name in names if each.peek(name) is not None)
+        return all(at_ms is not None and at_ms <= now_ms for at_ms in expiries)
 
     def _still_has_data_of(self, file: SafetySnapshot) -> bool:
         """Return whether the node's data has every write of the file, as when it was promoted during its full sync."""

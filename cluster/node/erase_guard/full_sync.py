@@ -20,7 +20,7 @@ from cluster.persistence.snapshot import HISTORY_FIELD, SAVED_POSITION_FIELD
 from cluster.persistence.snapshot_head import SnapshotHead, parse_head
 from cluster.recovery.safety_snapshots import Reason
 from cluster.replication.history import ReplicationHistory, Span, contains, parse_history, with_ancestor
-from cluster.replication.lost_writes import has_writes
+from cluster.replication.lost_writes import deleted_names
 
 if TYPE_CHECKING:
     from cluster.node.erase_guard.writing import Writing
@@ -126,13 +126,18 @@ class OldData:
         evidence = self._of_histories()
         if evidence is None:
             return self._evidence_without_history(head)
-        if evidence is Evidence.PREFIX or (evidence is Evidence.DROPPED_WRITES and self._is_ahead_without_writes()):
+        guard = self._server.erase_guard
+        guard.files.dropped_deletions = {}
+        deleted = self._deletions_that_master_lacks() if evidence is Evidence.DROPPED_WRITES else None
+        if evidence is Evidence.PREFIX or deleted == set():
             return Evidence.PREFIX
         if self._has_reported_all():
             return Evidence.LOST_WRITES_FILE
         if self._is_of_same_durable_shard(head.aux):
             return Evidence.ELECTION
-        return evidence if self._server.erase_guard.former_master.evidence() is Evidence.NONE else Evidence.FAILOVER
+        if deleted:
+            guard.files.dropped_deletions = {str(guard.history_tracker.present().position): deleted}
+        return evidence if guard.former_master.evidence() is Evidence.NONE else Evidence.FAILOVER
 
     def _has_reported_all(self) -> bool:
         """Return whether the lost-writes file is complete. It covers only a stream of which the master has a part."""
@@ -140,22 +145,22 @@ class OldData:
         is_shared = position is not None and self.master_history.span_of(position.replid) is not None
         return is_shared and self._lost_writes is not None and self._lost_writes.has_all
 
-    def _is_ahead_without_writes(self) -> bool:
-        """Return whether the master lacks only pings and messages, as after the failover of an idle shard."""
+    def _deletions_that_master_lacks(self) -> set[bytes] | None:
+        """Return the deleted keys if the master lacks only deletions, pings and messages; otherwise None."""
         stream, feed = self._server.replication.state, self._server.replication.feed
         if shared := self.master_history.span_of(stream.replid):
             end = shared.offset
         elif shared := self.master_history.span_of(stream.replid2):
             end = min(shared.offset, stream.second_repl_offset - 1)
         else:
-            return False
+            return None
         feed.settle()
         if feed.backlog is None or end + 1 < feed.backlog.first_byte_offset:
-            return False
+            return None
         size = stream.master_repl_offset - end
         # Loaded data may be a restored backup, which the stream does not show.
         is_in_stream = shared.replid == stream.replid or stream.has_synchronised
-        return is_in_stream and 0 < size <= IDLE_BYTES_MAX and not has_writes(feed.backlog.read(end + 1, size))
+        return deleted_names(feed.backlog.read(end + 1, size)) if is_in_stream and 0 < size <= IDLE_BYTES_MAX else None
 
     def _is_of_same_durable_shard(self, aux: Mapping[bytes, bytes]) -> bool:
         """Return whether both data sets have a position in one durable shard. A takeover begins another shard."""

@@ -63,6 +63,29 @@ def test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing(files: s
     assert (file.state, file.missing) == (State.MISSING, 0)
 
 
+@pytest.mark.parametrize("traffic", ["expiry", "transaction", "many messages"])
+def test_rolled_back_expiry_and_messages_raise_no_alarm(traffic: str) -> None:
+    scene = Scene.of_replication("snapshot")
+    master, replica = scene.shard
+    master.command("SET", "session", "x", "PX", 1000 if traffic == "expiry" else 10**6)
+    scene.world.run(500)
+    master.command("SAVE")
+    backup = master.disk.files(DIR)
+    if traffic == "transaction":
+        master.request([["MULTI"], ["PUBLISH", "a", "x"], ["PUBLISH", "b", "x"], ["EXEC"]], lambda _replies: None)
+    for _ in range(10 if traffic == "many messages" else 0):
+        assert master.command("PUBLISH", "a", "x" * 120_000, wait_ms=1000) == 0
+    scene.world.run(1000)
+    scene.stop(master)
+    master.disk.replace_files(DIR, backup)
+
+    master.start()
+    scene.settle()
+
+    assert logged(replica, FULL_SYNC) == 2
+    assert scene.states() == ([State.QUIET] if traffic == "expiry" else [])
+
+
 def test_a_master_that_restarts_empty_raises_an_alarm_although_it_has_new_keys() -> None:
     scene = Scene.of_replication("snapshot")
     master, replica = scene.shard
