@@ -187,6 +187,17 @@ def test_other_state_that_changes_the_requests_causes_a_warning(rows: list[str])
         simulate()(lambda world: pay_once(world, rows))()
 
 
+def test_an_import_that_draws_random_bytes_is_no_leak(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "draws_a_key.py").write_text("import os\nKEY = os.urandom(32)")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def main() -> None:
+        redis.Redis().set("token", importlib.import_module("draws_a_key").os.urandom(8))
+
+    simulate()(lambda world: world.run(main))()
+    del sys.modules["draws_a_key"]
+
+
 # -- addresses --------------------------------------------------------------------------------------------------------
 
 

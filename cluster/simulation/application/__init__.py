@@ -23,7 +23,7 @@ tests/simulation/application/ or tests/hashslot/test_simulation.py fails.
 - ``code_locations``, ``signals``, ``polling``, ``garbage``: ``sys._current_frames``, ``sys._getframe``, assigning
   ``__class__`` of a new selector or loop, and the collector's generations. With these, reports show where threads
   wait, and garbage is finalized within its run.
-- ``clients``, ``order``: the module layout of redis-py and valkey-py, ``_idle_semaphore`` and ``_shutdown`` of
+- ``clients``, ``order``: the layout of redis-py, valkey-py and kombu, ``_idle_semaphore`` and ``_shutdown`` of
   ``ThreadPoolExecutor``, and ``Condition._lock``. With these, each instance has its own connections in a global client.
   Using another instance's connection is an error.
 - ``isolation``, ``mutables``: ``gc.get_referents``, ``PyObject_GenericGetDict`` and the table of import locks.

@@ -157,7 +157,13 @@ class _Slots(Mutable):
             slot.__set__(self.target, value)
 
 
-_CONTAINERS: Final = {OrderedDict: _OrderedDict, dict: _Dict, set: _Set, list: _List, deque: _Deque}
+_CONTAINERS: Final[dict[type, Callable[[Any], Mutable]]] = {
+    OrderedDict: _OrderedDict,
+    dict: _Dict,
+    set: _Set,
+    list: _List,
+    deque: _Deque,
+}
 
 
 class Finder:
@@ -237,6 +243,8 @@ class Finder:
 
 def _module_of(kind: type) -> str:
     """Return the module of a class. That of a proxy class can be a property, so a method has to tell."""
-    if type(name := kind.__module__) is str:
+    name: Any = kind.__module__
+    if type(name) is str:
         return name
-    return next((each.__module__ for each in vars(kind).values() if type(each) is FunctionType), "builtins")
+    members: Iterable[Any] = vars(kind).values()
+    return next((each.__module__ for each in members if type(each) is FunctionType), "builtins")

@@ -33,6 +33,8 @@ _IMMUTABLE_TYPE: Final = 1 << 8
 _ABSENT: Final = object()
 _NEW_ATTRIBUTES: Final = ("threading:Condition.acquire", "threading:Condition.release")
 """The patch targets that only the instances of the real class have."""
+_REIMPORTED: Final = ("kombu.", "vine.")
+"""The patched packages that each instance may import for itself (isolation.py)."""
 _MADE: Final[dict[str, dict[int, Any]]] = {}
 """The replacements that other modules may have aliases of, by patch target and the id of the original function.
 A mock gets a replacement of its own. Otherwise later runs would call the mock, and miss the aliases of the real one."""
@@ -96,7 +98,11 @@ class Patcher:
         for path in list(self._waiting):
             if (found := _find(path)) is not None:
                 owner, name, real = found
-                patch = self._waiting.pop(path)
+                patch = self._waiting[path]
+                if not path.startswith(_REIMPORTED):
+                    del self._waiting[path]
+                elif any(done[0] is owner and done[1] == name for done in reversed(self._undo)):
+                    continue
                 if path in _CLOCKS:
                     _replacement(path, owner, _CLOCKS[path], patch)
                 replacement = _replacement(path, owner, real, patch)

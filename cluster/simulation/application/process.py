@@ -61,9 +61,13 @@ class ApplicationProcess(SimulatedProcess):
         """The source of the order of threads."""
         self.entropy = Random(host.rng.getrandbits(64))
         """The source of ``os.urandom``."""
+        self.module_entropy: dict[object, Random] = {}
+        """Its source during the import of each module."""
         self.random_seed = host.rng.getrandbits(64)
         self.numbers = itertools.count(1)
         """The hashes of tasks, threads and the like."""
+        self.numbered_names: dict[object, int] = {}
+        """The numbers that replace names with memory addresses."""
         self.loops: list[asyncio.AbstractEventLoop] = []
         """The event loops that are open, or have tasks."""
         self.tasks: weakref.WeakValueDictionary[int, asyncio.Task[Any]] = weakref.WeakValueDictionary()

@@ -9,6 +9,8 @@ from __future__ import annotations
 import contextlib
 import random
 import socket
+import sys
+import traceback
 import uuid
 from collections.abc import Callable, Iterator
 from typing import Any, Final
@@ -31,14 +33,28 @@ def fresh_uuids() -> Iterator[None]:
         vars(uuid).update(before)
 
 
+def _entropy(thread: ApplicationThread) -> random.Random:
+    """Return the stream from which the caller draws.
+
+    Imports and ``tempfile`` draw only in the first run that needs them. They have streams of their own, since they
+    would otherwise shift all later UUIDs of that run.
+    """
+    process = thread.process
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        module = frame.f_globals.get("__name__")
+        if module == "tempfile" or (frame.f_code.co_name == "<module>" and module != "__main__"):
+            return process.module_entropy.setdefault(module, random.Random(f"{process.random_seed} {module}"))
+    return process.entropy
+
+
 def _seed(
     thread: ApplicationThread, real: Callable[..., None], rng: random.Random, a: Any = None, version: int = 2
 ) -> None:
-    real(rng, thread.process.entropy.getrandbits(128) if a is None else a, version)
+    real(rng, _entropy(thread).getrandbits(128) if a is None else a, version)
 
 
 def _seed_module(thread: ApplicationThread, real: Callable[..., None], a: Any = None, version: int = 2) -> None:
-    real(thread.process.entropy.getrandbits(128) if a is None else a, version)
+    real(_entropy(thread).getrandbits(128) if a is None else a, version)
 
 
 def _hardware_address(thread: ApplicationThread) -> int:
@@ -53,8 +69,8 @@ def _uuid1(
 
 
 PATCHES: Final[Patches] = {
-    "os:urandom": instead(lambda thread, size: thread.process.entropy.randbytes(size)),
-    "os:getrandom": instead(lambda thread, size, flags=0: thread.process.entropy.randbytes(size)),
+    "os:urandom": instead(lambda thread, size: _entropy(thread).randbytes(size)),
+    "os:getrandom": instead(lambda thread, size, flags=0: _entropy(thread).randbytes(size)),
     "random:Random.seed": around(_seed),
     "random:seed": around(_seed_module),
     "uuid:getnode": instead(_hardware_address),
