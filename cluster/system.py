@@ -29,6 +29,8 @@ UNIX_PATH_BYTES: Final = 108 if IS_LINUX else 104
 """The space for a Unix socket's path, including the final NUL byte; see unix(7)."""
 KEEPALIVE_IDLE: Final = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
 """The name of the socket option for the silence after which TCP probes a peer."""
+USER_TIMEOUT: Final = "TCP_USER_TIMEOUT"
+"""The name of the socket option that limits how long data may stay unacknowledged. Only Linux has it."""
 _SIOCOUTQ: Final = 0x5411
 _SIOCOUTQNSD: Final = 0x894B
 """From linux/sockios.h."""

@@ -12,7 +12,6 @@ import functools
 import os
 import socket
 import sys
-import time
 import weakref
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final
@@ -148,13 +147,13 @@ def _drive(
     thread: ApplicationThread, connection: Any, steps: Any, timeout: float | None
 ) -> Generator[float, None, Any]:
     """Run one of psycopg's protocol generators, and yield the virtual seconds to sleep."""
-    session, began_s = _session_of(thread, connection), time.monotonic()
+    session, began_s = _session_of(thread, connection), thread.host.monotonic_s()
     try:
         state = next(steps)
         while True:
             for seconds in session.pauses(connection, state):
                 yield seconds
-                if timeout is not None and time.monotonic() - began_s >= timeout:
+                if timeout is not None and thread.host.monotonic_s() - began_s >= timeout:
                     raise sys.modules["psycopg.errors"]._WaitTimeout("wait timeout expired")
                 steps.send(0)
             state = steps.send(state)

@@ -111,6 +111,7 @@ def _not_at_exit(thread: ApplicationThread, real: Callable[[object], None], call
 PATCHES: Final[Patches] = {
     "os:getpid": instead(lambda thread: thread.process.pid()),
     **dict.fromkeys(("os:cpu_count", "os:process_cpu_count"), instead(lambda _thread: CPUS)),
+    "os:getloadavg": instead(lambda _thread: (0.0, 0.0, 0.0)),  # Celery sends it in each heartbeat.
     "os:kill": instead(_kill),
     "os:_exit": instead(_exit),
     "atexit:register": around(_at_exit),

@@ -33,7 +33,7 @@ class Keepalive:
         if end.is_gone or end.is_broken:
             return
         self._scheduler.after(_CHECK_MS, self._check)
-        limit_ms = self._option("TCP_USER_TIMEOUT", 0)
+        limit_ms = self._option(system.USER_TIMEOUT, 0)
         if end.stuck_since_ms is not None:  # TCP sends no probes while it retransmits data.
             if 0 < limit_ms <= self._scheduler.now_ms - end.stuck_since_ms:
                 end.fail(errno.ETIMEDOUT)
