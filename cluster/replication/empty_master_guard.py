@@ -12,7 +12,8 @@ offset. A master that has lost its append-only file and loaded an earlier snapsh
 
 A master that has loaded its own files yields in the same way if the replica's replication history proves later writes,
 unless a lower ``maxmemory`` would make that replica evict keys. Its other replicas meanwhile report priority 0, so that
-redis-sentinel does not promote one with even older data. Without Sentinels, such a master serves as in Redis.
+redis-sentinel does not promote one with even older data. Without enough Sentinels for an election, it serves as in
+Redis.
 
 Every wait is bounded, because a master that no Sentinel replaces must serve again. A master that has served clients for
 a while does not yield, because its data may be worth more than the replica's.
@@ -25,7 +26,7 @@ from typing import Final
 from cluster.errors import AWAITS_SUCCESSOR, RESTARTED_EMPTY, YIELDING_MASTER
 from cluster.replication.effects import Effect, Log, RoleChanged, SaveReplacedData
 from cluster.replication.history import Order, ReplicationHistory, compare, contains
-from cluster.replication.replica import EVICTS_PREFIX, HAS_DATA, HISTORY_PREFIX, TAKES_OVER, Announcement
+from cluster.replication.replica import EVICTS_PREFIX, HAS_DATA, HISTORY_PREFIX, NO_QUORUM, TAKES_OVER, Announcement
 from cluster.replication.server_view import ServerView
 from cluster.replication.state import ReplicationState
 from cluster.settings import Settings
@@ -42,6 +43,10 @@ OFFER_MS: Final = 4000
 """The time for which a replica's offer to take over counts. The replica repeats it each second."""
 SENTINELS_MS: Final = 3000
 """The time that Sentinels get to connect to a replica that has just started."""
+QUORUM_MS: Final = 5000
+"""For this long after its start, a master with old data lets a replica wait for Sentinels that have restarted too."""
+HELLO_BYTES: Final = 4096
+"""An allowance for the hello messages that Sentinels add to the stream within RECONNECT_MS."""
 
 
 class EmptyMasterGuard:
@@ -62,7 +67,9 @@ class EmptyMasterGuard:
         self._has_log = False
         self._loaded: ReplicationHistory | None = None
         """The history of a master's own files, with which those of its replicas are compared."""
+        self._loaded_offset = 0
         self._refused_ms = 0
+        self._most_sentinels = 0
         self._served: set[str] = set()
         """The names of the replicas that this master has served. After a restart, they may not know their history."""
 
@@ -88,7 +95,7 @@ class EmptyMasterGuard:
         # The end of an append-only file that has outgrown its record is estimated from its size. That proves nothing
         # here, because the stream also carries PUBLISH, which the file does not.
         if not 0 < loaded.position.offset < loaded.position.reach:
-            self._loaded = loaded
+            self._loaded, self._loaded_offset = loaded, self._state.master_repl_offset
 
     # --- the master --------------------------------------------------------------------------------------------------
 
@@ -98,10 +105,10 @@ class EmptyMasterGuard:
         if self._state.started_empty:
             self._examine_as_empty(announced, name, replid, offset, now_ms)
         elif self._is_successor(announced) and self._may_yield(now_ms):
-            if announced.takes_over:
+            if announced.takes_over and not announced.lacks_quorum:
                 self._yield_to(name, now_ms)
-            else:  # The replica has just started too, and Sentinels may be about to connect to it.
-                announced.refusal = AWAITS_SUCCESSOR
+            elif not announced.lacks_quorum or self._state.is_yielding or now_ms - self._started_ms < QUORUM_MS:
+                announced.refusal = AWAITS_SUCCESSOR  # Sentinels may be about to connect to the replica.
         elif self._state.is_yielding:
             announced.refusal = AWAITS_SUCCESSOR
 
@@ -111,9 +118,20 @@ class EmptyMasterGuard:
         if self._loaded is None or compare(announced.history, self._loaded) is not Order.AHEAD:
             return False
         has_lost_writes = contains(view.history(), announced.history) is False
-        return has_lost_writes and (
-            not announced.evicts_above or 0 < self._settings.maxmemory <= announced.evicts_above
-        )
+        has_memory = not announced.evicts_above or 0 < self._settings.maxmemory <= announced.evicts_above
+        return has_lost_writes and has_memory and not self._has_written_more(announced.history, self._loaded)
+
+    def _has_written_more(self, replica: ReplicationHistory, loaded: ReplicationHistory) -> bool:
+        """Return whether beginning to yield would drop more of the stream than it recovers.
+
+        If A crashes one write after a save, and accepts a thousand before its replica is back, Redis loses one write.
+        """
+        saved, reached = loaded.position, replica.position
+        if self._state.is_yielding or not self._has_new_data():
+            return False
+        if saved is None or reached is None or saved.replid != reached.replid:
+            return False
+        return self._state.master_repl_offset - self._loaded_offset > reached.offset - saved.offset + HELLO_BYTES
 
     def _examine_as_empty(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         state = self._state
@@ -175,6 +193,7 @@ class EmptyMasterGuard:
             self._served.clear()
         if now_ms - self._refused_ms > OFFER_MS or state.link_up:
             state.is_successor = None
+        self._most_sentinels = max(self._most_sentinels, self._server_view.sentinel_count())
 
     # --- the replica -------------------------------------------------------------------------------------------------
 
@@ -189,9 +208,14 @@ class EmptyMasterGuard:
             may_be_monitored = view.is_monitored() or now_ms - self._started_ms < SENTINELS_MS
             if may_be_monitored and not state.failed_command and (history := str(view.history())):
                 words.append(HISTORY_PREFIX + history.encode())
+                words += [NO_QUORUM] if self._lacks_quorum() else []
                 if settings.maxmemory_policy != "noeviction" and 0 < settings.maxmemory <= view.needed_memory_bytes():
                     words.append(EVICTS_PREFIX + b"%d" % settings.maxmemory)
         return tuple(words)
+
+    def _lacks_quorum(self) -> bool:
+        """Return whether too few Sentinels remain for an election. Half may do: three may have replaced three."""
+        return 2 * self._server_view.sentinel_count() < self._most_sentinels
 
     def refused(self, error: bytes, now_ms: int) -> bool:
         """Handle the master's error reply to PSYNC. Return True if this replica gives up its data, and asks again."""
@@ -200,7 +224,7 @@ class EmptyMasterGuard:
         state.is_successor, self._refused_ms = None, now_ms
         if error == YIELDING_MASTER and TAKES_OVER in self.capabilities(now_ms):
             state.is_successor = True
-        elif error == AWAITS_SUCCESSOR and self._server_view.is_monitored():
+        elif error == AWAITS_SUCCESSOR and self._server_view.is_monitored() and not self._lacks_quorum():
             state.is_successor = False
         if error != RESTARTED_EMPTY or state.accepts_empty_master or now_ms - self._started_ms < SENTINELS_MS:
             return False

@@ -53,6 +53,7 @@ class Capability(enum.Flag):
 
 HAS_DATA = b"has-data"
 TAKES_OVER = b"takes-over"
+NO_QUORUM = b"no-quorum"
 HISTORY_PREFIX = b"history="
 EVICTS_PREFIX = b"evicts-above="
 """Values of REPLCONF capa that only Hashslot nodes send. See empty_master_guard.py."""
@@ -95,6 +96,8 @@ class Announcement:
     """True after REPLCONF capa any-family, which only Hashslot nodes send."""
     has_data: bool = False
     takes_over: bool = False
+    lacks_quorum: bool = False
+    """True if most of the Sentinels that have monitored the replica are gone."""
     history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
     evicts_above: int = 0
     """The ``maxmemory`` of a replica that would evict keys as soon as it is promoted, or 0."""
@@ -117,6 +120,7 @@ class Announcement:
             self.evicts_above = int(digits)
         self.has_data |= name == HAS_DATA
         self.takes_over |= name == TAKES_OVER
+        self.lacks_quorum |= name == NO_QUORUM
 
     @property
     def family(self) -> Family | None:

@@ -70,6 +70,9 @@ class ServerView(Protocol):
     def is_monitored(self) -> bool:
         """Return True if a Sentinel has subscribed to its channel on this server."""
 
+    def sentinel_count(self) -> int:
+        """Return the number of such Sentinels."""
+
     def writes_paused(self) -> bool:
         """Return True while clients are paused. The stream must not grow then."""
 

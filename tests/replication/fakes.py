@@ -92,6 +92,9 @@ class FakeServerView:
     def needed_memory_bytes(self) -> int:
         return 0
 
+    def sentinel_count(self) -> int:
+        return int(self.has_sentinels)
+
     def is_monitored(self) -> bool:
         return self.has_sentinels
 

@@ -123,6 +123,29 @@ def test_a_master_with_new_writes_yields_only_right_after_its_start(
         assert any(b"accepted" in (master.disk.read(path) or b"") for path in master.disk.files(DIR))
 
 
+@pytest.mark.parametrize(("lost_bytes", "value"), [(1, SAVED), (20_000, NEWEST)])
+def test_a_master_does_not_drop_more_writes_than_its_replica_recovers(lost_bytes: int, value: bytes) -> None:
+    world = ahead(servers())
+    perform(world, f"send node0 SET lost {'x' * lost_bytes}; wait 50")
+    break_link(world, 1)
+
+    perform(world, f"{RESTART}; send node0 SET accepted {'x' * 10_000}; mend")
+
+    assert values(world) == {value}
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_master_refuses_no_writes_while_most_sentinels_are_down(returns: bool) -> None:
+    world = ahead(servers(sentinels=3))
+    perform(world, f"wait 1000; kill sentinel1; kill sentinel2; {RESTART}; wait 2000")
+    assert not world.nodes[0].has_logged(YIELDS)
+
+    if returns:
+        world.sentinels[1].start()
+
+    assert values(world) == {NEWEST if returns else SAVED}
+
+
 def test_a_partitioned_replica_with_older_data_is_not_promoted_for_its_priority() -> None:
     world = servers(nodes=3, priorities=[100, 1])
     break_link(world, 2)

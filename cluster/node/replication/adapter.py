@@ -282,6 +282,11 @@ class ReplicationAdapter:
     def needed_memory_bytes(self) -> int:
         return self._server.memory.needed_bytes()
 
+    def sentinel_count(self) -> int:
+        # A Sentinel can briefly have two connections, which have the same name.
+        clients = self._server.channels.subscribers[Kind.CHANNEL].get(_SENTINELS_CHANNEL, ())
+        return len({client.name for client in clients})
+
     def is_monitored(self) -> bool:
         return _SENTINELS_CHANNEL in self._server.channels.subscribers[Kind.CHANNEL]
 
