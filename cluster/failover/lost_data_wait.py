@@ -212,6 +212,7 @@ class LostDataWait:
                 text = f"This master has started without its data. Replica {chosen.node_id} takes over if it has keys."
                 if self._has_keys:
                     text = f"This master has started with older data than replica {chosen.node_id}, which takes over."
+                    text += " To restore a copy of a whole directory instead, remove the *.files record from it."
                 ctx.log(LogLevel.WARNING, text)
             self._tried.append(chosen)
             self._next_request_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)

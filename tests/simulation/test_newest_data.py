@@ -87,6 +87,15 @@ def test_an_older_volume_with_an_aof_yields() -> None:
     assert outcome(world, "start node0") == ("node1", b"new")
 
 
+@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])
+@pytest.mark.parametrize("stop", ["stop node0", "kill node0"])
+def test_a_whole_directory_without_the_record_is_restored(settings: Configuration, stop: str) -> None:
+    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; wait 50; put-back node0")
+    world.nodes[0].disk.write(f"{NODES_CONF}.files", None)
+
+    assert outcome(world, "start node0") == ("node0", b"old")
+
+
 def test_a_save_that_the_record_has_missed_is_no_backup() -> None:
     world = shard(SNAPSHOTS)
     disk = world.nodes[0].disk
