@@ -49,6 +49,8 @@ _NO_FULL_SYNC: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _PR_SET_THP_DISABLE = 22, 38, 41
 _SECCOMP_MODE_FILTER: Final = 2
 _MADV_DONTNEED: Final = 4
+_M_ARENA_MAX: Final = -8
+_MMAP_THRESHOLD_BYTES: Final = 128 << 10
 _TRIM_BLOCK_BYTES: Final = 1 << 20
 _STAT_HEAP_START: Final = 44
 _STAT_ARG_START: Final = 45
@@ -258,6 +260,8 @@ def release_free_memory_in_steps() -> Iterator[None]:
     This allocates the heap's free blocks, largest first, discards their pages, and finally frees them all again. It
     only discards memory that it owns, so the program may allocate between steps. glibc reuses free blocks before it
     extends the heap, so a block from the end of the heap or from outside it means that none of that size is left.
+
+    If glibc takes even small blocks from elsewhere, as with ``glibc.malloc.hugetlb=2``, malloc_trim is the last step.
     """
     import ctypes  # noqa: PLC0415 - See _c_function.
 
@@ -272,6 +276,7 @@ def release_free_memory_in_steps() -> Iterator[None]:
     madvise.argtypes = [word, word, ctypes.c_int]
     blocks: list[int] = []
     size, left_bytes, last_miss = _TRIM_BLOCK_BYTES, sbrk(0) - heap_start, 0
+    has_other_heap = left_bytes <= 0
     try:
         while size > _PAGE_BYTES and left_bytes > 0:
             heap_end = sbrk(0)
@@ -282,6 +287,7 @@ def release_free_memory_in_steps() -> Iterator[None]:
                 padding = -block % _PAGE_BYTES
                 madvise(block + padding, (size - padding) // _PAGE_BYTES * _PAGE_BYTES, _MADV_DONTNEED)
             else:
+                has_other_heap |= size < _MMAP_THRESHOLD_BYTES and not heap_start <= block < sbrk(0)
                 free(block)
                 size, last_miss = size * 7 // 8, block
             yield
@@ -291,6 +297,14 @@ def release_free_memory_in_steps() -> Iterator[None]:
     finally:
         for block in blocks:
             free(block)
+    if has_other_heap:
+        release_free_memory()
+
+
+def use_single_arena() -> None:
+    """Make new threads allocate from glibc's main heap, the only one that trimming in steps reaches."""
+    if _c_function("malloc_trim") is not None and (mallopt := _c_function("mallopt")) is not None:
+        mallopt(_M_ARENA_MAX, 1)
 
 
 def disable_huge_pages() -> bool:

@@ -49,6 +49,7 @@ from cluster.node.server import Server
 from cluster.persistence.crc64 import EXTENSION_MISSING
 from cluster.sessions.registry import recorded_names
 from cluster.settings import Settings
+from cluster.system import use_single_arena
 
 
 def run_process(argv: list[str], on_server: Callable[[Server], None] = lambda _server: None) -> int:
@@ -92,6 +93,7 @@ def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], N
     if MACHINE.process.owns_interpreter:
         set_time.set_at_start(settings, log)
         raise_descriptor_limit(settings, log)
+        use_single_arena()
         gc.collect()  # The garbage of the imports must not be frozen with the program.
     server = Server(config, log)
     server.supervisor = supervisor

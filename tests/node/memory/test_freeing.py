@@ -136,6 +136,31 @@ def test_free_memory_returns_in_small_steps_that_spare_live_values() -> None:
     assert largest_step < total / 4
 
 
+ALLOCATED_IN_A_THREAD = """
+import threading
+from cluster import system
+system.use_single_arena()
+values = [None] * 4000
+def fill():
+    for number in range(4000):
+        values[number] = b"x" * (6000 + number % 7)
+thread = threading.Thread(target=fill)
+thread.start()
+thread.join()
+before = system.resident_bytes()[1]
+del values[:-1]
+list(system.release_free_memory_in_steps())
+print(before - system.resident_bytes()[1])
+"""
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("tunables", ["", "glibc.malloc.hugetlb=2"])
+def test_memory_returns_from_threads_and_from_a_mapped_heap(tunables: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GLIBC_TUNABLES", tunables)
+    assert int(subprocess.check_output([sys.executable, "-c", ALLOCATED_IN_A_THREAD])) > 12 * MEGABYTE
+
+
 OLDEST_FIRST = """
 from cluster import system
 from cluster.node.memory.trimming import Trimmer
