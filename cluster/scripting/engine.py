@@ -169,6 +169,8 @@ class LuaEngine:
         self._reserve_references()
         runtime.gccollect()
         self._base_bytes = self._used()
+        self._live_bytes = 0
+        """An estimate of the memory beyond ``_base_bytes`` that is not garbage."""
         self._limit_bytes = self._base_bytes + MEMORY_MAX_BYTES
         # Creating a string may grow Lua's string table by up to a quarter.
         self._full_bytes = self._limit_bytes * 4 // 5 - _RESERVE_BYTES
@@ -244,10 +246,18 @@ class LuaEngine:
     def sweep(self) -> None:
         """Collect garbage if there may be much and that is quick, so that :meth:`used_bytes` shows what is in use.
 
-        The sandbox is much larger than that of Redis, so Lua itself would wait for much more garbage.
+        The sandbox is much larger than that of Redis, so Lua itself would wait for much more garbage. Memory
+        must have doubled since the last sweep, or a few cached scripts would cause a full collection in every INFO.
         """
-        if self._base_bytes + _LITTLE_BYTES < self._used() < _QUICK_SWEEP_BYTES:
+        added_bytes = self._used() - self._base_bytes
+        self._live_bytes = min(self._live_bytes, max(added_bytes, 0))
+        if 2 * self._live_bytes + _LITTLE_BYTES < added_bytes < _QUICK_SWEEP_BYTES - self._base_bytes:
             self._runtime.gccollect()
+            self._live_bytes = max(self._used() - self._base_bytes, 0)
+
+    def expect_garbage(self) -> None:
+        """Make the next :meth:`sweep` collect even if memory has not grown, because code was removed."""
+        self._live_bytes = 0
 
     def has_room_for(self, size: int) -> bool:
         """Return whether Lua can allocate strings and tables of this size without running out of memory."""
@@ -265,6 +275,7 @@ class LuaEngine:
     def free_unused(self) -> None:
         """Free the memory of scripts that nothing refers to any more, and of the last script's arguments."""
         self._forget_arguments()
+        self.expect_garbage()
         before_bytes = self._used() + 1
         while self._used() < before_bytes:  # Each collection only halves Lua's buffer and its table of strings.
             before_bytes = self._used()

@@ -145,6 +145,8 @@ class FunctionStore:
     def replace_all(self, collection: Collection) -> None:
         """Replace all libraries."""
         self.current = collection
+        if self._engine is not None:
+            self._engine.expect_garbage()
 
     def load(self, code: bytes, *, replace: bool, into: Collection | None = None, until_ms: int | None = None) -> bytes:
         """Load a library and return its name. Raises LibraryError."""

@@ -247,6 +247,16 @@ def test_info_shows_the_memory_that_lua_has_in_use(client: HarnessClient) -> Non
     assert used_bytes("used_memory_vm_functions") < 50_000
 
 
+def test_cached_scripts_do_not_make_every_info_collect_garbage(client: HarnessClient) -> None:
+    def used_after_script() -> int:
+        client.ask("EVAL", "return {}", 0)
+        return int(parse_info(client.ask("INFO", "memory"))["used_memory_lua"])
+
+    client.ask("SCRIPT", "LOAD", f"return '{'x' * 100_000}'")
+    sizes = [used_after_script() for _ in range(4)]
+    assert sizes == sorted(set(sizes))
+
+
 def test_loading_many_libraries_leaves_little_garbage(bench: ServerHarness) -> None:
     store, most_bytes = bench.server.scripting.functions, 0
     for number in range(4000):
