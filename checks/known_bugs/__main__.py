@@ -10,7 +10,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -38,11 +38,11 @@ BUGS: Final = {
     "redis-py-3513": Bug("redis", "5.2.1", "6.0.0", "pipeline", "cluster", "no recovery from TimeoutError"),
     "redis-py-3863": Bug("redis", "7.1.1", "7.2.0", "retry_policy", "replication", "(Connection|Timeout)Error"),
     "redis-py-3944": Bug("redis", "7.2.0", "7.2.1", "binary_channel", "replication", "UnicodeDecodeError"),
-    "redis-py-4193": Bug("redis", "8.0.1", "8.1.0", "sentinel_pool", "sentinel", "no recovery from MaxConnections"),
+    "redis-py-4193": Bug("redis", "8.0.1", "8.1.0", "sentinel_pool", "sentinel", "the pool has shrunk"),
     "redis-py-cluster": Bug(
         "redis-py-cluster", "2.1.2", "2.1.3", "legacy_cluster", "cluster", "attribute 'disconnect'"
     ),
-    "coredis": Bug("coredis", "4.10.3", "4.11.0", "coredis_cluster", "cluster", "no recovery from ConnectionError"),
+    "coredis": Bug("coredis", "4.10.3", "4.11.0", "coredis_cluster", "cluster", "no recovery"),
 }
 
 
@@ -70,19 +70,20 @@ def failure_of(name: str, version: str, recovery: bool, **options: str) -> str:
     return done.stderr if done.returncode else ""
 
 
-def failures(name: str, recovery: bool) -> Iterator[str]:
+def failures(name: str, recovery: bool, seeds: Sequence[int]) -> Iterator[str]:
     """Yield the report of each failing seed. An earlier seed can fail for another reason than the bug."""
-    if report := failure_of(name, BUGS[name].buggy, recovery):
+    if not seeds and (report := failure_of(name, BUGS[name].buggy, recovery)):
         yield report
-        for seed in range(int(re.findall(r"^Seed (\d+) fails", report, re.M)[0]) + 1, 101):
-            if later := failure_of(name, BUGS[name].buggy, recovery, seed=str(seed)):
-                yield later
+        seeds = range(int(re.findall(r"^Seed (\d+) fails", report, re.M)[0]) + 1, 101)
+    for seed in seeds:
+        if report := failure_of(name, BUGS[name].buggy, recovery, seed=str(seed)):
+            yield report
 
 
-def find(name: str, recovery: bool) -> str:
+def find(name: str, recovery: bool, seeds: Sequence[int]) -> str:
     """Return the first seed that finds a bug, with its faults, or nothing."""
     bug = BUGS[name]
-    for report in failures(name, recovery):
+    for report in failures(name, recovery, seeds):
         seed, faults = re.findall(r"HASHSLOT_SEED=(\d+) HASHSLOT_FAULTS=(\S+)", report)[0]
         message = re.findall(r"^[\w.]+(?:Error|Exception|Fault|Simulate)\b.*", report, re.M)[-1]
         if not re.search(bug.symptom, message):
@@ -99,12 +100,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m checks.known_bugs", description=__doc__)
     parser.add_argument("names", nargs="*", default=list(BUGS), metavar="BUG", help=", ".join(BUGS))
     parser.add_argument("--no-recovery", dest="recovery", action="store_false", help="use only the default faults")
+    parser.add_argument("--seeds", nargs="+", type=int, default=(), help="try only these seeds")
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in BUGS]:
         parser.error(f"unknown bug {unknown[0]}")
     count = 0
     for name in options.names:
-        count += bool(found := find(name, options.recovery))
+        count += bool(found := find(name, options.recovery, options.seeds))
         print(f"{name}: {found or 'not found'}", flush=True)
     print(f"{count} of {len(options.names)} found")
 

@@ -38,9 +38,9 @@ def retried(operation: Callable[[], Any], errors: Any = ERRORS) -> Any:
         time.sleep(0.5)
 
 
-def repeat(operation: Callable[[], object], errors: Any = ERRORS, rounds: int = ROUNDS) -> None:
+def repeat(operation: Callable[[], object], errors: Any = ERRORS) -> None:
     """Run an operation periodically."""
-    for _ in range(rounds):
+    for _ in range(ROUNDS):
         retried(operation, errors)
         time.sleep(PAUSE_S)
 
@@ -149,12 +149,21 @@ def retry_policy(world: hashslot.World) -> None:
 
 
 def sentinel_pool(world: hashslot.World) -> None:
-    """Share a bounded pool between threads, with one connection for each."""
+    """Share a bounded pool between periodic jobs. It has a connection for each, so it should never run out."""
+
+    def job(client: Any, period_s: float, seconds: float) -> None:
+        for _ in range(int(seconds / period_s)):
+            try:
+                client.set("a", 1)
+            except redis.RedisError as error:
+                assert "Too many connections" not in str(error), "the pool has shrunk"
+            time.sleep(period_s)
 
     def main() -> None:
-        client = world.client(max_connections=3, **TIMEOUTS)
+        client = world.client(max_connections=3)
         with ThreadPoolExecutor(3) as threads:
-            list(threads.map(lambda key: repeat(lambda: client.set(key, 1), rounds=100), "abc"))
+            list(threads.map(lambda period_s: job(client, period_s, 6), (0.25, 0.5, 3)))
+            list(threads.map(lambda period_s: job(client, period_s, 0.2), (0.1, 0.1, 0.1)))  # All at once.
 
     world.run(main)
 
@@ -177,7 +186,13 @@ def legacy_cluster(world: hashslot.World) -> None:
 def coredis_cluster(world: hashslot.World) -> None:
     """Write a key with coredis."""
     library = import_module("coredis")
-    errors = (library.exceptions.RedisError, library.exceptions.RedisClusterException, OSError)
+    # Because of other bugs, the last two escape from the library too.
+    errors = (
+        library.exceptions.RedisError,
+        library.exceptions.RedisClusterException,
+        OSError,
+        asyncio.InvalidStateError,
+    )
 
     async def main() -> None:
         client = library.RedisCluster("localhost", 6379, stream_timeout=1, connect_timeout=1)

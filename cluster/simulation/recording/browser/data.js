@@ -57,8 +57,11 @@ const clamp = (value, least, most) => Math.max(least, Math.min(most, value));
 const nameOf = (lane) => lanes[lane]?.name ?? "";
 const isLoud = (event) => event.kind === "failure" || (event.kind === "step" && !QUIET_STEP.test(event.text));
 const isOnClient = (event) => lanes[event.lane]?.kind === "client" && nameOf(event.lane) !== "operator";
+const firstOnClient = events.find(isOnClient)?.id ?? 0; // The servers start before this event.
 const isInternal = (event) =>
-  ["message", "log", "request", "step"].includes(event.kind) && !isLoud(event) && !isOnClient(event);
+  event.id < firstOnClient ||
+  (event.kind === "request" && /^HELLO\b/.test(event.text) && event.answered !== null && !event.isError) ||
+  (["message", "log", "request", "step"].includes(event.kind) && !isLoud(event) && !isOnClient(event));
 const isChange = (event) => event.kind === "change" || event.kind === "ending" || isLoud(event) || event.mark;
 const isLost = (event) => event.arrived === null || (event.replied != null && event.answered === null);
 

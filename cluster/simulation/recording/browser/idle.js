@@ -1,6 +1,6 @@
 // The scale of the time axis. Unless "idle time" is checked, each long gap between the shown events is drawn short.
 
-const GAP = 30; // The drawn length of such a gap, in milliseconds.
+const GAP = 15; // The drawn length of such a gap, in milliseconds.
 let gaps = []; // Each is [start, end, the position of the start on the axis].
 
 function findGaps(events) {
