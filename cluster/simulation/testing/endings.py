@@ -13,6 +13,7 @@ from cluster.simulation.recording.texts import printable, shortened
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World
 
+_POOL_THREADS: Final = ("ThreadPoolExecutor-", "asyncio_")
 _MESSAGE_LENGTH_MAX: Final = 160
 
 
@@ -45,7 +46,7 @@ class Endings:
                 self.note(instance, "worker" if is_worker else "instance", instance.failure)
 
         def thread_returns(name: str) -> None:
-            if is_worker or not instance.has_finished:
+            if (is_worker or not instance.has_finished) and not name.startswith(_POOL_THREADS):
                 self.note(instance, f"thread {name} of", None, is_routine=True)
 
         instance.on_finish, instance.on_thread_return = main_ends, thread_returns

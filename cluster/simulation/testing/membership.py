@@ -76,6 +76,12 @@ def forget(world: Servers, gone: Sequence[Node]) -> None:
             node.try_command("CLUSTER", "FORGET", node_id)
 
 
+def node_like(world: Servers, model: Node) -> Node:
+    """Add a machine with the directives of another, except for its role and address."""
+    own = ("replicaof", "cluster_announce_ip")
+    return world.new_node(**{name: value for name, value in model.directives.items() if name not in own})
+
+
 def meet(world: Servers, new: Sequence[Node]) -> Iterator[Wait]:
     """Start empty cluster nodes, and wait until all nodes know each other."""
     for node in new:
@@ -99,7 +105,7 @@ def replicate(world: Servers, node: Node, master: Node) -> Iterator[Wait]:
 
 def add_replica(world: Servers, master: Node) -> Iterator[Wait]:
     """Give a master a replica on a new machine."""
-    node = world.new_node(**{name: value for name, value in master.directives.items() if name != "replicaof"})
+    node = node_like(world, master)
     announce(world, "join-as-replica", node)
     if master.in_cluster:
         yield from meet(world, [node])

@@ -86,6 +86,8 @@ def change_address(hit: Hit, victim: str) -> Iterator[Wait]:
         world.network.hosts[old_ip].is_powered = hit.rng.choice((True, False))
         announce(world, "start-at", node, node.ip, old_ip)
         is_standalone = not node.in_cluster
+        if node.in_cluster:  # Otherwise it would send clients to the old address in its nodes.conf.
+            node.directives["cluster_announce_ip"] = node.ip
         node.start()
         if is_standalone:
             yield from membership.replicate(world, node, master)
@@ -191,7 +193,7 @@ def _migrate_slowly(hit: Hit, target: Node) -> Iterator[Wait]:
 def add_shard(hit: Hit, migration: str) -> Iterator[Wait]:
     """Add a shard, and give it a slot by an ``atomic`` or a ``slow`` migration. Clients do not know its nodes yet."""
     world, donor = hit.world, hit.request.node
-    master, *replicas = new = [world.new_node(**donor.directives) for _ in range(1 + world.setup.replicas)]
+    master, *replicas = new = [membership.node_like(world, donor) for _ in range(1 + world.setup.replicas)]
     announce(world, "add-shard", *new)
     yield from membership.meet(world, new)
     if functions := donor.command("FUNCTION", "DUMP"):  # As `redis-cli --cluster add-node` does.

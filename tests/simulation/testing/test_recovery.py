@@ -90,6 +90,15 @@ def test_an_address_goes_away_but_the_data_and_the_redundancy_stay(setup: Setup,
     replay(setup, f"{row}@SET:1", test)
 
 
+def test_a_moved_cluster_node_announces_its_new_address() -> None:
+    def test(world):
+        world.run(lambda: redis.Redis().get("b"), allow=redis.RedisError)
+        host = world.addresses[0].split(":")[0]
+        assert redis.Redis(host).execute_command("CLUSTER", "SLOTS")[0][2][0].decode() == host != "10.0.0.1"
+
+    replay(MASTERS, "new-address@GET:1", test)
+
+
 def test_a_client_that_never_fails_over_hangs() -> None:
     def main(host):
         client = redis.Redis(host, socket_timeout=1, retry=Retry(ConstantBackoff(0.5), -1))
