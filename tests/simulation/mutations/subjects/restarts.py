@@ -98,8 +98,8 @@ MUTATIONS = [
         "cluster/failover/lost_data_wait.py",
         "return self._has_keys or Condition.HAS_KEYS",
         "return not self._has_keys and Condition.HAS_KEYS",
-        "a successor that returns with an old snapshot replaces the newer one of the former master",
-        "restart-old-snapshot",
+        "a master that returns with an old snapshot ignores the proof that its replica is ahead",
+        "restart-at-once",
     ),
     Mutation(
         "own-snapshot-is-backup",
