@@ -59,6 +59,7 @@ class Provider:
         return self.master.is_awake and self._world.network.is_reachable(node, self.master)
 
     def _tell_roles(self) -> None:
+        self._untold = [node for node in self._untold if node in self._world.nodes]
         for node in list(self._untold):
             role = ("NO", "ONE") if node is self.master else (self.master.ip, PORT)
             if (

@@ -60,15 +60,20 @@ def lose_machine(hit: Hit, victim: str, how: str) -> Iterator[Wait]:
         if not (is_redundant(world, machine) and keeps_a_seed_address(world, [machine])):
             return
         yield from begin_step(world, f"{how} {machine}")
-        announce(world, "stay-away", machine)
-        if isinstance(machine, Sentinel):
-            world.sentinels.remove(machine)
-            return
-        world.retire(machine)
-        yield from until_healthy(world)
-        yield from _linger(hit, 500, 3000)
-        membership.forget(world, [machine])
-        yield from membership.add_replica(world, world.shard_of(machine)[0])
+        yield from _replace(hit, machine)
+
+
+def _replace(hit: Hit, machine: Node) -> Iterator[Wait]:
+    world = hit.world
+    announce(world, "stay-away", machine)
+    if isinstance(machine, Sentinel):
+        world.sentinels.remove(machine)
+        return
+    world.retire(machine)
+    yield from until_healthy(world)
+    yield from _linger(hit, 500, 3000)
+    membership.forget(world, [machine])
+    yield from membership.add_replica(world, world.shard_of(machine)[0])
 
 
 def change_address(hit: Hit, victim: str) -> Iterator[Wait]:
@@ -115,6 +120,9 @@ def fail_slowly(hit: Hit, victim: str, how: str) -> Iterator[Wait]:
     announce(world, "detect-after", slow_ms)
     yield from _until_replaced(world, master, hit.is_unobserved)
     _set_timeouts(world, *usual)
+    # Its return would rescue a client that has stopped refreshing the topology during the long wait.
+    if not hit.is_unobserved() and keeps_a_seed_address(world, [master]):
+        yield from _replace(hit, master)
 
 
 def _set_timeouts(world: Servers, failure_ms: int, crash_ms: int, silence_ms: int) -> None:
