@@ -186,7 +186,7 @@ def _bullmq(modules: str, jobs: int, kind: Kind) -> Figures:
 
 def _snapshot_memory(value_bytes: int, keys: int, kind: Kind) -> Figures:
     """Yield the memory of a cache and its child beyond that of the empty process, as a multiple of ``used_memory``."""
-    write = f"SET page:# {'p' * value_bytes} EX 3600"
+    write = f"SET page:# #{'p' * (value_bytes - 5)} EX 3600"  # Equal values could share their memory.
     with make_server(kind, maxmemory="4gb", maxmemory_policy="allkeys-lru") as server, server.raw() as connection:
         empty_bytes = status_bytes(server.pid, "RssAnon")
         _send_all([connection], write, range(keys))
