@@ -9,6 +9,7 @@ import contextlib
 import inspect
 import unittest
 from collections.abc import Callable, Iterable, Iterator
+from types import MethodType
 from typing import Any, Final
 
 import pytest
@@ -63,7 +64,8 @@ def use_transactional_db(item: Any) -> None:
     names = item.fixturenames
     is_marked = "django_db_blocker" in names and item.get_closest_marker("django_db") is not None
     if is_marked or "_django_db_helper" in names:
-        item.fixturenames = [*names, "transactional_db", "django_db_reset_sequences"]
+        # In place, because pytest 7 reads this list through another attribute.
+        names += [name for name in ("transactional_db", "django_db_reset_sequences") if name not in names]
 
 
 class Fixtures:
@@ -80,6 +82,11 @@ class Fixtures:
     def exist(self) -> bool:
         """True if the test has any."""
         return any(each.scope == "function" for each in self._active.values())
+
+    def make_fresh(self) -> None:
+        """Tear down the fixtures that the runs have shared so far, and give each further run new ones."""
+        self._tear_down(self._active)
+        self.are_fresh = True
 
     def before_run(self) -> None:
         """Replace the fixtures that a run has used, if each run gets fresh ones."""
@@ -141,15 +148,17 @@ class Fixtures:
 
 def _synchronous(fixture: Callable[..., Any], run_async: Callable[[Any], Any]) -> Callable[..., Any]:
     """Return a fixture function that runs an asynchronous one in the test's event loop."""
+    if inspect.ismethod(fixture):  # Pytest rebinds a method to the instance of the running test.
+        return MethodType(_synchronous(fixture.__func__, run_async), fixture.__self__)
 
     async def advance(steps: Any) -> Any:
         return await anext(steps, None)
 
-    def with_teardown(**arguments: object) -> Iterator[object]:
-        steps = fixture(**arguments)
+    def with_teardown(*instance: object, **arguments: object) -> Iterator[object]:
+        steps = fixture(*instance, **arguments)
         yield run_async(advance(steps))
         run_async(advance(steps))
 
     if inspect.iscoroutinefunction(fixture):
-        return lambda **arguments: run_async(fixture(**arguments))
+        return lambda *instance, **arguments: run_async(fixture(*instance, **arguments))
     return with_teardown if inspect.isasyncgenfunction(fixture) else fixture

@@ -114,7 +114,7 @@ class _Body:
 
     def __init__(self, call: Callable[..., object], test: object, simulation: SimulationOptions, item: object) -> None:
         self._call, self._is_async, self._options = call, inspect.iscoroutinefunction(test), simulation.application
-        self._fixtures = None
+        self._fixtures, self._last_seed = None, 0
         if item is not None:
             from hashslot import simulated_fixtures
 
@@ -124,10 +124,15 @@ class _Body:
     def before_run(self, caller: Caller) -> None:
         caller.forget_output()
         if self._fixtures is not None:
-            self._fixtures.before_run()
+            try:
+                self._fixtures.before_run()
+            except Exception as error:
+                error.add_note(f"Raised by a fixture after the run of seed {self._last_seed}.")
+                raise
 
     def run(self, stage: Any) -> None:
         world = World(stage, is_async=self._is_async)
+        self._last_seed = world.seed
         for address in self._options.services:
             world.add_service(address)
         with contextlib.closing(asyncio.Runner()) as runner, contextlib.ExitStack() as stack:
@@ -142,7 +147,7 @@ class _Body:
         fixtures = self._fixtures
         if fixtures is None or fixtures.are_fresh or not fixtures.exist or self._options.fresh_fixtures is False:
             return False
-        fixtures.are_fresh = True
+        fixtures.make_fresh()
         return True
 
 
@@ -216,10 +221,12 @@ def _without_leaks(explore: Callable[[], Finding], leaked_state: Callable[[], st
     """Search. If the test passes but its runs have affected each other, search again with fresh fixtures, and warn."""
     finding = explore()
     if finding.run.failure is None and not (finding.difference or finding.has_no_requests) and (leak := leaked_state()):
-        if body.try_fresh_fixtures() and (again := explore()).run.plan:  # Only a fault makes a failure a new bug.
-            finding = again
+        if body.try_fresh_fixtures():
+            # Only a fault makes a failure a new bug. A fixture may rely on being shared, to check a total of all seeds.
+            with contextlib.suppress(Exception):
+                finding = again if (again := explore()).run.plan else finding
         if finding.run.failure is None:
-            warnings.warn(_LEAK + leak, LeakedState, stacklevel=4)
+            _advise(LeakedState(_LEAK + leak))
     return finding
 
 
@@ -229,7 +236,22 @@ def _give_hints(finding: Finding, hint: str, simulation: SimulationOptions) -> N
         if hint or (run.seed and not run.plan and simulation.application.isolate is None):
             _add_report(run.failure, hint or _MAY_LEAK)
     elif hint:
-        warnings.warn(hint, stacklevel=4)
+        _advise(UserWarning(hint))
+
+
+def _advise(warning: Warning) -> None:
+    """Warn of something that a correct test can do too, such as caching a script's SHA in a global.
+
+    ``-W error`` therefore only shows the warning. A filter has to name ``LeakedState`` to make that an error.
+    """
+    try:
+        warnings.warn(warning, stacklevel=5)
+    except Warning:
+        errors = [category for action, _, category, _, _ in warnings.filters if action == "error"]
+        if isinstance(warning, LeakedState) and LeakedState in errors:
+            raise
+        with warnings.catch_warnings(action="always"):
+            warnings.warn(warning, stacklevel=5)
 
 
 def _require_simulator() -> None:

@@ -11,6 +11,8 @@ import sqlite3
 import sys
 import threading
 import time
+import uuid
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -155,6 +157,16 @@ async def test_fixtures_with_the_world_run_inside_each_run(world, async_client: 
     assert await async_client.get("stock") == b"4"
 
 
+class TestInAClass:
+    @pytest.fixture(autouse=True)
+    async def _remember(self, world) -> None:
+        self.world = world
+
+    @simulate()
+    async def test_an_async_fixture_gets_the_instance_of_the_test(self, world) -> None:
+        assert self.world is world
+
+
 @simulate(fresh_fixtures=True)
 def test_the_fixtures_of_pytest_are_fresh_too(world, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "new").mkdir()
@@ -182,9 +194,40 @@ def test_a_fixture_that_hides_a_bug_is_replaced(world, rows: list[str]) -> None:
         raise ZeroDivisionError
 
 
-def test_other_state_that_changes_the_requests_causes_a_warning(rows: list[str]) -> None:
+@pytest.fixture
+def seeds() -> Iterator[set[int]]:
+    yield (seen := set())
+    assert seen == {0, 1}
+
+
+@pytest.mark.parametrize("cache", [[]])
+@simulate()
+def test_a_fixture_may_check_all_seeds_although_state_leaks(world, seeds: set[int], cache: list[str]) -> None:
+    warnings.simplefilter("ignore", hashslot.LeakedState)
+    seeds.add(world.seed)
+    pay_once(world, cache)
+
+
+def test_other_leaked_state_is_an_error_only_if_a_filter_names_it(rows: list[str]) -> None:
+    test = simulate()(lambda world: pay_once(world, rows))
+    with pytest.raises(hashslot.LeakedState):
+        test()
+
+    rows.clear()
     with pytest.warns(hashslot.LeakedState, match="first run: .*app0 sends"):
-        simulate()(lambda world: pay_once(world, rows))()
+        warnings.resetwarnings()
+        warnings.simplefilter("error", UserWarning)
+        test()
+
+
+def test_random_values_do_not_depend_on_the_test_runner() -> None:
+    drawn = set()
+    test = simulate()(lambda world: drawn.add(uuid.uuid4()))
+
+    test()
+    exec("test()", {"__name__": "another_runner", "test": test})  # As a worker of pytest-xdist starts.
+
+    assert len(drawn) == 2  # One for each seed.
 
 
 def test_an_import_that_draws_random_bytes_is_no_leak(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -24,7 +24,10 @@ def resolve(thread: ApplicationThread, name: str | bytes | None, port: Any = Non
     if name not in known:
         if thread.run.is_server_name(name.lower(), int(port) if str(port).isdecimal() else 0):
             return LOOPBACK
-        thread.refuse(f"contacts the host {name}" + (f" at port {port}" if port else ""))
+        thread.refuse(
+            f"contacts the host {name}" + (f" at port {port}" if port else ""),
+            "If that is Redis, pass its URL in urls=. Other services must run on localhost.",
+        )
     thread.wait(bool, network.lookup_ms / 1000)
     return known[name]
 

@@ -42,7 +42,9 @@ def _entropy(thread: ApplicationThread) -> random.Random:
     process = thread.process
     for frame, _ in traceback.walk_stack(sys._getframe()):
         module = frame.f_globals.get("__name__")
-        if module == "tempfile" or (frame.f_code.co_name == "<module>" and module != "__main__"):
+        # Other top-level code is the test runner, such as a worker of pytest-xdist, which must not affect the run.
+        spec = frame.f_globals.get("__spec__") if frame.f_code.co_name == "<module>" else None
+        if module == "tempfile" or getattr(spec, "_initializing", False):
             return process.module_entropy.setdefault(module, random.Random(f"{process.random_seed} {module}"))
     return process.entropy
 
