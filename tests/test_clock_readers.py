@@ -1,4 +1,4 @@
-"""The rule that only data follows the time which a test sets. Otherwise a stopped clock would stop a node's chores."""
+"""The rule that only data follows the time which a test sets. Otherwise a stopped clock would stop periodic work."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ READERS = {
     "commands/management/server.py": "TIME",
     "commands/stream_reading.py": "the idle time of an entry",
     "node/erase_guard/comparison.py": "expired keys",
+    "node/erase_guard/files.py": "expired keys",
     "node/erase_guard/ignored_files.py": "expired keys",
     "node/monitoring/info.py": "server_time_usec and lru_clock",
     "node/persistence/snapshot_loader.py": "expired keys",

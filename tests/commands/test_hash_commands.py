@@ -19,17 +19,6 @@ def error(message: bytes) -> bytes:
     return b"-%b\r\n" % message
 
 
-@pytest.fixture
-def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[bytes]]:
-    """Return the list to which all replicated commands are added."""
-    commands: list[list[bytes]] = []
-    bench.server.keyspace.collects_effects = True
-    monkeypatch.setattr(
-        bench.server.event_loop, "replicate", lambda unit: commands.extend(argv for _index, argv in unit)
-    )
-    return commands
-
-
 def test_setting_and_reading(client: HarnessClient) -> None:
     assert client.ask("HSET", "h", "a", "1", "b", "2") == b":2\r\n"
     assert client.ask("HSET", "h", "a", "3", "c", "4") == b":1\r\n"

@@ -5,22 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import WRONGTYPE
-from tests.support.sessions import HarnessClient, ServerHarness
+from tests.support.sessions import HarnessClient
 
 NOT_ONE = b"-WRONGTYPE Key is not a valid HyperLogLog string value.\r\n"
 CORRUPTED = b"-INVALIDOBJ Corrupted HLL object detected\r\n"
-
-
-@pytest.fixture
-def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[bytes]]:
-    """Return the list to which all replicated commands are added."""
-    commands: list[list[bytes]] = []
-    bench.server.keyspace.collects_effects = True
-    for hook in ("replicate", "replicate_requests"):
-        monkeypatch.setattr(
-            bench.server.event_loop, hook, lambda unit, _encoded=None: commands.extend(argv for _index, argv in unit)
-        )
-    return commands
 
 
 def test_adding_counting_and_merging(client: HarnessClient) -> None:

@@ -10,17 +10,6 @@ from tests.support.sessions import HarnessClient, ServerHarness
 pytestmark = pytest.mark.usefixtures("each_build")
 
 
-@pytest.fixture
-def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[bytes]]:
-    """Return the list to which all replicated commands are added."""
-    commands: list[list[bytes]] = []
-    bench.server.keyspace.collects_effects = True
-    monkeypatch.setattr(
-        bench.server.event_loop, "replicate", lambda unit: commands.extend(argv for _index, argv in unit)
-    )
-    return commands
-
-
 def error(message: bytes) -> bytes:
     return b"-%b\r\n" % message
 
