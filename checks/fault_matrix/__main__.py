@@ -20,12 +20,14 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--trace", action="store_const", const=print, help="print the logs of the simulated nodes")
     parser.add_argument("--redis", action="store_true", help="run the cases on real Redis instead, as root")
     parser.add_argument("--update", action="store_true", help="write the outcomes to the committed tables")
+    parser.add_argument("--all", action="store_true", help="also run every order of restarts with cluster-members")
     options = parser.parse_args(arguments)
     count = failed = 0
     for family in FAMILIES:
         table = family.read(of_redis=options.redis)
-        for case in family.cases:
-            name = str(case)
+        rows = {**(family.variants if options.all else {}), **{case: case for case in family.cases}}
+        for case, listed in rows.items():
+            name, row = str(case), str(listed)
             if not all(text in f"{family.name}: {name}" for text in options.texts):
                 continue
             outcome = family.run_on_redis(case) if options.redis else family.simulate(case, options.trace)
@@ -33,10 +35,10 @@ def main(arguments: list[str]) -> int:
                 print(f"      {family.name}: {name} (cannot run on Redis)")
                 continue
             problem = ""
-            if not options.redis and not family.is_acceptable(name, outcome):
+            if not options.redis and not family.is_acceptable(row, outcome):
                 problem = " (not known to fail on Redis)"
-            elif not options.update and outcome != table.get(name):
-                problem = f" (the table has {table.get(name, 'no row')})"
+            elif not options.update and outcome != table.get(row):
+                problem = f" (the table has {table.get(row, 'no row')})"
             print(f"{outcome:4}  {family.name}: {name}{problem}", flush=True)
             count, failed = count + 1, failed + bool(problem)
             if options.update:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -23,6 +23,8 @@ class Family(NamedTuple, Generic[Case]):
     simulate: Callable[[Case, Callable[[str], None] | None], str]
     """Returns the outcome. The second argument receives the trace."""
     run_on_redis: Callable[[Case], str | None]
+    variants: Mapping[Case, Case]
+    """The optional cases, each with the case whose rows in the tables apply to it."""
 
     def read(self, *, of_redis: bool = False) -> dict[str, str]:
         """Return the committed outcome of each case, by its name."""
@@ -43,6 +45,6 @@ class Family(NamedTuple, Generic[Case]):
 
 
 FAMILIES: Final[list[Family[Any]]] = [
-    Family("lasting", lasting.CASES, lasting.Case.run, lasting_on_redis.run),
-    Family("restarts", restarts.CASES, restarts.Case.run, restarts_on_redis.run),
+    Family("lasting", lasting.CASES, lasting.Case.run, lasting_on_redis.run, {}),
+    Family("restarts", restarts.CASES, restarts.Case.run, restarts_on_redis.run, restarts.MEMBERS_CASES),
 ]

@@ -9,7 +9,7 @@ case: a node had the value and was reachable.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from checks.fault_matrix.lasting import DIRECTIVES
@@ -146,8 +146,12 @@ def _value(node: Node) -> int:
     return int(strings.to_bytes(node.server.keyspace.databases[0].peek(KEY) or b"0"))
 
 
-_ROWS: Final = [
-    *itertools.product(["cluster 2 1 1"], FILES, PASTS, ENDS, STARTS),
-    *itertools.product(["form 6 1"], ["aof"], PASTS[1:], DELAYED_ENDS, STARTS),
-]
-CASES: Final = [case for case in map(Case._make, _ROWS) if not (case.keeps_b_running and case.start == "b last")]
+def _cases(cluster: str, files: Sequence[str], pasts: Sequence[str], ends: Sequence[str]) -> list[Case]:
+    cases = map(Case._make, itertools.product([cluster], files, pasts, ends, STARTS))
+    return [case for case in cases if not (case.keeps_b_running and case.start == "b last")]
+
+
+_PLAIN_CASES: Final = _cases("cluster 2 1 1", FILES, PASTS, ENDS)
+CASES: Final = _PLAIN_CASES + _cases("form 6 1", ["aof"], PASTS[1:], DELAYED_ENDS)
+MEMBERS_CASES: Final = {case._replace(cluster="form 6 1"): case for case in _PLAIN_CASES}
+"""Every case with ``cluster-members``, and the case without it whose outcome it must have."""
