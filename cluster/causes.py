@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
+NOTICED_SUFFIX: Final = "-cmd-sdown"
+"""Ends the connection name of a Sentinel that has noticed that its master yields, and so needs no further time."""
 CLUSTER_STOPPER: Final = "redis-cluster-cli:shutdown"
 """The name of a client whose SHUTDOWN is a part of a stop of the whole cluster."""
 

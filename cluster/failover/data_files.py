@@ -40,6 +40,10 @@ class Files:
     """At a start: files whose keys were deleted or have expired. They show that only up to their offset."""
     lacks_later_writes: bool = False
     """At a start: a snapshot that stands in for a missing append-only file."""
+    is_declared_backup: bool = False
+    """At a start: an operator has written ``restore`` to the node's record."""
+    last_replid: str = ""
+    """At a start: the replication id under which this master last ran, according to its directory."""
 
     @property
     def is_restored(self) -> bool:

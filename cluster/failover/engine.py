@@ -69,9 +69,9 @@ class ClusterEngine:
         election.register(self._ctx)
         self.loaded_files = NO_FILES
         """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
-        self._failback = Failback(self._ctx)
+        self.failback = Failback(self._ctx)
         self._cluster_shutdown = ClusterShutdown(self._ctx)
-        self._lost_data_wait = LostDataWait(self._ctx)
+        self.lost_data_wait = LostDataWait(self._ctx)
         self._empty_foreign_master = EmptyForeignMaster(self._ctx)
         stale_keys.register(self._ctx)
         hooks = self._ctx.hooks
@@ -170,7 +170,7 @@ class ClusterEngine:
     def trust_configuration(self, now_ms: int) -> list[LocalEffect]:
         """Serve at once, without the usual delays. The caller knows that no other node has taken this node's slots."""
         self._ctx.now_ms = now_ms
-        self._lost_data_wait.trust()
+        self.lost_data_wait.trust()
         health.trust_configuration(self._ctx)
         return self._ctx.take_local()
 
@@ -243,13 +243,13 @@ class ClusterEngine:
         if peer is self.state.myself.master:
             self._empty_foreign_master.note_answer(has_keys=has_keys)
         else:
-            self._lost_data_wait.note_answer(peer, has_keys=has_keys)
+            self.lost_data_wait.note_answer(peer, has_keys=has_keys)
         return self._ctx.take_local()
 
     def note_exit(self, files: Sequence[Files], now_ms: int, *, is_cluster_shutdown: bool = False) -> None:
         """Record the data files at the end of a shutdown. The next ``before_sleep`` saves the record and all news."""
         self._ctx.now_ms = now_ms
-        self._failback.note_stop(files, was_master=self.graceful_shutdown.was_master)
+        self.failback.note_stop(files, was_master=self.graceful_shutdown.was_master)
         self._cluster_shutdown.note_stop(files, is_whole=is_cluster_shutdown)
         if self.state.has_unsaved_gossip:
             self._ctx.todo(SAVE_FSYNC)
@@ -267,8 +267,8 @@ class ClusterEngine:
         ctx.now_ms = now_ms
         self._cluster_shutdown.note_start(self.loaded_files)
         if ctx.hooks.wanted_rules().can_lose_data:
-            self._failback.note_start(self.loaded_files)
-            self._lost_data_wait.begin(self.loaded_files)
+            self.failback.note_start(self.loaded_files)
+            self.lost_data_wait.begin(self.loaded_files)
         if state.myself.is_replica:
             self._recognise_foreign_data()
             stale_keys.note_backup(ctx)

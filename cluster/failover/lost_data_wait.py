@@ -4,7 +4,8 @@ Suppose that master A saves, accepts more writes, crashes and is restarted at on
 and replica B resyncs from it. Here A refuses B's PSYNC until B has reported its replication history. If B is ahead, A
 answers CLUSTERDOWN, asks B to take over (as in graceful_shutdown.py) and votes for it, so this also works in a cluster
 of one shard. A does not wait for an absent replica, but one that returns before the first write still takes over. A
-master whose data an operator has restored or rolled back yields to no replica.
+master whose data an operator has restored or rolled back yields to no replica. If no election succeeds, a master with
+keys serves after all, and its replicas keep their data in safety snapshots.
 
 A master that *expects* a replica to have more, above all because it has no keys itself, goes further. It waits one node
 timeout for that replica, or Redis's startup delay if it was already FAIL. And if the histories prove nothing, as with
@@ -23,7 +24,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.wire.messages import EMPTY, MessageType
-from cluster.replication.history import Order
+from cluster.replication.history import Order, has_written_after, parse_history
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the failover request."""
@@ -34,6 +35,8 @@ RETRY_MS: Final = 1000
 
 A random time up to as much is added, because masters can start together.
 """
+ELECTION_MS: Final = 5000
+"""A master with keys yields for this long plus two node timeouts, for which a voter can refuse a second vote."""
 
 
 class LostDataWait:
@@ -58,9 +61,15 @@ class LostDataWait:
         """The replicas that have answered a command with "no keys"."""
         self._tried: list[Node] = []
         self._next_request_ms = 0
+        self._electable_since_ms: int | None = None
         self._refusal = RefuseReplicas(everyone=False)
         ctx.hooks.on_tick.append(self.advance)
         ctx.hooks.on_config.append(lambda _sender, _header: self.advance())
+
+    @property
+    def has_yielded(self) -> bool:
+        """True once this master has asked a replica to take over."""
+        return bool(self._tried)
 
     def begin(self, loaded: Files) -> None:
         """Start to compare the loaded data with that of the replicas."""
@@ -107,6 +116,13 @@ class LostDataWait:
         if not self._is_needed() or self._has_own_data() or not ctx.state.rules.can_lose_data:
             awaited = []
         present = [node for node in awaited if self._delays_service(node) and not self._is_gone(node)]
+        if self._is_election_overdue(present):
+            ctx.log(
+                LogLevel.WARNING,
+                f"Replica {present[0].node_id} has newer data, but was not elected in time. This master begins to "
+                "serve its older data, and its replicas resync from it.",
+            )
+            awaited, present = [], []
         if ctx.state.lacks_data and awaited and not present:
             ctx.log(
                 LogLevel.WARNING,
@@ -121,6 +137,16 @@ class LostDataWait:
         heard = [node for node in present if _has_reported(node) and node.link is not None]
         if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
             self._request_failover(heard)
+
+    def _is_election_overdue(self, present: list[Node]) -> bool:
+        """Return whether to stop yielding. The time runs only with a majority, without which no master can serve."""
+        ctx = self._ctx
+        if not (self._has_keys and any(map(_has_reported, present)) and health.has_heard_majority(ctx)):
+            self._electable_since_ms = None
+            return False
+        if self._electable_since_ms is None:
+            self._electable_since_ms = ctx.now_ms
+        return ctx.age_ms(self._electable_since_ms) > 2 * ctx.node_timeout_ms + ELECTION_MS
 
     def _is_needed(self) -> bool:
         return self._ctx.state.myself.is_master and self._ctx.state.needs_master
@@ -149,6 +175,8 @@ class LostDataWait:
             return True
         if self._has_keys and not is_expected and successors.would_evict(replica, self._ctx.state.myself):
             return False  # A resync keeps the replica's data in a safety snapshot, whereas evicted keys are gone.
+        if self._has_keys and has_written_after(parse_history(replica.history or ""), self._loaded.last_replid):
+            return False  # The directory knows nothing of this master's last run, so it is a restored copy.
         match order_of(replica, self._loaded_history):
             case Order.AHEAD:
                 return self._has_keys or Condition.HAS_KEYS in replica.condition
@@ -212,7 +240,7 @@ class LostDataWait:
                 text = f"This master has started without its data. Replica {chosen.node_id} takes over if it has keys."
                 if self._has_keys:
                     text = f"This master has started with older data than replica {chosen.node_id}, which takes over."
-                    text += " To restore a copy of a whole directory instead, remove the *.files record from it."
+                    text += " To restore a backup instead, write the word 'restore' to the *.files record."
                 ctx.log(LogLevel.WARNING, text)
             self._tried.append(chosen)
             self._next_request_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)

@@ -36,6 +36,7 @@ class Reason(enum.Enum):
     RESET = "reset"
     IGNORED_FILE = "ignored-file"
     NOSAVE = "shutdown-nosave"
+    YIELDED = "yielded"
     UNKNOWN = "unknown"
 
     @property
@@ -50,6 +51,7 @@ _REASONS: Final = {
     Reason.RESET: "before CLUSTER RESET erased them",
     Reason.IGNORED_FILE: "because the start did not load their file",
     Reason.NOSAVE: "from its last snapshot before SHUTDOWN NOSAVE",
+    Reason.YIELDED: "as loaded at startup, before newer data replaced them",
     Reason.UNKNOWN: "before the node erased them",
 }
 

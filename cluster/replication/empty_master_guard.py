@@ -38,7 +38,11 @@ RECONNECT_MS: Final = 2500
 PROTECTION_MS: Final = 3_600_000
 """After this uptime, a master that has keys serves every replica."""
 YIELD_MS: Final = 90_000
-"""The longest time for which a master yields. redis-sentinel needs down-after-milliseconds, by default 30 seconds."""
+"""The longest time for which an empty master yields."""
+ELECTION_MS: Final = 6000
+"""The same for a master with data, once its Sentinels regard it as down. Hashslot's do so at once, and report it."""
+DOWN_AFTER_MS: Final = 30_000
+"""The time after which redis-sentinel does so by default."""
 OFFER_MS: Final = 4000
 """The time for which a replica's offer to take over counts. The replica repeats it each second."""
 SENTINELS_MS: Final = 3000
@@ -60,8 +64,8 @@ class EmptyMasterGuard:
         self._server_view = server_view
         self._effects = effects
         self._started_ms = 0
-        self._first_offer_ms: int | None = None
         self._last_offer_ms = 0
+        self._yield_until_ms = 0
         self._emptied_offset: int | None = None
         """The offset of the loaded files, if they prove that the data set had been emptied by deletion or expiry."""
         self._has_log = False
@@ -98,6 +102,11 @@ class EmptyMasterGuard:
             self._loaded, self._loaded_offset = loaded, self._state.master_repl_offset
 
     # --- the master --------------------------------------------------------------------------------------------------
+
+    @property
+    def has_yielded(self) -> bool:
+        """True if this master has yielded since its start, even if it serves again."""
+        return self._yield_until_ms > 0
 
     def examine(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         """Decide whether a replica's PSYNC would replace data that this master has lost, and whether to yield."""
@@ -150,7 +159,7 @@ class EmptyMasterGuard:
             self._served.add(name)
 
     def _may_yield(self, now_ms: int) -> bool:
-        if self._first_offer_ms is not None and now_ms - self._first_offer_ms >= YIELD_MS:
+        if self.has_yielded and now_ms >= self._yield_until_ms:
             return False
         young_ms = YOUNG_MS if self._state.started_empty else RECONNECT_MS
         return self._state.is_yielding or now_ms - self._started_ms < young_ms or not self._has_new_data()
@@ -161,8 +170,11 @@ class EmptyMasterGuard:
 
     def _yield_to(self, name: str, now_ms: int) -> None:
         self._last_offer_ms = now_ms
-        if self._first_offer_ms is None:
-            self._first_offer_ms = now_ms
+        is_empty = self._state.started_empty and not (self._loaded and self._server_view.has_keys())
+        if not self.has_yielded:
+            self._yield_until_ms = now_ms + (YIELD_MS if is_empty else DOWN_AFTER_MS + ELECTION_MS)
+        if not is_empty and self._server_view.have_sentinels_noticed_yield():
+            self._yield_until_ms = min(self._yield_until_ms, now_ms + ELECTION_MS)
         if not self._state.is_yielding:
             self._state.is_yielding = True
             if self._state.started_empty:
@@ -174,13 +186,13 @@ class EmptyMasterGuard:
 
     def leave_role(self) -> None:
         """Save the keys that this master has accepted since its start, if it has yielded and becomes a replica."""
-        if self._first_offer_ms is not None and self._has_new_data():
+        if self.has_yielded and self._has_new_data():
             text = "This master has accepted writes since its start. The new master does not have them."
             self._effects.append(Log("warning", text))
             # With persistence, the erase guard saves a large data set without blocking.
             if self._state.started_empty or not (self._settings.save or self._settings.appendonly):
                 self._effects.append(SaveReplacedData())
-        self._loaded = self._first_offer_ms = self._state.is_successor = None
+        self._loaded, self._yield_until_ms, self._state.is_successor = None, 0, None
 
     def cron(self, now_ms: int) -> None:
         """Serve again when no replica offers to take over, and end the protection when its time is over."""
@@ -189,7 +201,7 @@ class EmptyMasterGuard:
             state.is_yielding = False
             self._effects += [Log("warning", "No replica waits to take over. Accepting writes again."), RoleChanged()]
         if state.started_empty and now_ms - self._started_ms >= PROTECTION_MS and self._server_view.has_keys():
-            state.started_empty, self._loaded, self._first_offer_ms = False, None, None
+            state.started_empty, self._loaded, self._yield_until_ms = False, None, 0
             self._served.clear()
         if now_ms - self._refused_ms > OFFER_MS or state.link_up:
             state.is_successor = None

@@ -126,3 +126,9 @@ def contains(holder: ReplicationHistory, other: ReplicationHistory) -> bool | No
     if position.reach <= shared.offset or position == shared:
         return True
     return False if position.offset > shared.reach else None
+
+
+def has_written_after(history: ReplicationHistory, replid: str) -> bool:
+    """Return whether a data set descends from ``replid``, and has writes under a later id."""
+    ids = [span.replid for span in history.ancestors]
+    return history.position is not None and replid in ids and history.position.replid in ids[: ids.index(replid)]

@@ -70,6 +70,9 @@ class ServerView(Protocol):
     def is_monitored(self) -> bool:
         """Return True if a Sentinel has subscribed to its channel on this server."""
 
+    def have_sentinels_noticed_yield(self) -> bool:
+        """Return whether every connected Sentinel has reported that it regards this yielding master as down."""
+
     def sentinel_count(self) -> int:
         """Return the number of such Sentinels."""
 

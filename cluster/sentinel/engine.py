@@ -139,7 +139,7 @@ class SentinelEngine:
         link = instance.link
         text = encode_text(str(reply)) if isinstance(reply, Exception) else reply
         if isinstance(instance, Master):
-            instance.is_yielding = text == YIELDING_MASTER
+            links.note_yielding(self.ctx, instance, is_yielding=text == YIELDING_MASTER)
         if isinstance(text, bytes):
             if text.startswith(_ACCEPTABLE):
                 link.last_available_ms = self.ctx.now_ms

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.causes import NOTICED_SUFFIX
 from cluster.sentinel import hello_message
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Close, Open, Request, RequestKind, Send
@@ -77,6 +78,14 @@ def _open(ctx: Context, instance: Instance, kind: ConnectionKind) -> Connection:
     name = f"sentinel-{ctx.state.my_id[:8]}-{kind.value}"
     _send_on(ctx, connection, instance, RequestKind.IGNORED, "CLIENT", "SETNAME", name)
     return connection
+
+
+def note_yielding(ctx: Context, master: Master, *, is_yielding: bool) -> None:
+    """Note whether a master yields, and confirm that in the connection's name, which any Sentinel's ACL allows."""
+    if is_yielding != master.is_yielding and (connection := master.link.commands) is not None:
+        name = f"sentinel-{ctx.state.my_id[:8]}" + (NOTICED_SUFFIX if is_yielding else f"-{connection.kind.value}")
+        _send_on(ctx, connection, master, RequestKind.IGNORED, "CLIENT", "SETNAME", name)
+    master.is_yielding = is_yielding
 
 
 def _credentials(ctx: Context, instance: Instance) -> tuple[str, ...]:

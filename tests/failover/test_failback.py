@@ -76,6 +76,18 @@ def test_the_files_of_the_stop_are_a_backup_only_if_an_operator_has_chosen_them(
     assert takes_role_back(stopped(), Files("aa", provenance)) is (provenance is Provenance.RESTORED)
 
 
+@pytest.mark.parametrize("is_declared", [True, False])
+def test_after_a_handover_under_0_3_a_backup_wins_if_declared_and_is_otherwise_kept(
+    is_declared: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("cluster.failover.failback.BY_CONTENT", "cc")
+        bench = stopped()
+
+    assert takes_role_back(bench, Files("bb", Provenance.RESTORED, is_declared_backup=is_declared)) is is_declared
+    assert bench.engine.failback.may_drop_backup is not is_declared
+
+
 @pytest.mark.parametrize("slots", [set(), {1}])
 def test_lost_files_and_files_of_another_shard_are_no_backup(slots: set[int]) -> None:
     bench = stopped()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.failover.data_files import NO_FILES, Files, Provenance
-from cluster.failover.lost_data_wait import FOLLOW_MS, HEARING_MS, RETRY_MS, LostDataWait
+from cluster.failover.lost_data_wait import ELECTION_MS, FOLLOW_MS, HEARING_MS, RETRY_MS, LostDataWait
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import RefuseReplicas
 from cluster.gossip.failure_detection.health import WRITABLE_DELAY_MS
@@ -125,6 +125,21 @@ def test_changes_while_the_master_does_not_serve_are_not_those_of_clients(has_se
     bench.step()
 
     assert bench.state.compares_data
+
+
+@pytest.mark.parametrize(("has_keys", "has_majority"), [(True, True), (True, False), (False, True)])
+def test_only_a_master_that_could_serve_keys_gives_up_on_the_election(has_keys: bool, has_majority: bool) -> None:
+    bench = Harness()
+    if not has_majority:
+        bench.peer("v", slots=[2]).answered_link_created_ms = 0
+    bench.data.history, bench.data.slots_with_keys = str(history(SAME)), {1} if has_keys else set()
+    bench.start()
+    for after_ms in (0, NODE_TIMEOUT_MS, NODE_TIMEOUT_MS, ELECTION_MS):
+        bench.reports("r").history = str(history(AHEAD))
+        assert bench.waits(after_ms)
+    bench.reports("r")
+
+    assert bench.waits(1) is not (has_keys and has_majority)
 
 
 def test_the_replica_with_the_newest_history_comes_before_one_with_a_greater_offset() -> None:

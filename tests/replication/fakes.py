@@ -92,6 +92,9 @@ class FakeServerView:
     def needed_memory_bytes(self) -> int:
         return 0
 
+    def have_sentinels_noticed_yield(self) -> bool:
+        return False
+
     def sentinel_count(self) -> int:
         return int(self.has_sentinels)
 

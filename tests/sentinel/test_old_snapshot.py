@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.replication.empty_master_guard import OFFER_MS, RECONNECT_MS
+from cluster.replication.empty_master_guard import DOWN_AFTER_MS, ELECTION_MS, OFFER_MS, RECONNECT_MS
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
@@ -50,6 +50,7 @@ def test_the_newest_data_wins_and_is_saved(restart: str) -> None:
 
     assert not world.nodes[1].server.keyspace.dirty
     assert values(world) == {NEWEST}
+    assert "reason=yielded" in str(world.nodes[0].command("INFO", "persistence"))
 
 
 def test_flushed_keys_do_not_return() -> None:
@@ -173,4 +174,18 @@ def test_replicaof_accepts_the_older_data() -> None:
 
     world.nodes[1].command("REPLICAOF", HOST, PORT)
 
+    assert values(world) == {SAVED}
+
+
+@pytest.mark.parametrize("down_after_ms", [0, DOWN_AFTER_MS], ids=["hashslot", "like redis-sentinel"])
+def test_a_master_yields_only_as_long_as_a_promotion_takes(down_after_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    if down_after_ms:
+        monkeypatch.setattr("cluster.sentinel.links.NOTICED_SUFFIX", "-cmd")
+    world = ahead(servers(quorum=2))
+    perform(world, f"{RESTART}; wait {down_after_ms + ELECTION_MS}")
+    assert world.nodes[0].replication.state.is_yielding
+
+    world.run(OFFER_MS + 3000)
+
+    world.nodes[0].command("SET", "accepted", 1)
     assert values(world) == {SAVED}

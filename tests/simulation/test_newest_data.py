@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
 from cluster.persistence.stop_flag import without_flag
+from cluster.recovery.safety_snapshots import State
+from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
@@ -81,10 +85,66 @@ def test_plain_nosave_keeps_the_old_snapshot(options: str, count: int) -> None:
     assert list(map(without_flag, world.nodes[0].disk.files(DIR).values())).count(snapshot) == count
 
 
-def test_an_older_volume_with_an_aof_yields() -> None:
-    world = shard(AOF, f"copy-folder node0; {NEW}; kill node0; put-back node0")
+@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF, CACHE], ids=["snapshot", "aof", "cache"])
+def test_a_restore_that_looks_like_a_crash_survives_as_a_quiet_safety_snapshot(settings: Configuration) -> None:
+    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; kill node0; put-back node0")
+    assert outcome(world, "start node0") == ("node1", b"new")
+    perform(world, "send node1 SET k new; wait 200; send node0 SAVE")
+
+    (file,) = world.nodes[0].server.erase_guard.files.all()
+    kept = b"".join(data for path, data in world.nodes[0].disk.files(DIR).items() if file.name in path)
+    assert file.state is State.QUIET and b"old" in kept and b"new" not in kept
+
+
+@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])
+def test_a_whole_directory_from_an_earlier_run_is_restored(settings: Configuration) -> None:
+    world = shard(settings, "send node0 SAVE; copy-folder node0")
+    outcome(world, "stop node0 NOW; start node0")
+
+    assert outcome(world, f"{NEW}; kill node0; put-back node0; start node0") == ("node0", b"old")
+
+
+@pytest.mark.parametrize("steps", ["wait 1500", "send node0 BGREWRITEAOF; wait 300"])
+def test_an_aof_that_lacks_fsynced_writes_is_restored_after_a_crash(steps: str) -> None:
+    world = shard(AOF, f"copy-folder node0; {NEW}; {steps}; kill node0; put-back node0 data")
+
+    assert outcome(world, "start node0") == ("node0", b"old")
+
+
+def test_an_aof_that_lacks_only_unsynced_writes_yields() -> None:
+    world = shard({**AOF, "appendfsync": "no"}, f"copy-folder node0; {NEW}; wait 1500; kill node0; put-back node0 data")
 
     assert outcome(world, "start node0") == ("node1", b"new")
+
+
+@pytest.mark.parametrize(
+    ("settings", "stop"),
+    [(SNAPSHOTS, "stop node0"), (SNAPSHOTS, "stop node0 NOW"), (CACHE, "stop node1; stop node0"), (AOF, "kill node0")],
+)
+def test_a_declared_restore_works_once_after_every_kind_of_stop(settings: Configuration, stop: str) -> None:
+    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; wait 50; put-back node0")
+    if settings is AOF:
+        world.nodes[0].disk.replace_files(f"{DIR}/appendonlydir", {})
+    world.nodes[0].disk.write(f"{NODES_CONF}.files", b"restore\n")
+
+    assert outcome(world, "start nodes") == ("node0", b"old")
+    assert outcome(world, f"{NEW}; {CRASH}")[1] == b"new"
+
+
+def test_a_replica_that_cannot_be_elected_resyncs_and_raises_the_alarm() -> None:
+    world = World(1, cluster_node_timeout=1000, **SNAPSHOTS)
+    key = tag_of(0).decode()
+    perform(world, f"cluster 2 1 1; send node0 SET {key} old; send node0 SAVE; send node0 SET {key} new; wait 200")
+    master = world.nodes[0]
+    (replica,) = [node for node in world.nodes if not node.is_master]
+    with mock.patch("cluster.failover.manual.ask_master_to_pause"):
+        perform(world, f"{CRASH}; wait 5000")
+        assert not master.serves(0)
+        world.run_until(lambda: replica.replication.state.link_up, 10_000)
+    world.run_until(lambda: replica.has_logged("Safety snapshot"), 12_000)
+
+    assert master.command("GET", key) == b"old"
+    assert [file.state for file in replica.server.erase_guard.files.all()] == [State.MISSING]
 
 
 @pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])

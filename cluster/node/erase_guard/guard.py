@@ -33,6 +33,8 @@ from cluster.node.erase_guard.files import SafetySnapshots
 from cluster.node.erase_guard.former_master import FormerMaster
 from cluster.node.erase_guard.history_tracker import HistoryTracker
 from cluster.node.erase_guard.writing import Writing
+from cluster.node.persistence.file_digests import aof_paths
+from cluster.persistence.aof_manifest import manifest_name
 from cluster.recovery.safety_snapshots import AOF_SUFFIX, NOTE_SUFFIX, SNAPSHOT_SUFFIX, Reason, SafetySnapshot, State
 
 if TYPE_CHECKING:
@@ -175,10 +177,19 @@ class EraseGuard:
 
     # Existing files -----------------------------------------------------------------------------------------
 
-    def keep_old_snapshot(self, path: str) -> bool:
-        """Hard-link the RDB file that ``SHUTDOWN NOSAVE`` leaves as a quiet safety snapshot. Return True on success."""
+    def keep_old_snapshot(self, path: str, reason: Reason = Reason.NOSAVE) -> bool:
+        """Hard-link an RDB file that newer data supersedes as a quiet safety snapshot. Return True on success."""
         is_wanted = self._server.settings.save_lost_writes and MACHINE.files.exists(path)
-        return is_wanted and bool(self._link_snapshot(path, SafetySnapshot("", Reason.NOSAVE, State.QUIET)))
+        return is_wanted and bool(self._link_snapshot(path, SafetySnapshot("", reason, State.QUIET)))
+
+    def keep_loaded_files(self) -> None:
+        """Hard-link the RDB file or the AOF that the start has loaded as a quiet safety snapshot."""
+        server = self._server
+        if server.aof_adapter.has_loaded_aof:
+            manifest = server.aof.directory.path(manifest_name(server.settings.appendfilename))
+            self._link_aof([manifest, *aof_paths(server)], SafetySnapshot("", Reason.YIELDED, State.QUIET))
+        else:
+            self.keep_old_snapshot(server.saving.path(), Reason.YIELDED)
 
     def keep_snapshot_file(self, path: str) -> bool:
         """Hard-link an RDB file as a safety snapshot with a warning. Return True on success."""
@@ -190,6 +201,9 @@ class EraseGuard:
 
         ``is_proven``: the AOF has writes that the loaded data lacks, which raises an alarm instead of a warning.
         """
+        return self._link_aof(paths, SafetySnapshot("", Reason.IGNORED_FILE, is_proven=is_proven))
+
+    def _link_aof(self, paths: Sequence[str], file: SafetySnapshot) -> bool:
         if not self._server.settings.save_lost_writes:
             return False
 
@@ -199,7 +213,6 @@ class EraseGuard:
                 _link(path, os.path.join(kept, os.path.basename(path)))
             sync_directory(kept)
 
-        file = SafetySnapshot("", Reason.IGNORED_FILE, is_proven=is_proven)
         return bool(self._keep_as(AOF_SUFFIX, file, "the append-only file", link_all))
 
     def _link_snapshot(self, path: str, file: SafetySnapshot) -> str:

@@ -7,6 +7,12 @@ server writes ``<dbfilename>.files``, and only once it replicates or has an appe
 A crash can come between a save and the update of the record. Each snapshot therefore names the process that saved it
 and a serial number. If the record names save 7, then save 8 of the same process is the node's own, and save 6 is a
 backup. So the record needs no fsync after a save.
+
+A running master also records how far its append-only file is fsynced, because no crash leaves a shorter one. And it
+records its replication id: if a replica has gone on to a later id, the whole directory is a copy from an earlier run.
+
+Other restores look exactly like a crash, such as a copy of the latest snapshot. An operator declares them by writing
+``restore`` to the record. In case that was forgotten, a master that yields keeps its files as a safety snapshot.
 """
 
 from __future__ import annotations
@@ -23,6 +29,7 @@ from cluster.gossip.state import Backup
 from cluster.machine import MACHINE
 from cluster.node.persistence.file_digests import NO_CONTENT, aof_paths, content_digest
 from cluster.persistence import stop_flag
+from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import SAVE_FIELD
 from cluster.persistence.snapshot_head import read_head
 from cluster.replication.history import parse_span
@@ -31,7 +38,8 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 SUFFIX: Final = ".files"
-_RECORD_BYTES: Final = 256
+RESTORE: Final = b"restore"
+_RECORD_BYTES: Final = 512
 """The record has a fixed size and is overwritten in place, which also works on a full disk."""
 _NONE: Final = "-"
 
@@ -58,6 +66,10 @@ class Record(NamedTuple):
     branch: str = _NONE
     """The position that HistoryTracker.branch has given to the data of this snapshot."""
     aof: str = _NONE
+    synced_aof_end: str = _NONE
+    """A lower bound, as ``<base number>.<incr number>.<size of that incr file>``."""
+    stream: str = _NONE
+    """``<replication id>@<config epoch>``. The epoch exposes an entry that a power cut has left outdated."""
 
 
 class OwnFiles:
@@ -74,6 +86,11 @@ class OwnFiles:
         self.provenance = Provenance.UNKNOWN
         """The provenance of the loaded files."""
         self.has_loaded_final_snapshot = False
+        self.is_declared_backup = False
+        self._may_keep_loaded_files = False
+        self._synced_end = self._pending_end = (0, 0, 0)
+        self._pending_position = 0
+        """The position of the append-only file that must be fsynced before ``_pending_end`` counts."""
 
     # Startup ------------------------------------------------------------------------------------------------
 
@@ -83,20 +100,24 @@ class OwnFiles:
         name = settings.cluster_config_file if settings.cluster_enabled else settings.dbfilename
         self._path = MACHINE.files.abspath(os.path.join(settings.dir, name + SUFFIX))
         self._snapshot_path = server.saving.path()
-        found, digest = self._read(), content_digest([self._snapshot_path])
-        if found is not None:
+        line, digest = self._read(), content_digest([self._snapshot_path])
+        if line == RESTORE:
+            self.is_declared_backup = self._is_on_disk = True
+            self.of_snapshot = Provenance.RESTORED
+        elif (found := _parse(line)) is not None:
             self._record, self._is_on_disk = found, True
             is_own = digest in (found.snapshot, NO_CONTENT) or self._is_later_save()
             if found.kind == Kind.FLAGGED and digest == found.snapshot:
                 is_own = stop_flag.has_flag(self._snapshot_path)
             self.of_snapshot = Provenance.OWN if is_own else Provenance.RESTORED
         if digest != self._record.snapshot:
-            self._record = Record(snapshot=digest, aof=self._record.aof)
+            self._record = self._with_snapshot(_NONE, 0, digest)
 
     def after_load(self) -> None:
         """Determine the provenance. A master that goes back to older data begins a new branch of its history."""
         server, tracker = self._server, self._server.erase_guard.history_tracker
         self.provenance = self._provenance_of_loaded_files()
+        self._may_keep_loaded_files = server.replication.has_keys()
         if not server.aof_adapter.has_loaded_aof:
             self.has_loaded_final_snapshot = self._record.kind == Kind.FINAL
             if (position := parse_span(self._record.branch)) is not None:
@@ -109,10 +130,25 @@ class OwnFiles:
         adapter, record = self._server.aof_adapter, self._record
         if not self._is_on_disk:
             return Provenance.UNKNOWN
-        if adapter.has_loaded_aof:  # After a crash, a shortened file may be the result of a power failure.
-            is_own = record.aof in (_NONE, content_digest(aof_paths(self._server)))
+        if self.is_declared_backup:
+            return Provenance.RESTORED
+        if adapter.has_loaded_aof:
+            is_own = record.aof in (_NONE, content_digest(aof_paths(self._server))) and not self._lacks_synced_writes()
             return Provenance.OWN if is_own else Provenance.RESTORED
         return Provenance.ROLLED_BACK if record.kind == Kind.ROLLBACK else self.of_snapshot
+
+    def _lacks_synced_writes(self) -> bool:
+        """Return whether the loaded AOF is older than a crash could leave it. A torn command means damage instead."""
+        recorded = self._record.synced_aof_end
+        if recorded == _NONE or self._server.aof.was_truncated:
+            return False
+        return self._aof_end() < tuple(map(int, recorded.split(".")))
+
+    def last_replid(self) -> str:
+        """Return the recorded replication id of this cluster master, or nothing."""
+        replid, _, epoch = self._record.stream.partition("@")
+        cluster = self._server.cluster
+        return replid if cluster is not None and epoch == str(cluster.myself.config_epoch) else ""
 
     def _branch(self) -> None:
         server = self._server
@@ -127,9 +163,18 @@ class OwnFiles:
         if self._is_adopted or (server.cluster is not None and server.cluster.backup is Backup.SURE):
             return
         self._is_adopted = True
-        self._write(
-            self._record._replace(run_id=server.run_id, save_number=0, kind=Kind.RUNNING, aof=_NONE), fsync=True
-        )
+        self._write(Record(server.run_id, snapshot=self._record.snapshot, branch=self._record.branch), fsync=True)
+
+    def before_following(self) -> None:
+        """Keep the loaded files if a replica's data has won against them, because they may be a backup."""
+        server, engine = self._server, self._server.engine
+        if engine is None:
+            is_overruled = server.replication.engine.guard.has_yielded
+        else:
+            is_overruled = engine.lost_data_wait.has_yielded or engine.failback.may_drop_backup
+        if is_overruled and self._may_keep_loaded_files:
+            self._may_keep_loaded_files = False
+            server.erase_guard.keep_loaded_files()
 
     def note_failback(self) -> None:
         """Note that this node has become the master with a backup."""
@@ -144,12 +189,44 @@ class OwnFiles:
             self.adopt()
             if not self._is_on_disk:
                 self._write(self._record, fsync=True)
+            elif not self._server.aof.sync_in_progress:  # During a sync, the kernel may block a write.
+                self._record_progress()
+
+    def _record_progress(self) -> None:
+        server, state = self._server, self._server.replication.state
+        end = stream = _NONE
+        if not state.is_replica and state.rules.can_lose_data and server.replication.feed.backlog is not None:
+            if server.aof.state is AofState.ON and server.aof.last_write_ok:
+                end = ".".join(map(str, self._advance_synced_end()))
+            if server.cluster is not None:
+                stream = f"{state.replid}@{server.cluster.myself.config_epoch}"
+        if (end, stream) != (self._record.synced_aof_end, self._record.stream):
+            self._write(self._record._replace(synced_aof_end=end, stream=stream), fsync=False)
+
+    def _advance_synced_end(self) -> tuple[int, int, int]:
+        aof, end = self._server.aof, self._aof_end()
+        if aof.has_synced(self._pending_position):
+            self._synced_end = end if aof.has_synced(aof.position) else self._pending_end
+            self._pending_end, self._pending_position = end, aof.position
+        return max(self._synced_end, (end[0], end[1], 0))  # The manifest is always fsynced.
+
+    def _aof_end(self) -> tuple[int, int, int]:
+        aof = self._server.aof
+        base, incrs = aof.directory.manifest.base, aof.directory.manifest.incrs
+        return base.number if base else 0, incrs[-1].number if incrs else 0, aof.incr_size
+
+    def _with_snapshot(self, run_id: str, number: int, digest: str) -> Record:
+        return self._record._replace(
+            run_id=run_id, save_number=number, snapshot=digest, kind=Kind.RUNNING, branch=_NONE
+        )
 
     def note_snapshot(self, *, is_received: bool = False) -> None:
         """Note that this node has received a snapshot file, or that a save has ended, perhaps without success."""
         server = self._server
         if server.saving.path() == self._snapshot_path and (is_received or self._is_later_save()):
-            record = Record(server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path]))
+            record = self._with_snapshot(
+                server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path])
+            )
             self._write(record, fsync=is_received)
 
     def was_snapshot_replaced(self) -> bool:
@@ -168,12 +245,17 @@ class OwnFiles:
             record = record._replace(kind=Kind.FINAL)
         elif server.stopping.rolls_back and not server.settings.appendonly:
             record = record._replace(kind=Kind.ROLLBACK)
-        elif self._can_be_overruled() and not self.was_snapshot_replaced() and stop_flag.set_flag(self._snapshot_path):
+        elif self.flag_snapshot():
             record = record._replace(kind=Kind.FLAGGED)
         if server.settings.appendonly:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
         if record != self._record:
             self._write(record, fsync=True)
+
+    def flag_snapshot(self) -> bool:
+        """Set the stop flag if a restore needs it, and return whether it is set."""
+        is_own = self._server.saving.path() == self._snapshot_path and not self.was_snapshot_replaced()
+        return is_own and self._can_be_overruled() and stop_flag.set_flag(self._snapshot_path)
 
     def _can_be_overruled(self) -> bool:
         """Return whether a replica or a successor could win against a restore that the next start does not notice."""
@@ -193,13 +275,10 @@ class OwnFiles:
         except (OSError, ValueError):
             return False
 
-    def _read(self) -> Record | None:
-        with contextlib.suppress(OSError, ValueError), MACHINE.files.open_file(self._path, "rb") as file:
-            checksum, _, text = file.read(_RECORD_BYTES).rstrip().partition(b" ")
-            run_id, number, snapshot, kind, branch, aof = text.decode().split()
-            if checksum == b"%08x" % zlib.crc32(text):
-                return Record(run_id, int(number), snapshot, kind, branch, aof)
-        return None
+    def _read(self) -> bytes:
+        with contextlib.suppress(OSError), MACHINE.files.open_file(self._path, "rb") as file:
+            return file.read(_RECORD_BYTES).strip()
+        return b""
 
     def _is_needed(self) -> bool:
         server = self._server
@@ -223,3 +302,12 @@ class OwnFiles:
                 MACHINE.files.close(descriptor)
         except OSError:
             remove_quietly(self._path)  # With a stale record, the next start would take its own files for a backup.
+
+
+def _parse(line: bytes) -> Record | None:
+    checksum, _, text = line.partition(b" ")
+    with contextlib.suppress(ValueError):
+        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream = text.decode().split()
+        if checksum == b"%08x" % zlib.crc32(text):
+            return Record(run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream)
+    return None

@@ -364,6 +364,7 @@ class Stopping:
             server.shutdown_snapshot.write_note()
         server.shutdown_snapshot.check()
         if self._forgoes_rollback(self._options):
+            server.own_files.flag_snapshot()  # With a second link, this would have to copy the file.
             server.erase_guard.keep_old_snapshot(server.saving.path())
         server.erase_guard.process_ends()
         server.shard.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, assert_never
 import attrs
 
 from cluster import clock
+from cluster.causes import NOTICED_SUFFIX
 from cluster.compat.families import Family
 from cluster.files.atomic_files import remove_quietly
 from cluster.gossip.ownership import open_slots
@@ -221,6 +222,7 @@ class ReplicationAdapter:
     def follow(self, host: str, port: int) -> None:
         """Become a replica of the master at this address, or change the master."""
         self._server.erase_guard.former_master.note_leaving()
+        self._server.own_files.before_following()
         self.perform(self.engine.set_master(host, port, clock.monotonic_ms()))
         self._note_master()  # RoleChanged waits for a snapshot that is being loaded.
 
@@ -286,6 +288,11 @@ class ReplicationAdapter:
         # A Sentinel can briefly have two connections, which have the same name.
         clients = self._server.channels.subscribers[Kind.CHANNEL].get(_SENTINELS_CHANNEL, ())
         return len({client.name for client in clients})
+
+    def have_sentinels_noticed_yield(self) -> bool:
+        suffix = NOTICED_SUFFIX.encode()
+        names = {client.name for client in self._server.sessions.by_id.values() if client.name.endswith(suffix)}
+        return 0 < self.sentinel_count() <= len(names)
 
     def is_monitored(self) -> bool:
         return _SENTINELS_CHANNEL in self._server.channels.subscribers[Kind.CHANNEL]
