@@ -6,7 +6,7 @@ import pytest
 
 from cluster.acl.access import AccessControl
 from cluster.acl.checks import Denial, Reason
-from cluster.compat.table import REDIS_7_0
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import load_command_table, read_records
 from cluster.settings import Settings
@@ -148,11 +148,12 @@ def test_a_later_rule_applies_to_a_request_that_was_allowed() -> None:
         assert (found and found.reason) == reason, rules
 
 
-def test_a_forbidden_key_is_refused_at_every_position_of_every_command() -> None:
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_a_forbidden_key_is_refused_at_every_position_of_every_command(compat_mode: str) -> None:
     """The shortcut for users with full access to the keys must find the same keys as the key specs."""
     acl = AccessControl(Settings(), read_records, key_positions_or_none)
     user = acl.with_rules(b"someone", [b"+@all", b"&*", b"~2"])
-    for row in filter(lambda row: row.has_keys, ROWS.values()):
+    for row in filter(lambda row: row.has_keys, load_command_table(compat_mode).all_rows()):
         for length in filter(row.accepts, range(2, 9)):
             for position in range(1, length):
                 argv = [b"secret" if index == position else b"2" for index in range(length)]

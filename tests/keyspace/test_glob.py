@@ -82,7 +82,6 @@ names = st.lists(
 @example(pattern=b"*ab*b", name=b"ab")
 @example(pattern=b"*b*a*", name=b"ab")
 @example(pattern=b"**", name=b"")
-@example(pattern=b"**", name=b"")
 def test_a_pattern_matches_what_the_rules_say(pattern: bytes, name: bytes) -> None:
     assert matches(pattern, name) == _is_expected(pattern, name)
     assert not pattern or match_step_by_step(pattern, name) == _is_expected(pattern, name)
