@@ -10,7 +10,6 @@ writes raw bytes to a pipe.
 
 from __future__ import annotations
 
-import json
 import os
 import shlex
 import shutil
@@ -106,6 +105,8 @@ class Console:
         """Flush all output. With ``--json``, print the document."""
         self.flush()
         if self._json_stream is not None:
+            import json  # noqa: PLC0415 - It slows down the start.
+
             if error is None and not is_ok and not self._omissions:
                 error = self._last_error
             document = {**self._result, "ok": is_ok, **({} if error is None else {"error": error})}

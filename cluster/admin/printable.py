@@ -16,6 +16,8 @@ _IN_NAME: Final = re.compile(rf"[{_UNSAFE}\t\n\r]")
 
 def printable(text: str) -> str:
     """Return a text with escapes for all that is unsafe. Tabs and ends of lines stay."""
+    if text.replace("\n", "").isprintable():  # Much faster than the regular expression.
+        return text
     return _IN_TEXT.sub(_escape, text)
 
 

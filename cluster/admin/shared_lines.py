@@ -58,9 +58,10 @@ BEGINNINGS: Final = (
 """The beginnings of the lines. ``%s`` stands for one word."""
 
 _NODE_ERROR: Final = r"\[ERR\] Node \S+ [A-Z]{3,}\b"  # The node's error reply follows, with its code word first.
-_SHARED: Final = re.compile("|".join([_NODE_ERROR, *(re.escape(text).replace("%s", r"\S*") for text in BEGINNINGS)]))
+_SHARED: Final = "|".join([_NODE_ERROR, *(re.escape(text).replace("%s", r"\S*") for text in BEGINNINGS)])
+"""Compiled on first use, because most runs print no error."""
 
 
 def is_shared(text: str) -> bool:
     """Return whether redis-cli prints this error or warning on standard output."""
-    return _SHARED.match(text.lstrip("\n")) is not None
+    return re.match(_SHARED, text.lstrip("\n")) is not None

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
-from itertools import groupby
+from itertools import groupby, islice
 
 import attrs
 
@@ -33,6 +33,7 @@ from cluster.slots.rounding import single
 
 # On a terminal a longer list of slots is printed as ranges.
 _SLOTS_LISTED_ON_TERMINAL = 20
+_LINES_PER_WRITE = 100
 
 
 @attrs.frozen
@@ -379,8 +380,9 @@ class _Work:
         self.key_count += sum(counts.values())
         if not self.bar.replaces_lines:
             ends = f"from {route.source.master.address} to {route.target.master.address}"
-            for slot, count in counts.items():
-                self.transfers.context.console.line(f"Moving slot {slot} {ends}: {'.' * count}")
+            lines = (f"Moving slot {slot} {ends}: {'.' * count}" for slot, count in counts.items())
+            while text := "\n".join(islice(lines, _LINES_PER_WRITE)):
+                self.transfers.context.console.line(text)
 
 
 def _ranges_command(view: ClusterView, target_id: str, slots: Set[int]) -> str:
