@@ -39,6 +39,8 @@ class Trimming:
         self._left: list[int] = []
         """The slots that the current round has not finished."""
         self._timer: Timer | None = None
+        self._reads = 0
+        """The server's count of client reads at the previous slice."""
 
     def schedule(self, slots: int, unconfirmed: int = 0) -> None:
         """Delete the keys of these slots, replacing any earlier request. Then tell the engine.
@@ -76,7 +78,7 @@ class Trimming:
         try:
             self._left = self._left or bits_to_slots(self._obsolete)
             self._delete_until(clock.monotonic_us() + SLICE_US)
-            wait_ms = 1 if self._left else _AGAIN_MS
+            wait_ms = self._pause_ms() if self._left else _AGAIN_MS
         except Exception:
             server.report_exception()
         self._continue_in(wait_ms)
@@ -86,6 +88,13 @@ class Trimming:
         if not self._left and server.migrations is not None:
             server.migrations.engine.keys_deleted(self._obsolete)
             server.migrations.wake()
+
+    def _pause_ms(self) -> int:
+        """Return the pause after a slice: none, unless a client was active since the last one or a replica lags."""
+        server = self._server
+        previous_reads, self._reads = self._reads, server.statistics.reads_processed
+        is_lagging = any(replica.session.unsent for replica in server.replication.feed.replicas)
+        return 1 if self._reads != previous_reads or is_lagging else 0
 
     def _delete_until(self, deadline_us: int) -> None:
         databases, left = list(self._server.keyspace.used.values()), self._left

@@ -33,7 +33,7 @@ class Master:
         dispatcher = SimpleNamespace(end_unit=lambda is_atomic: self._end_unit())
         parts = ("keyspace", "timers", "replication", "loader", "pauses", "scripting", "reactor", "erase_guard")
         view: Any = SimpleNamespace(**{name: getattr(self.server, name) for name in parts})
-        view.migrations, view.dispatcher = migrations, dispatcher
+        view.migrations, view.dispatcher, view.statistics = migrations, dispatcher, self.server.statistics
         self.trimming = Trimming(view)
         for tag in (b"{a}", b"{b}", b"{c}"):
             for number in range(COUNT):
@@ -72,6 +72,25 @@ def test_the_keys_go_in_slices_and_the_engine_hears_of_the_end(master: Master) -
     assert sum(len(argv) - 1 for _index, argv in effects) == keyspace.dirty == 2 * COUNT + 1
     for _index, argv in effects:
         assert type(argv) is Housekeeping and len(set(map(key_slot, argv[1:]))) == 1
+
+
+@pytest.mark.parametrize(("reads", "unsent", "pause_ms"), [(0, [], 0), (1, [], 1), (0, [b"UNLINK"], 1)])
+def test_slices_pause_only_for_active_clients_and_lagging_replicas(
+    master: Master, monkeypatch: pytest.MonkeyPatch, reads: int, unsent: list[bytes], pause_ms: int
+) -> None:
+    master.server.statistics.reads_processed += 1
+    master.trimming.schedule(A)
+    master.run_slices(1)
+    master.server.statistics.reads_processed += reads
+    replica = SimpleNamespace(session=SimpleNamespace(unsent=unsent))
+    pauses: list[int] = []
+
+    with monkeypatch.context() as patch:
+        patch.setattr(master.trimming, "_continue_in", pauses.append)
+        patch.setattr(master.server.replication.feed, "replicas", [replica])
+        master.run_slices(1)
+
+    assert pauses == [pause_ms]
 
 
 def test_watchers_and_caches_are_told_and_subscribers_are_not(master: Master) -> None:
