@@ -119,7 +119,7 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
     },
     "move_slot": {
         "whole-move": Disturbance("migrate {slot}; until-move end 3000", "shards"),
-        "move-keys": Disturbance("move-keys {slot}; wait 100", "shards !durable"),
+        "move-keys": Disturbance("move-keys-to-known-master {slot}; wait 100", "shards !durable"),
     },
     "shift_clock": {"clocks": _fault("clocks"), "clock-of-copy": _of_copy("any-moment; shift-copy-clock")},
     "pause_instance": {"paused-copy": _of_copy("any-moment; pause-copy")},

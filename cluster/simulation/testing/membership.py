@@ -63,10 +63,14 @@ def is_redundant(world: Servers, machine: Node) -> bool:
     return has_candidate and len(masters_with_slots(world)) >= MINIMUM_MASTERS
 
 
+def has_initial_address(world: Servers, node: Node) -> bool:
+    """Return whether a node has neither joined nor moved during the test."""
+    return node.ip in map(address_of, range(world.setup.masters * (1 + world.setup.replicas)))
+
+
 def keeps_a_seed_address(world: Servers, leaving: Sequence[Node]) -> bool:
     """Return whether an initial address outlasts these machines. Without one, even a correct client could not start."""
-    initial = set(map(address_of, range(world.setup.masters * (1 + world.setup.replicas))))
-    return any(node.ip in initial for node in world.nodes if node not in leaving)
+    return any(has_initial_address(world, node) for node in world.nodes if node not in leaving)
 
 
 def forget(world: Servers, gone: Sequence[Node]) -> None:

@@ -175,10 +175,24 @@ def break_handshake(hit: Hit) -> Iterator[Wait]:
 # -- slots and shards -----------------------------------------------------------------------------------
 
 
+def _known_targets(world: Servers, slot: int) -> list[Node]:
+    """Return the masters to which ASK may point. An address that is new to clients is left to ``ask_new_node``."""
+    masters = membership.masters_with_slots(world)
+    return [node for node in masters if membership.has_initial_address(world, node) and not node.claims(slot)]
+
+
+def move_keys_to_known_master(hit: Hit, slot: str) -> Iterator[Wait]:
+    """Migrate a slot key by key, without a pause."""
+    world = hit.world
+    if all(membership.has_initial_address(world, node) for node in world.nodes):
+        yield from begin_step(world, f"move-keys {slot}")
+    elif targets := _known_targets(world, int(slot)):
+        yield from begin_step(world, f"move-keys {hit.rng.choice(targets)} {slot}")
+
+
 def open_migration(hit: Hit) -> Iterator[Wait]:
     """Migrate the request's slot slowly to another shard."""
-    slot = key_slot(hit.recent_key())
-    if targets := [node for node in membership.masters_with_slots(hit.world) if not node.claims(slot)]:
+    if targets := _known_targets(hit.world, key_slot(hit.recent_key())):
         hold(hit, hit.request.end, _HEAD_START_MS)
         yield from _migrate_slowly(hit, hit.rng.choice(targets))
 
@@ -242,6 +256,7 @@ STEPS: Final[dict[str, Callable[..., Iterator[Wait] | None]]] = {
     "fail-slowly": fail_slowly,
     "repeat-failovers": repeat_failovers,
     "break-handshake": break_handshake,
+    "move-keys-to-known-master": move_keys_to_known_master,
     "open-migration": open_migration,
     "add-shard": add_shard,
     "remove-shard": remove_shard,

@@ -189,6 +189,18 @@ def test_a_client_can_be_asked_to_go_to_a_node_without_slots() -> None:
     assert (redirect.type, redirect.value.host) == (redis.exceptions.AskError, "10.0.0.3")
 
 
+@pytest.mark.parametrize("row", ["open-migration", "move-keys"])
+@pytest.mark.parametrize(("key", "migrates"), [("a", False), ("b", True)])
+def test_other_migrations_never_ask_for_a_new_address(row: str, key: str, migrates: bool) -> None:
+    def test(world):
+        world.run(lambda: redis.Redis(**IMPATIENT).get("b"), allow=redis.RedisError)  # The master of b moves.
+        world.run(lambda: redis.Redis().set(key, 1), allow=redis.RedisError)
+
+    account = replay(MASTERS, f"new-address@GET:1,{row}@SET:1", test)
+
+    assert (account.count("sends"), "begins to" in account) == (2, migrates)
+
+
 def test_a_reconnect_breaks_too() -> None:
     def test(world):
         assert world.run(write, world, 1)[0] >= 0.6
