@@ -68,6 +68,16 @@ def test_the_report_and_the_page_name_the_line_of_the_suspect(main, report_after
     assert {lane["name"]: lane["function"] for lane in page["lanes"]}["app0"] == main.__name__
 
 
+def test_the_page_escapes_source_lines_and_hides_their_passwords(report_after) -> None:
+    def main():
+        redis.Redis(password="hunter2").incrby("credit")  # </script><!-- {{script}}
+
+    report = report_after("lost-reply@INCRBY:1", lambda world: world.run(main))
+
+    assert any(text.endswith("# </script><!-- {{script}}") for text in data_of(report)["texts"])
+    assert not re.search("</script><!--|hunter2", page_of(report).read_text())
+
+
 def test_the_report_and_the_page_say_which_workers_and_threads_have_ended(report_after) -> None:
     def consume():
         threading.Thread(target=time.sleep, args=[0.1], name="listener").start()
