@@ -175,6 +175,7 @@ def legacy_cluster(world: hashslot.World) -> None:
 
     def main() -> None:
         options = {"startup_nodes": [{"host": "localhost", "port": 6379}], "max_connections": 2, "timeout": 1}
+        options["max_connections_per_node"] = True  # Both releases leak connections from a pool that nodes share.
         pool = retried(lambda: library.ClusterBlockingConnectionPool(**options, **TIMEOUTS), errors)
         client = library.RedisCluster(connection_pool=pool)
         with ThreadPoolExecutor(5) as threads:
