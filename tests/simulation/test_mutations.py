@@ -42,8 +42,11 @@ def test_a_mutant_that_cannot_start_has_found_nothing(
     assert "NOT FOUND: the simulator has ended without a failed seed" in capsys.readouterr().out
 
 
-def test_a_seed_that_meets_an_undefined_name_has_found_nothing() -> None:
-    failure = "seed 0, scenario random: NameError: name 'gone' is not defined"
+@pytest.mark.parametrize(
+    "error", ["NameError: name 'gone' is not defined", "AttributeError: 'Node' object has no attribute 'gone'"]
+)
+def test_a_seed_that_meets_an_undefined_name_has_found_nothing(error: str) -> None:
+    failure = f"seed 0, scenario random: {error}"
 
     assert command.objection(MUTATIONS[0], failure) == "the mutated code cannot run"
 

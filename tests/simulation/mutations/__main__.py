@@ -30,6 +30,8 @@ TIME_IS_OVER = (-signal.SIGXCPU, -signal.SIGKILL)
 OPTIONS = ["--runs-to-shorten", "0", "--compatible-with", "redis-7.0"]
 FAILED_SEED = re.compile(r"seed (\d+), scenario ([\w-]+):")
 FAILED_TEST = "FAILED "
+BROKEN_CODE = re.compile(r"\b(Name|UnboundLocal|Attribute|Import|ModuleNotFound|Syntax)Error\b")
+"""The errors of an outdated row, such as one whose replacement uses a name that has been renamed since."""
 
 
 def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
@@ -56,7 +58,7 @@ def objection(mutation: Mutation, failure: str) -> str:
         return "pytest has ended without a failed test"
     if not mutation.test and named is None:
         return "the simulator has ended without a failed seed"
-    if re.search(r"\b(NameError|ImportError|ModuleNotFoundError|SyntaxError)\b", failure):
+    if BROKEN_CODE.search(failure):
         return "the mutated code cannot run"
     passes = _passes(named[1], named[2]) if named else not _run_test(ROOT, mutation.test)
     return "" if passes else "this run fails without the mutation too"
@@ -70,7 +72,7 @@ def _passes(seed: str, scenario: str) -> bool:
 
 
 def _run_test(directory: Path, test: str) -> str:
-    """Run a test with the package in ``folder``. Return the failure, or nothing."""
+    """Run a test with the package in ``directory``. Return the failure, or nothing."""
     path = shlex.join([str(directory), ".", "tools"])
     ended = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "--tb=no", "-p", "no:cacheprovider", "-o", f"pythonpath={path}", test],
@@ -96,7 +98,7 @@ def _child_seconds() -> float:
 
 
 def _simulate(directory: str, seconds: float, *options: str) -> str:
-    """Run seeds with the package in ``folder`` for a time. Return the failure, or nothing."""
+    """Run seeds with the package in ``directory`` for a time. Return the failure, or nothing."""
     limit_s = round(seconds) + 1
     command = [sys.executable, "-m", "cluster.simulation", *OPTIONS, "--for", "1e9", *options]
     # The copy comes first in sys.path, because it is in the current directory.
