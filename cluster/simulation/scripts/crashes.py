@@ -43,8 +43,9 @@ _WITHOUT_REPLICAS: Final = f"""
 """
 _MOST_MASTERS: Final = f"""
     # The last master stops only after the crash timeout, and serves again as soon as the others answer.
-    kill node0 node1; wait 100..300; start node0 node1; check
     kill node0 node1; wait 100..300; start node0 node1; check; wait 300
+    kill node0 node1; wait 100..300; start node0 node1; check; wait 300
+    expect node0 node1 master
     kill node0 node1; wait 400; expect-no-log node2 'state changed: fail'
     wait 300..600; start node0 node1; expect node2 serving {OUTAGE_MS}
 """

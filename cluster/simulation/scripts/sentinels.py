@@ -26,7 +26,7 @@ _CRASH: Final = f"""
 _BROKEN_DISKS: Final = f"""
     # Sentinels that cannot save still elect a leader, also if one of them restarts meanwhile.
     servers 2; watch 3; {_WRITES}
-    break-disk sentinels; slow-down 10|300; kill node0; wait 900..2000
+    break-disk sentinels; send sentinels SENTINEL FLUSHCONFIG; slow-down 10|300; kill node0; wait 900..2000
     name any-sentinel =x; kill x; start x; wait 1500; mend
     expect node1 master 14000
 """

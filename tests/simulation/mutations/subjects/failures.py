@@ -163,5 +163,6 @@ MUTATIONS = [
         "    is_back = node.data_received_ms > node.fail_since_ms",
         "masters vote against one that has returned, because a replica that was stopped repeats an old FAIL message",
         "crashes-without-heir",
+        2,
     ),
 ]
