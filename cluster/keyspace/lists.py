@@ -511,7 +511,7 @@ class ListValue:
         if len(self) + further > most or estimate > 3 * most_bytes:
             self.is_listpack = False
         elif estimate * self._density > most_bytes:
-            size = len(list_node(self.all_pieces()))
+            size = self._listpack_bytes()
             self._density = size / estimate
             self.is_listpack = size <= most_bytes
 
@@ -526,9 +526,14 @@ class ListValue:
         if not self.is_listpack or len(self) > most:
             return False
         estimate = self._listpack_estimate()
-        return estimate <= most_bytes or (
-            estimate <= 3 * most_bytes and len(list_node(self.all_pieces())) <= most_bytes
-        )
+        return estimate <= most_bytes or (estimate <= 3 * most_bytes and self._listpack_bytes() <= most_bytes)
+
+    def _listpack_bytes(self) -> int:
+        """Return the exact size of a listpack with the elements. Encoding one node at a time limits peak memory."""
+        size = _LISTPACK_FRAME_BYTES
+        for piece in self.all_pieces():
+            size += len(list_node([piece])) - _LISTPACK_FRAME_BYTES
+        return size
 
     def _listpack_estimate(self) -> int:
         """Return an upper bound for the size of a listpack with the elements."""
