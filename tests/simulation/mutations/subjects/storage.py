@@ -130,7 +130,7 @@ MUTATIONS = [
         "pass  # The link can close",
         "a promoted replica begins a load, and answers LOADING for ever",
         "storage-stories",
-        30,
+        43,
     ),
     Mutation(
         "flushall-snapshot-has-place",
