@@ -233,23 +233,33 @@ static size_t skip(const Pack *pack, size_t position, size_t count)
     Entry entry;
     if (pack->width)
         return position + count * pack->width;
-    for (count *= entries_each(pack); count && next(pack, &position, &entry); count--)
-        ;
+    for (count *= entries_each(pack); count && position < pack->last; count--) {
+        unsigned first = pack->data[position];
+        if (first > 0xF0) /* A listpack's integer of 2, 3, 4 or 8 bytes, such as an id, need not be decoded. */
+            position += first == 0xF4 ? 10 : first - 0xF1 + 4;
+        else if (!next(pack, &position, &entry))
+            break;
+    }
     return position;
 }
 
-/* Return where a field or member begins. A listpack is walked from its nearer end, by the sizes after its entries. */
+/* Return where the listpack entry before `position` begins, by the size that follows each entry. */
+static inline size_t previous(const Pack *pack, size_t position)
+{
+    size_t size = pack->data[--position];
+    if (size & 0x80) /* The entries of a packed value need at most two bytes for it. */
+        size = (size & 0x7F) | (size_t)pack->data[--position] << 7;
+    return position - size;
+}
+
+/* Return where a field or member begins. A listpack is walked from its nearer end. */
 size_t pack_offset(const Pack *pack, size_t index)
 {
     size_t behind = pack->count - index * entries_each(pack), position = pack->last;
     if (pack->width || has_strings(pack) || behind > pack->count / 2)
         return skip(pack, pack->first, index);
-    for (; behind; behind--) {
-        size_t size = pack->data[--position];
-        if (size & 0x80) /* The entries of a packed value need at most two bytes for it. */
-            size = (size & 0x7F) | (size_t)pack->data[--position] << 7;
-        position -= size;
-    }
+    for (; behind; behind--)
+        position = previous(pack, position);
     return position;
 }
 
@@ -288,15 +298,18 @@ PyObject *packed_rank(const Pack *pack, PyObject *member)
     return PyLong_FromSsize_t(rank);
 }
 
-PyObject *packed_matches(const Pack *pack, PyObject *element)
+PyObject *packed_matches(const Pack *pack, PyObject *element, Py_ssize_t most, int backwards)
 {
     const Word word = word_of(element);
     PyObject *found = PyList_New(0);
     Entry entry;
-    for (size_t position = pack->first, index = 0; found && next(pack, &position, &entry); index++) {
-        if (!is_word(&entry, &word))
+    size_t position = pack->first, start = pack->last;
+    for (size_t seen = 0; found && seen < pack->count && PyList_GET_SIZE(found) < most; seen++) {
+        if (backwards)
+            position = start = previous(pack, start);
+        if (!next(pack, &position, &entry) || !is_word(&entry, &word))
             continue;
-        PyObject *number = PyLong_FromSize_t(index);
+        PyObject *number = PyLong_FromSize_t(backwards ? pack->count - 1 - seen : seen);
         if (!number || PyList_Append(found, number))
             Py_CLEAR(found);
         Py_XDECREF(number);

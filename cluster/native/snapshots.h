@@ -80,7 +80,7 @@ PyObject *packed_value(const uint8_t *bytes, size_t size);
 typedef struct {
     uint8_t *bytes;
     size_t size, room;
-    uint8_t small[4096];
+    uint8_t small[8192 + 256]; /* the largest packed value, and room to change it */
 } Output;
 
 static inline void begin(Output *out)
@@ -312,8 +312,8 @@ PyObject *node_of_pack(const Pack *pack, size_t first, size_t count);
 /* Return the offset of a field, member or element. */
 size_t pack_offset(const Pack *pack, size_t index);
 PyObject *packed_rank(const Pack *pack, PyObject *member);
-/* Return the indexes of all equal elements of a list. */
-PyObject *packed_matches(const Pack *pack, PyObject *element);
+/* Return the indexes of up to `most` equal elements of a list, in the order of the search. */
+PyObject *packed_matches(const Pack *pack, PyObject *element, Py_ssize_t most, int backwards);
 /* Return the number of members with a lower score. */
 Py_ssize_t packed_below(const Pack *pack, double score, int or_equal);
 /* Return the number of smaller members. All scores must be the same. */

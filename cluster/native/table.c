@@ -716,9 +716,12 @@ static PyObject *find_all(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Pack pack;
     PyObject *other;
-    if (!open_arguments(table, args, nargs, 1, &pack, &other))
+    if (!open_arguments(table, args, nargs, 3, &pack, &other))
         return other;
-    return is_key(args[2]) ? packed_matches(&pack, args[2]) : NULL;
+    Py_ssize_t most = PyNumber_AsSsize_t(args[3], NULL);
+    if (PyErr_Occurred() || !is_key(args[2]))
+        return NULL;
+    return packed_matches(&pack, args[2], most > 0 ? most : PY_SSIZE_T_MAX, args[4] == Py_True && kind_of(&pack) == LIST);
 }
 
 static PyObject *below(Table *table, PyObject *const *args, Py_ssize_t nargs)

@@ -351,8 +351,8 @@ class Table:
         """Insert an element into a list, or replace the one at the index; return None. See :meth:`push`."""
         return self._collection(key)
 
-    def find_all(self, key: bytes, kind: int, element: bytes) -> Any:
-        """Return the indexes of all equal elements of a list."""
+    def find_all(self, key: bytes, kind: int, element: bytes, most: int, backwards: bool) -> Any:
+        """Return the indexes of up to ``most`` equal elements of a list (0: all), in the order of the search."""
         return self._collection(key)
 
     def set_score(self, key: bytes, member: bytes, score: float, settings: object) -> Any:

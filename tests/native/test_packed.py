@@ -200,7 +200,10 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
         if model:
             assert table.entries(b"k", LIST, 0, -1) == model
             for word in [*WORDS, *model]:
-                assert table.find_all(b"k", LIST, word) == [index for index, other in enumerate(model) if other == word]
+                matches = [index for index, other in enumerate(model) if other == word]
+                for most in (0, 1, 2, 2**63):
+                    assert table.find_all(b"k", LIST, word, most, False) == matches[: most or None]
+                    assert table.find_all(b"k", LIST, word, most, True) == matches[::-1][: most or None]
 
 
 @pytest.mark.usefixtures("uninterrupted")
@@ -212,7 +215,7 @@ def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: Module
     table.set_score(b"z", b"m", 1.5, SETTINGS)
     table.push(b"l", [b"a", b"b"], False, -2)
     keys = {b"h": HASH, b"s": SET, b"z": SORTED_SET, b"l": LIST}
-    long = b"x" * 5000  # It needs memory for itself, unlike short texts.
+    long = b"x" * 5000  # It makes the entry grow, which needs memory.
     changes = [
         lambda: table.set_fields(b"h", [b"a", long], SETTINGS),
         lambda: table.add_members(b"s", [long], SETTINGS),

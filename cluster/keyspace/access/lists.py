@@ -61,13 +61,11 @@ class List(Collection):
         """Return the indexes of up to ``count`` matches among the first ``most`` elements. 0 stands for all."""
         if not self._is_packed:
             return [] if self._value is None else self._value.find(element, count, most, backwards)
-        found: list[int] = self.db.table.find_all(self.key, _KIND, element)
-        if backwards:
-            found.reverse()
+        found: list[int] = self.db.table.find_all(self.key, _KIND, element, count, backwards)
         if most:
             last = self.size() - 1
             found = [index for index in found if (last - index if backwards else index) < most]
-        return found[:count] if 0 < count < len(found) else found
+        return found
 
     # Adding: call changed() afterwards ----------------------------------------------------------------------
 
