@@ -87,8 +87,11 @@ COMPILED = {
         "cluster/native/rdb_strings.py",
         "cluster/node/persistence/aof_commands.py",
         "cluster/persistence/dump_payload.py",
+        "cluster/persistence/expiring_hash_layout.py",
         "cluster/persistence/rdb_cursor.py",
         "cluster/persistence/rdb_writer.py",
+        "cluster/persistence/stream_layout.py",
+        "cluster/persistence/value_reader.py",
     ],
     "bus": [
         # Every message and every tick runs through these.

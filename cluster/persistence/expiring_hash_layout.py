@@ -60,9 +60,12 @@ def _read_redis_table(cursor: Cursor) -> _Fields:
 def _read_redis_listpack(cursor: Cursor) -> _Fields:
     cursor.milliseconds()
     entries = chain.from_iterable(listpack.portions(cursor.string()))
+    previous = b""
+    at_ms: int | None = None
     try:
         for field, text, time in zip_longest(entries, entries, entries, fillvalue=b""):
-            at_ms = parse_int64(time)
+            if time != previous:
+                previous, at_ms = time, parse_int64(time)
             if at_ms is None:
                 raise RdbError("a field without a time")
             yield field, text, _redis_time(cursor, at_ms)
@@ -96,8 +99,9 @@ def read_expiring_hash(code: int, cursor: Cursor, settings: Settings) -> HashVal
             value.set_expiry(field, at_ms)
     if not len(value):
         raise EmptyValue
-    if isinstance(value.times, dict):
-        value.times = dict(reversed(value.times.items()))  # Fields with equal times keep their order.
+    times = value.times
+    if isinstance(times, dict):
+        value.times = {name: times[name] for name in reversed(list(times))}  # Equal times keep their order.
     return value if len(value.times) else HashValue.of(value.fields, settings)
 
 

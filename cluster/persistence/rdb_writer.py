@@ -29,6 +29,7 @@ NO_LIMIT: Final = 1 << 62
 """A value for ``compress_up_to`` that allows any size."""
 
 _KEYS_AT_ONCE: Final = 1024
+_BYTES: Final = [bytes((number,)) for number in range(256)]
 _EXPIRE: Final = struct.Struct("<Bq")
 
 Encoder = Callable[[Any, int, Settings], tuple[int, Iterable[bytes]]]
@@ -164,7 +165,7 @@ class RdbWriter:
         encoder = self.encoders.get(type(value)) or self.encoders[object]
         code, pieces = encoder(value, self.compress_up_to, self.settings)
         if len(key) < CHUNK_BYTES:
-            head = bytes((code,)) + encode_strings((key,), self.compress_up_to > 0)
+            head = _BYTES[code] + encode_strings((key,), self.compress_up_to > 0)
             if type(pieces) is tuple and len(pieces) == 1 and len(pieces[0]) < CHUNK_BYTES:
                 self._put(head + pieces[0])
                 return

@@ -50,6 +50,8 @@ LOW_LAST_ID: Final = "stream with a last id lower than that of an entry"
 NO_CONSUMER: Final = "pending stream entry without a consumer"
 TWO_CONSUMERS: Final = "pending stream entry with two consumers; the last one is kept"
 _INT64: Final = struct.Struct("<q")
+_ID_LENGTH: Final = encode_length(16)
+_WRITTEN_TYPE: Final = int(RdbType.STREAM_LISTPACKS_2)
 
 
 # Reading --------------------------------------------------------------------------------------------------------
@@ -135,8 +137,8 @@ def _read_producers(cursor: Cursor, stream: StreamValue) -> None:
 
 
 def _id_as_lengths(cursor: Cursor) -> StreamId:
-    milliseconds = cursor.length()
-    return make_id(milliseconds, cursor.length())
+    milliseconds, sequence = cursor.length(), cursor.length()
+    return make_id(milliseconds, sequence) if milliseconds else sequence
 
 
 def stored_nodes(cursor: Cursor) -> Iterator[tuple[StreamId, bytes]]:
@@ -176,8 +178,8 @@ def _read_node(cursor: Cursor, master_id: StreamId, blob: bytes, greatest_id: St
         return _node_of(master_id, items, greatest_id)
     except RdbError as damage:
         raise cursor.error(DAMAGED_NODE) from damage
-    except (ValueError, IndexError) as damage:
-        raise cursor.error(DAMAGED_NODE) from DeepDamage(f"stream node: {damage}")
+    except (ValueError, IndexError) as invalid:
+        raise cursor.error(DAMAGED_NODE) from DeepDamage(f"stream node: {invalid}")
 
 
 StoredEntry = tuple[StreamId, list[bytes], int, bool]
@@ -324,22 +326,28 @@ def _read_consumer(cursor: Cursor, version: int, group: Group, unowned: dict[byt
 
 def stream_layout(stream: StreamValue, compress_up_to: int) -> tuple[int, Iterable[bytes]]:
     """Encode a stream as (type code, pieces) for the RDB writer."""
-    return RdbType.STREAM_LISTPACKS_2, _pieces(stream, compress_up_to)
+    return _WRITTEN_TYPE, _pieces(stream, compress_up_to)
 
 
 def _pieces(stream: StreamValue, compress_up_to: int) -> Iterator[bytes]:
     yield encode_length(len(stream.nodes))
     for node in stream.nodes:
-        yield encode_string(_id_as_bytes(node.master_id), compress=False)
-        yield from string_pieces(node_listpack(node), compress_up_to)
-    yield encode_length(stream.length)
-    for entry_id in (stream.last_id, stream.first_id, stream.max_deleted_id):
-        yield _lengths_of(entry_id)
-    yield encode_length(stream.entries_added)
-    yield encode_length(len(stream.groups))
-    for name, group in sorted(stream.groups.items()):
-        yield encode_string(name, compress=False)
-        yield from _group_pieces(group)
+        yield _ID_LENGTH + _id_as_bytes(node.master_id)
+        for piece in string_pieces(node_listpack(node), compress_up_to):  # noqa: UP028 - Faster under mypyc.
+            yield piece
+    yield _counters(stream)
+    for name in sorted(stream.groups):
+        group = stream.groups[name]
+        yield _group_head(name, group)
+        if group.consumers or len(group.pending):
+            yield from _group_pieces(group)
+        else:
+            yield b"\0\0"
+
+
+def _counters(stream: StreamValue) -> bytes:
+    ids = _lengths_of(stream.last_id) + _lengths_of(stream.first_id) + _lengths_of(stream.max_deleted_id)
+    return encode_length(stream.length) + ids + encode_length(stream.entries_added) + encode_length(len(stream.groups))
 
 
 def _id_as_bytes(entry_id: StreamId) -> bytes:
@@ -374,9 +382,12 @@ def _items(node: StreamNode) -> Iterator[bytes]:
         yield b"%d" % (len(texts) + 3)
 
 
+def _group_head(name: bytes, group: Group) -> bytes:
+    position = _lengths_of(group.last_id) + encode_length(group.entries_read & MAX_PART)
+    return encode_string(name, compress=False) + position
+
+
 def _group_pieces(group: Group) -> Iterator[bytes]:
-    yield _lengths_of(group.last_id)
-    yield encode_length(group.entries_read & MAX_PART)
     yield encode_length(len(group.pending))
     for pending in group.pending.ascending():
         yield (
