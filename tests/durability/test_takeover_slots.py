@@ -150,7 +150,7 @@ def test_an_initiator_that_has_missed_the_end_of_an_atomic_migration_follows_its
     story = Story()
     initiator, slot = story.initiator, SLOT if is_export else THEIRS
     source, target = (story.master, story.other) if is_export else (story.other, story.master)
-    source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
+    source.try_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
     story.until(lambda: initiator.migrations.engine.ledger.open and has_synced_file(initiator))
     initiator.kill()
     story.until(lambda: target.state.myself.owns(slot) and not source.migrations.engine.ledger.open)

@@ -176,4 +176,4 @@ def record_requests(world: World, server: Node) -> bytearray:
 
 def request_failover(sentinel: Sentinel, *options: str) -> bool:
     """Send SENTINEL FAILOVER. Return False if the Sentinel refuses it."""
-    return sentinel.order("SENTINEL", "FAILOVER", MASTER, *options)
+    return sentinel.try_command("SENTINEL", "FAILOVER", MASTER, *options)
