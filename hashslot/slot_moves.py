@@ -1,4 +1,4 @@
-"""Migrates slots key by key, as redis-cli --cluster reshard does, or atomically between durable shards."""
+"""Migrates slots key by key, as redis-cli --cluster reshard does, or atomically between durable (Raft) shards."""
 
 from __future__ import annotations
 

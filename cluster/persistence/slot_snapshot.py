@@ -1,7 +1,7 @@
 """The snapshot of some slots for an atomic slot migration: their keys as commands.
 
 The commands begin and end in database 0, and select another database only if it has keys. Redis and Valkey both know
-them, except for those of added types. Expired keys are included: their deletions follow as writes.
+them, except for those of module types. Expired keys are included: their deletions follow as writes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Infers from slot claims on the bus whether the source of an interrupted migration has handed over the slots.
 
 A target that has all keys but has lost its link cannot know whether the source granted it the slots. A Hashslot source
-normally reconnects and settles this with RESUME. But Valkey never sends RESUME, and an ordinary shard can lose its
-migration ledger, so the target also watches whether another master still claims the slots.
+normally reconnects and settles this with RESUME. But Valkey never sends RESUME, and a non-durable shard can lose its
+record of the migration (ledger.py), so the target also watches whether another master still claims the slots.
 """
 
 from __future__ import annotations

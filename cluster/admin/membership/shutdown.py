@@ -178,8 +178,8 @@ def _announce_shutdown(stops: Sequence[_Stop]) -> None:
 def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
     """Let every node write a snapshot while it serves. Raises Refused if one cannot.
 
-    After a failed snapshot, a master with save points refuses writes, and such a replica ends at the next one. The
-    trial must not cause that, so it turns stop-writes-on-bgsave-error off. That stays so on a node that has failed.
+    After a failed snapshot, a master with save points refuses writes, and such a replica exits at the next one. The
+    check must not cause that, so it turns stop-writes-on-bgsave-error off. That stays so on a node that has failed.
     """
     console = context.console
     console.info(">>> Trying a snapshot on every node")

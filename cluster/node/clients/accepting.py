@@ -1,5 +1,7 @@
 """New connections: whether to accept them, their addresses, and unfinished TLS handshakes.
 
+"Plain" does not mean unencrypted here. It refers to ``cluster-plain-port``, for clients without cluster support.
+
 Source: networking.c (acceptCommonHandler, clientAcceptHandler).
 """
 

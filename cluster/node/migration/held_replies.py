@@ -1,5 +1,6 @@
-"""Delays the reply to a migration command until the healthy replicas have its migration ledger entries.
+"""Delays the reply to a migration command until the healthy replicas have recorded the migration.
 
+The record (slots/ledger.py) is replicated asynchronously, so a failover just after an immediate OK could lose it.
 This applies to non-durable shards. After WAIT_MS the reply is OK regardless, because the master executes the command in
 any case.
 

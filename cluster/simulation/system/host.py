@@ -79,7 +79,7 @@ class Host:
         return (self.now_ms + self.unix_offset_ms) * 1_000_000
 
     def world_time_of(self, at_ms: int) -> int:
-        """Return the time of the world at which this machine's clock shows a later time."""
+        """Return the global simulated time at which this machine's clock shows a later time."""
         return (
             at_ms
             if at_ms == NEVER_MS

@@ -1,4 +1,10 @@
-"""The operations with the real CLI, and the routines of the how-to pages. ../operator/ has their steps."""
+"""The admin operations from which the simulator builds random scenarios: CLI commands and the manual's runbooks.
+
+Each row (row.py) has a script, precondition tags (words.py) and a weight. In a script, ``a|b`` and ``1..4`` are random
+choices. ``ballast`` writes canary keys, ``hurry`` raises the client load, and ``mistakes`` checks that the CLI refuses
+commands that would lose data. Among the tags, ``!blow`` excludes faults that strike during the operation, and
+``!absence`` those that last throughout it. ../operator/ implements the operator's steps.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +37,7 @@ _BY_HAND: Final = "cluster !listed"
 _ALONE: Final = "!blow !tool-blow !absence"
 """The operation has its own faults."""
 _ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
-"""With weaker files, a durable shard needs a takeover after two of its members were down."""
+"""Without ``appendfsync always``, a durable shard needs a takeover after two of its members were down."""
 
 
 def _cli(
