@@ -444,7 +444,8 @@ def test_the_log_tells_the_same_story(diskless: str, start: Start) -> None:
     stories = []
     kinds: list[Kind] = ["real", "ours"]
     for kind in kinds:
-        top, middle, bottom = servers = [start(kind, repl_diskless_sync=diskless) for _ in range(3)]
+        # Without a save point, Hashslot also logs that it renames the outdated snapshot of a full sync.
+        top, middle, bottom = servers = [start(kind, repl_diskless_sync=diskless, save="3600 1") for _ in range(3)]
         top.call("SET", "a", "1")
         follow(middle, top)
         with top.raw() as connection:
