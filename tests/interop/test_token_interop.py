@@ -27,6 +27,8 @@ def test_redis_joins_only_while_the_token_is_optional() -> None:
         ours.call("CONFIG", "SET", "cluster-token", f"{TOKEN} none")
         meet(ours, real)
         eventually(lambda: ours.cluster_info().get("cluster_stats_messages_pong_received"))
+        # The check sees only open links, and a node may reopen its outbound link at any time.
+        eventually(lambda: {link[1] for link in ours.call("CLUSTER", "LINKS")} == {b"to", b"from"})
         with pytest.raises(ReplyError, match=f"would cut off the node 127.0.0.1:{real.port}"):
             ours.call("CONFIG", "SET", "cluster-token", TOKEN)
 
