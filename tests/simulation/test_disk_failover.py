@@ -64,7 +64,11 @@ def test_an_error_that_ends_within_the_node_timeout_changes_no_role() -> None:
 def test_no_replica_is_asked_that_cannot_take_over(obstacle: str) -> None:
     world = World(0, save="3600 1")
 
-    perform(world, f"cluster 2 1 1; {obstacle}; fill-disk node0; send node0 BGSAVE; wait 4000; expect node0 master")
+    perform(world, "cluster 2 1 1")
+    # The replica refuses BGSAVE during the AOF rewrite that follows its full sync.
+    world.run_until(lambda: world.nodes[3].has_logged("Background AOF rewrite finished successfully"))
+
+    perform(world, f"{obstacle}; fill-disk node0; send node0 BGSAVE; wait 4000; expect node0 master")
 
     assert not world.nodes[0].has_logged(ASKS)
 
