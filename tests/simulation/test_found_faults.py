@@ -238,7 +238,7 @@ def _world_with_an_empty_sole_member() -> World:
     world = World(0)
     steps = """
         set appendonly no; cluster 2 1 1; clients log; hurry 200; wait 200
-        meanwhile until node0 switched-on 1000, kill node0, start node0
+        meanwhile until node0 switched-on 1000, until node3 switched-on 1000, kill node0, start node0
         switch node0 on-request; wait 600; writes off; wait 2500
     """
     perform(world, "; ".join(steps_in(steps)))
