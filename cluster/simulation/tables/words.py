@@ -1,7 +1,7 @@
-"""The words that rows give and need, with their meaning.
+"""The tags that connect the rows of the scenario tables.
 
-A row may also need the name of another row, or of a compatibility mode. tests/simulation/test_generator.py refuses all
-other words.
+Each row (a topology, option, operation or fault) provides some tags and requires others. It may also require another
+row or a compatibility mode by name. tests/simulation/test_generator.py rejects unknown tags.
 """
 
 from typing import Final
@@ -28,12 +28,12 @@ WORDS: Final = {
     "shared": "The nodes share users and function libraries. Shapes with a list give the word too.",
     "small-buffers": "Connections hold few bytes, so a slow reader makes the sender wait.",
     # Operations give these.
-    "tool": "The chore runs redis-cluster-cli.",
-    "moving": "The chore moves whole slots, and its blows wait for a state of that move.",
+    "tool": "The operation runs redis-cluster-cli.",
+    "moving": "The operation is an atomic slot migration, and faults wait for one of its states.",
     # Faults give these. The first four tell ../generator.py when the fault comes.
-    "blow": "The fault hits servers or the network at a drawn moment of the first chore, and ends a drawn time later.",
-    "tool-blow": "The fault comes as a blow does, and hits only the operator's tool.",
-    "mate": "The fault encloses another blow, and hits a second node of that shard. `{x}` in `victim` is the first.",
-    "absence": "The fault begins before the chores, and ends after them.",
+    "blow": "The fault hits servers or the network during the first operation, for a random time.",
+    "tool-blow": "The fault has the same timing, but hits only the CLI.",
+    "mate": "The fault encloses another fault, and hits a second node of that shard. `{x}` in `victim` is the first.",
+    "absence": "The fault begins before the operations, and ends after them.",
     "loses-files": "The victim may start without writes that it has had.",
 }
