@@ -13,7 +13,7 @@ from cluster.acl.catalog import CATEGORIES
 from cluster.compat.table import REDIS_8_0, VALKEY_9_1
 from cluster.scripting.api import sha1_hex
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
-from cluster.sessions.registry import module_commands
+from tests.support.added_commands import added_commands
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
 from tests.support.differential.servers import both_servers, release_of
 from tests.support.servers import parse_info
@@ -70,9 +70,7 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
     release = release_of(pair.servers[1])
     other_flags = _OTHER_KEY_FLAGS.get(release, {})
     ours, theirs = map(set, both(pair, "COMMAND", "LIST"))
-    ours -= {name.encode() for name in module_commands()}
-    if pair.compat_mode != VALKEY_9_1:
-        ours -= {name.encode() for name in BACKPORTED_FROM_REDIS_8_8}
+    ours -= added_commands(pair.compat_mode)
     assert ours == theirs
     for name in ours - {name.partition(b"|")[0] for name in ours if b"|" in name}:
         if name in other_flags:
@@ -91,9 +89,11 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
 
 
 def test_categories_have_the_same_commands(pair: Pair) -> None:
+    # ACL rules cannot name a backported command, so no category may list one.
+    added = added_commands(pair.compat_mode) - {name.encode() for name in BACKPORTED_FROM_REDIS_8_8}
     for category in CATEGORIES:
         ours, theirs = map(sorted, both(pair, "ACL", "CAT", category))
-        assert [name for name in ours if name.decode() not in module_commands()] == theirs
+        assert [name for name in ours if name not in added] == theirs
 
 
 def test_help(pair: Pair) -> None:

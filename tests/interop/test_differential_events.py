@@ -15,8 +15,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.compat.table import REDIS_7_0
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8, BACKPORTED_FROM_REDIS_8_8
-from cluster.sessions.registry import load_command_table, module_commands
+from cluster.sessions.registry import load_command_table
+from tests.support.added_commands import added_commands
 from tests.support.differential import (
     bits,
     changes,
@@ -190,6 +190,6 @@ def test_that_these_are_all_commands_that_write() -> None:
         b"function|flush",
         b"function|restore",
     }
-    later = {name.encode() for name in (*BACKPORTED_FROM_REDIS_8, *BACKPORTED_FROM_REDIS_8_8, *module_commands())}
+    added = added_commands(REDIS_7_0)
 
-    assert {row.name for row in table.all_rows() if row.is_write} - later - asked == elsewhere
+    assert {row.name for row in table.all_rows() if row.is_write} - added - asked == elsewhere

@@ -14,8 +14,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.compat.table import REDIS_7_0
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8, BACKPORTED_FROM_REDIS_8_8
-from cluster.sessions.registry import load_command_table, module_commands
+from cluster.sessions.registry import load_command_table
+from tests.support.added_commands import added_commands
 from tests.support.differential import grammar
 from tests.support.differential.grammar_pair import GrammarPair, run_step
 from tests.support.differential.pair import CONNECTIONS
@@ -58,6 +58,6 @@ def test_what_the_documentation_allows_has_the_same_effect(
 def test_the_grammar_knows_every_command() -> None:
     names = {b"|".join(name) for name in grammar.COMMANDS}
     containers = {name.partition(b"|")[0] for name in names if b"|" in name}
-    later = {name.encode() for name in (*BACKPORTED_FROM_REDIS_8, *BACKPORTED_FROM_REDIS_8_8, *module_commands())}
+    added = added_commands(REDIS_7_0)
 
-    assert {row.name for row in load_command_table(REDIS_7_0).all_rows()} - names - containers - later == set()
+    assert {row.name for row in load_command_table(REDIS_7_0).all_rows()} - names - containers - added == set()

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from cluster.compat.table import REDIS_7_0
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8, BACKPORTED_FROM_REDIS_8_8
-from cluster.sessions.registry import load_command_table, module_commands
+from cluster.sessions.registry import load_command_table
+from tests.support.added_commands import added_commands
 from tests.support.servers import OurNode, RealRedis, Server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
@@ -21,9 +21,9 @@ from tests.support.wire import RawConnection, ReplyError
 pytestmark = pytest.mark.real_redis
 
 TABLE = load_command_table(REDIS_7_0)
-LATER_THAN_7_0 = {*BACKPORTED_FROM_REDIS_8, *BACKPORTED_FROM_REDIS_8_8, *module_commands()}
+LATER_THAN_7_0 = {name.decode() for name in added_commands(REDIS_7_0)}
 NAMES = sorted(row.name.decode() for row in TABLE.all_rows() if row.name.decode() not in LATER_THAN_7_0)
-CONTAINERS = sorted(row.name.decode() for row in TABLE.by_name.values() if row.subcommands)
+CONTAINERS = sorted({row.name.decode() for row in TABLE.by_name.values() if row.subcommands} - LATER_THAN_7_0)
 
 REPLIES = """
 INFO nonsense

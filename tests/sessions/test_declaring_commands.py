@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from cluster.compat.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from cluster.keyspace.hashes import HashValue
 from cluster.resp.encode import array, integer
 from cluster.sessions import registry
@@ -14,6 +14,7 @@ from cluster.sessions.key_positions import keys_of
 from cluster.sessions.metadata import Metadata, key_range
 from cluster.sessions.registry import Flag, command, load_command_table, read_records
 from cluster.sessions.session import Session
+from tests.support.added_commands import added_commands
 from tests.support.servers import REPOSITORY
 from tests.support.sessions import HarnessClient, ServerHarness
 
@@ -79,6 +80,16 @@ def test_command_tells_of_it(client: HarnessClient) -> None:
     assert b"client|shrug" in client.ask("COMMAND", "INFO", "client")
     assert b"Return when the fields of a hash expire" in client.ask("COMMAND", "DOCS", "hfieldtime")
     assert b"hfieldtime" in client.ask("COMMAND", "LIST", "FILTERBY", "ACLCAT", "hash")
+
+
+@pytest.mark.parametrize(
+    ("compat_mode", "backported"),
+    [(REDIS_7_0, {b"hexpire", b"msetex"}), (REDIS_8_0, {b"msetex"}), (VALKEY_9_1, set())],
+)
+def test_its_declaration_exempts_it_from_comparisons(compat_mode: str, backported: set[bytes]) -> None:
+    added = added_commands(compat_mode)
+    assert {b"hfieldtime", b"mdelete", b"client|shrug"} <= added
+    assert added & {b"get", b"client", b"hexpire", b"msetex"} == backported
 
 
 def test_its_keys_are_found(bench: ServerHarness, client: HarnessClient) -> None:
