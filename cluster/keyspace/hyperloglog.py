@@ -39,6 +39,7 @@ _register_of: Final = loops.REGISTER_OF  # Compiled code reads a constant faster
 _find_run: Final = loops.FIND_RUN
 _merge_registers: Final = loops.MERGE_REGISTERS
 _count_ranks: Final = loops.COUNT_RANKS
+_count_sparse_ranks: Final = loops.COUNT_SPARSE_RANKS
 
 
 class CorruptedError(Exception):
@@ -273,12 +274,20 @@ def cache_cardinality(content: bytearray, cardinality: int) -> None:
 
 def count(content: bytes | bytearray) -> int:
     """Return the estimated cardinality. Raises CorruptedError."""
-    return estimate(registers(content))
+    if content[4] == DENSE:
+        return estimate(registers(content))
+    histogram = _count_sparse_ranks(content)
+    if histogram is None:
+        raise CorruptedError
+    return _estimate_from(histogram)
 
 
 def estimate(values: bytes) -> int:
     """Return the cardinality that the registers (a byte each) indicate."""
-    histogram = _count_ranks(values)
+    return _estimate_from(_count_ranks(values))
+
+
+def _estimate_from(histogram: list[int]) -> int:
     size = float(REGISTER_COUNT)
     total = size * _tau((size - histogram[_RANK_BITS + 1]) / size)
     for rank in range(_RANK_BITS, 0, -1):

@@ -37,6 +37,7 @@ static PyMethodDef functions[] = {
     SEVERAL(find_run),
     SEVERAL(merge_registers),
     ONE(count_ranks),
+    ONE(count_sparse_ranks),
     ONE(pack_registers),
     SEVERAL(count_bits),
     SEVERAL(count_fillers),

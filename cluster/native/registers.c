@@ -99,6 +99,15 @@ PyObject *pack_registers(PyObject *module, PyObject *registers)
     return PyBytes_FromStringAndSize((char *)packed, sizeof packed);
 }
 
+static PyObject *counts_as_list(const uint16_t counts[64])
+{
+    PyObject *list = PyList_New(64);
+    for (int rank = 0; list != NULL && rank < 64; rank++)
+        if (PyList_SetItem(list, rank, PyLong_FromLong(counts[rank])) < 0 || PyErr_Occurred())
+            Py_CLEAR(list);
+    return list;
+}
+
 PyObject *count_ranks(PyObject *module, PyObject *registers)
 {
     if (!ARE_REGISTERS(registers))
@@ -112,9 +121,22 @@ PyObject *count_ranks(PyObject *module, PyObject *registers)
     for (int rank = 1; rank < 64; counts[0] -= counts[rank++])
         for (int lane = 0; lane < 8; lane++)
             counts[rank] += lanes[lane][rank];
-    PyObject *list = PyList_New(64);
-    for (int rank = 0; list != NULL && rank < 64; rank++)
-        if (PyList_SetItem(list, rank, PyLong_FromLong(counts[rank])) < 0 || PyErr_Occurred())
-            Py_CLEAR(list);
-    return list;
+    return counts_as_list(counts);
+}
+
+PyObject *count_sparse_ranks(PyObject *module, PyObject *string)
+{
+    const char *content;
+    size_t size;
+    if (read_buffer(string, &content, &size) < 0)
+        return NULL;
+    uint16_t counts[64] = {0};
+    long covered = 0;
+    for (size_t next = HEADER_BYTES; next < size && covered <= REGISTERS;) {
+        uint8_t code = content[next];
+        long length = next_run(content, &next);
+        counts[code & 0x80 ? (code >> 2 & 31) + 1 : 0] += length;
+        covered += length;
+    }
+    return covered == REGISTERS ? counts_as_list(counts) : Py_NewRef(Py_None);
 }

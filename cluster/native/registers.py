@@ -144,9 +144,16 @@ def count_ranks(values: bytes) -> list[int]:
     return counts + [0] * (64 - len(counts))
 
 
+def count_sparse_ranks(content: bytes | bytearray) -> list[int] | None:
+    """Return the same counts for a sparse string, or None if it is corrupted."""
+    values = _expand(content)
+    return None if values is None else count_ranks(values)
+
+
 REGISTER_OF: Final[Callable[[bytes], int]] = chosen("register_of", register_of)
 FIND_RUN: Final[Callable[[bytearray, int], tuple[int, int, int, int] | None]] = chosen("find_run", find_run)
 MERGE_REGISTERS: Final[Callable[[bytes, bytes | bytearray], bytes | None]] = chosen("merge_registers", merge_registers)
 PACK_REGISTERS: Final = chosen("pack_registers", pack_registers)
 COUNT_RANKS: Final[Callable[[bytes], list[int]]] = chosen("count_ranks", count_ranks)
+COUNT_SPARSE_RANKS: Final = chosen("count_sparse_ranks", count_sparse_ranks)
 """The functions in use: C in the compiled build, otherwise Python."""

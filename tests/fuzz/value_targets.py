@@ -45,6 +45,7 @@ def hyperloglog_target() -> Target:
         floor = bytes(registers.REGISTER_COUNT)
         assert registers.MERGE_REGISTERS(floor, data) == registers.merge_registers(floor, data)
         if data[4] == hyperloglog.SPARSE:
+            assert registers.COUNT_SPARSE_RANKS(data) == registers.count_sparse_ranks(data)
             index = crc32(data) % registers.REGISTER_COUNT
             assert registers.FIND_RUN(bytearray(data), index) == registers.find_run(bytearray(data), index)
         with contextlib.suppress(hyperloglog.CorruptedError):

@@ -94,6 +94,7 @@ def test_runs_whole_or_damaged(compiled: ModuleType, runs: bytes, index: int, is
     if is_filled and covered < 2**14:
         content += (0x4000 + 2**14 - 1 - covered).to_bytes(2, "big")
     floor = bytes((0, 9)) * 2**13
+    assert compiled.count_sparse_ranks(content) == registers.count_sparse_ranks(content)
     assert compiled.find_run(content, index) == registers.find_run(content, index)
     assert compiled.merge_registers(floor, content) == registers.merge_registers(floor, content)
 
