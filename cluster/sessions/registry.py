@@ -368,6 +368,8 @@ class CommandTable:
         self.by_spelling.update((name.upper(), row) for name, row in self.by_name.items())
         self.of_other_compat_modes: dict[bytes, Command] = {}
         """Commands that clients cannot use, by their full name. A master or an AOF may still have them."""
+        self.cached_listings: dict[object, bytes] = {}
+        """The reply to COMMAND for each protocol's encoder, until the table changes."""
 
     def find(self, name: bytes) -> Command | None:
         """Return the row of a top-level command, in any case, or None."""
@@ -451,12 +453,14 @@ class CommandTable:
         container = self._by_original_name.get(container_name)
         if container is not None and container.subcommands is not None:
             container.subcommands[subname] = row
+            self.cached_listings.clear()
 
     def rename(self, old: bytes, new: bytes) -> None:
         """Apply the rename-command directive; an empty ``new`` removes the command. Unknown names are ignored."""
         row = self.by_name.pop(old.lower(), None)
         if row is None:
             return
+        self.cached_listings.clear()
         for spelling in [key for key, value in self.by_spelling.items() if value is row]:
             del self.by_spelling[spelling]
         if new:

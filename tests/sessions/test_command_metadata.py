@@ -133,3 +133,14 @@ def test_no_table_changes_the_records_that_all_servers_of_a_process_share(compat
 
     assert changed_records(compat_mode) == changed_records.__wrapped__(compat_mode)
     assert own_records(compat_mode) == own_records.__wrapped__(compat_mode)
+
+
+def test_the_cached_listing_follows_the_table_and_the_protocol(bench, client) -> None:
+    assert b"cluster|slot-stats" not in client.ask("COMMAND")
+    bench.server.commands.offer_slot_stats()
+    assert b"cluster|slot-stats" in client.ask("COMMAND")
+    bench.server.commands.rename(b"flushall", b"")
+    in_resp2 = client.ask("COMMAND")
+    assert b"flushall" not in in_resp2
+    client.ask("HELLO", 3)
+    assert client.ask("COMMAND") != in_resp2

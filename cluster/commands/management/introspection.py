@@ -89,7 +89,10 @@ def _find(client: Session, name: bytes) -> Command | None:
 @command("command|info")
 def command_info(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) <= 2:
-        return array([_info(client, row) for row in client.server.commands.by_name.values()])
+        table = client.server.commands
+        if client.encoder not in table.cached_listings:
+            table.cached_listings[client.encoder] = array([_info(client, row) for row in table.by_name.values()])
+        return table.cached_listings[client.encoder]
     rows = [_find(client, name) for name in argv[2:]]
     return array([client.encoder.null if row is None else _info(client, row) for row in rows])
 
