@@ -89,6 +89,23 @@ def test_one_idle_client_does_not_keep_the_others(
     assert [client.closed for client in clients] == [True, False, True, True]
 
 
+def test_idle_clients_are_checked_in_batches(
+    bench: ServerHarness, still_time: FakeClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.node.clients.sessions.CHECK_BATCH", 2)
+    clients = [bench.connect() for _ in range(5)]
+    bench.server.settings.timeout = 10
+    still_time.pass_ms(11_000)
+    bench.server.sessions.tick()
+    bench.server.reactor.disconnect(clients[2].session)
+    remaining = []
+    for _ in range(3):
+        remaining.append(len(bench.server.sessions.by_id))
+        still_time.pass_ms(10)
+        bench.server.timers.run_due(clock.monotonic_ms())
+    assert remaining == [2, 1, 0]
+
+
 @pytest.mark.usefixtures("exceptions_in_bench")
 def test_effects_that_cannot_be_replicated_do_not_stop_the_others(bench: ServerHarness) -> None:
     """The master deletes each expired key on its replicas by a separate DEL."""

@@ -77,7 +77,6 @@ class Cron:
             (1000, lambda: server.replication.perform(server.replication.engine.cron(clock.monotonic_ms()))),
             (1000, self._note_memory),
             *(allocator_jobs if MACHINE.process.owns_interpreter else []),
-            (1000, server.client_limit.note_all),
             (1000, lambda: server.migrate_connections.close_idle(clock.monotonic_ms())),
             (1000, server.conditions.refresh),
             (_ORPHANS_MS, collect_orphans),

@@ -6,6 +6,7 @@ Units: bytes, monotonic ms.
 from __future__ import annotations
 
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
@@ -14,6 +15,7 @@ from cluster.node.clients.accepting import address_of
 from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
 from cluster.node.clients.run_queue import DEFERRED
+from cluster.node.clients.timers import Timer
 from cluster.node.clients.totals import ClientTotals
 from cluster.resp.encode import error
 from cluster.resp.parser import ParserLimits
@@ -30,6 +32,9 @@ _RESTART_AT_ROLE_CHANGE: Final = ("query", "shards")
 """Search queries start over, because their rows so far may show writes that the new master lacks."""
 _RESUMING = BlockedState("resuming", None, lambda: None)
 """The state of a client whose wait is over. The requests it sent meanwhile run before the loop sleeps."""
+CHECK_BATCH: Final = 1000
+"""The number of clients that the periodic check visits before requests are served again."""
+_CHECK_PAUSE_MS: Final = 10
 SMALL_OUTPUT_BYTES: Final = 16 * 1024
 """Unsent output up to this size never exceeds client-output-buffer-limit. Even after a limit of 1 byte, a client
 can read the reply to CONFIG SET, and raise the limit. In Redis, such output fits into a buffer that each client has
@@ -46,6 +51,7 @@ class Sessions:
         self.parser_limits: ParserLimits = ParserLimits(max_bulk_bytes=server.settings.proto_max_bulk_len)
         self._last_id = 0
         self._resuming: list[Session] = []
+        self._next_check: Timer | None = None
 
     # Connecting and disconnecting ---------------------------------------------------------------------------
 
@@ -96,12 +102,25 @@ class Sessions:
 
     def tick(self) -> None:
         """Disconnect the clients that are idle for too long or do not read their replies. Called once a second."""
-        now_ms, timeout_ms = clock.monotonic_ms(), self._server.settings.timeout * 1000
+        if self._next_check is not None and self._next_check.is_pending:
+            return
         self.totals.input_peak.begin_period()
         self.totals.output_peak.begin_period()
-        for client in list(self.by_id.values()):
-            if client.replica is not None or client.is_master_link:
+        self._check_batch(list(self.by_id), 0)
+
+    def _check_batch(self, ids: list[int], start: int) -> None:
+        now_ms, timeout_ms = clock.monotonic_ms(), self._server.settings.timeout * 1000
+        end, limit = start + CHECK_BATCH, self._server.client_limit
+        if end < len(ids):
+            self._next_check = self._server.timers.call_at(
+                now_ms + _CHECK_PAUSE_MS, partial(self._check_batch, ids, end)
+            )
+        for client_id in ids[start:end]:
+            client = self.by_id.get(client_id)
+            if client is None or client.replica is not None or client.is_master_link:
                 continue
+            if limit.limit_bytes:
+                attempt(self._server.report_exception, limit.note, client)
             client.large_value_bytes //= 2
             if client.unsent_bytes or client.held_bytes or client.parser.pending:
                 self.totals.mark(client)  # Its buffers count for the new period's peaks.

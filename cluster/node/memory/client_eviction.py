@@ -130,7 +130,9 @@ class ClientLimit:
         for bucket in self._buckets:
             for client in list(bucket):
                 self.forget(client)
-        self.note_all()
+        if self.limit_bytes:
+            for client in self._server.sessions.by_id.values():
+                self.note(client)
 
     def note(self, client: Client) -> None:
         """Update a client's usage. If the sum exceeds the limit, have clients evicted before the loop sleeps."""
@@ -152,15 +154,6 @@ class ClientLimit:
             self._buckets[before.bit_length()].pop(client, None)
             if size:
                 self._buckets[size.bit_length()][client] = None
-
-    def note_all(self) -> None:
-        """Update the usage of all clients. Called once a second, and when a limit is set."""
-        if self.limit_bytes:
-            for client in list(self._server.sessions.by_id.values()):
-                try:
-                    self.note(client)
-                except Exception:
-                    self._server.report_exception()
 
     def forget(self, client: Client) -> None:
         """Stop counting a client, because it has disconnected or become a replica."""

@@ -20,7 +20,7 @@ from typing import Final
 
 from cluster import clock
 
-YOUNG_CONTAINERS: Final = 5000
+YOUNG_CONTAINERS: Final = 2000
 """The number of additional containers since the last collection at which Python starts a new one."""
 FULL_PAUSE_NS: Final = 30_000_000
 """The longest expected time of an automatic full collection."""

@@ -487,7 +487,7 @@ def test_a_limit_that_was_mistyped_can_be_set_back(name: str, mistake: str) -> N
         client.ask("CONFIG", "SET", "maxmemory-clients", "100mb")  # With this limit, the server checks more.
         before = client.ask("CONFIG", "GET", name).split(b"\r\n")[4]
         client.ask("CONFIG", "SET", name, mistake)
-        bench.server.client_limit.note_all()
+        bench.server.sessions.tick()
         bench.run()
         assert client.ask("CONFIG", "SET", name, before) == b"+OK\r\n"
         assert client.ask("CONFIG", "GET", name).split(b"\r\n")[4] == before
