@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hashslot import directories
-from hashslot.ports import BUS_PORT_OFFSET, PortsTaken, is_served, lease_ports
+from hashslot.ports import BUS_PORT_OFFSET, PortsTaken, lease_ports
 
 CRASH_TIMEOUT = ("--set", "cluster-crash-timeout=500")
 """The server's default. `up` turns it off, so that tests can restart a master without a failover."""
@@ -196,7 +196,7 @@ def is_taken(port: int) -> bool:
         lease_ports(1, HOST, port, with_bus=False).release()
     except PortsTaken:
         return True
-    return is_served(HOST, port)  # On macOS, the lease misses a program that listens on all addresses.
+    return False
 
 
 def replace_ports(text: str, new_ports: dict[int, int]) -> str:

@@ -29,7 +29,7 @@ from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
 from hashslot.errors import ReplyError, Unsupported, UnusedFault
 from hashslot.persistent import PersistentCluster, PersistentNode, PersistentSentinel, PersistentShard
-from hashslot.ports import BUS_PORT_OFFSET
+from hashslot.ports import BUS_PORT_OFFSET, PortsTaken
 from hashslot.processes import python_command
 from hashslot.record import Record
 from hashslot.replicated import Sentinel
@@ -334,7 +334,8 @@ def _keep() -> None:
             listener.listen()
             answer: dict[str, Any] = {"result": keeper.status()}
         except _FAILURES as failure:
-            answer = {"error": str(failure)}
+            hint = ". Choose other ports; --port 0 finds free ones." if isinstance(failure, PortsTaken) else ""
+            answer = {"error": f"{failure}{hint}"}
             signal.signal(signal.SIGTERM, signal.SIG_IGN)  # The keeper ends anyway, and must clean up.
         end.callback(signal.signal, signal.SIGTERM, signal.SIG_IGN)
         with contextlib.suppress(OSError), replies:

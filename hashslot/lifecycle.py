@@ -22,7 +22,7 @@ from hashslot.access import LOGIN_DIRECTIVES, Access, Login, plan_access
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
 from hashslot.errors import ReplyError, StartError, Unsupported
-from hashslot.ports import PortRange, is_served, lease_ports
+from hashslot.ports import PortRange, is_free, lease_ports
 from hashslot.processes import ForkServer, fork_server
 from hashslot.server import LOG_FILE, Server
 
@@ -274,7 +274,7 @@ class Lifecycle(ABC):
 
         try:
             self._launch(self.nodes)
-            if len(self.nodes) > 1 and "bind" in self.directives and not is_served(self.host, self.nodes[0].port):
+            if len(self.nodes) > 1 and "bind" in self.directives and is_free(self.host, self.nodes[0].port):
                 raise StartError(f"the directive bind lacks {self.host}: give the option host instead")
             known = {node: len(node.log) for node in self.nodes}
             self.wait_for(is_ok, f"{type(self).__name__} to be ok", timeout_s)

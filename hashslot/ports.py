@@ -7,9 +7,12 @@ the port's name. The kernel releases the lock when the process ends, even if it 
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import os
 import random
 import socket
+import sys
 import tempfile
 from pathlib import Path
 from typing import Final
@@ -18,6 +21,9 @@ BUS_PORT_OFFSET: Final = 10_000
 FIRST_PORT: Final = 10_100
 LAST_PORT: Final = 20_099
 _ATTEMPTS: Final = 1000
+_AIRPLAY_PORTS: Final = (5000, 7000)
+_WILDCARDS: Final = ("0.0.0.0", "::")
+_CONNECT_TIMEOUT_S: Final = 0.5
 
 _random = random.SystemRandom()  # Different processes must not try the ports in the same order.
 
@@ -45,27 +51,28 @@ class PortRange:
 def lease_ports(count: int, host: str, first: int | None = None, *, with_bus: bool = True) -> PortRange:
     """Reserve ``count`` consecutive client ports, beginning with ``first`` if given. Raises PortsTaken."""
     if first is not None:
-        lease = _try_range(first, count, host, with_bus)
-        if lease is None:
-            ports = f"a port of {first}..{first + count - 1}" if count > 1 else f"port {first}"
-            raise PortsTaken(f"{ports}{', or its bus port 10000 above,' if with_bus else ''} is in use")
-        return lease
+        return _lease_range(first, count, host, with_bus)
     for _ in range(_ATTEMPTS):
-        lease = _try_range(_random.randint(FIRST_PORT, LAST_PORT - count + 1), count, host, with_bus)
-        if lease is not None:
-            return lease
+        with contextlib.suppress(PortsTaken):
+            return _lease_range(_random.randint(FIRST_PORT, LAST_PORT - count + 1), count, host, with_bus)
     raise PortsTaken(f"no {count} neighbouring ports are free in {FIRST_PORT}..{LAST_PORT}")
 
 
-def _try_range(first: int, count: int, host: str, with_bus: bool) -> PortRange | None:
+def _lease_range(first: int, count: int, host: str, with_bus: bool) -> PortRange:
     locks: list[int] = []
-    for port in range(first, first + count):
-        lock = _lock(port)
-        if lock is not None:
-            locks.append(lock)
-        if lock is None or not is_free(host, port) or (with_bus and not is_free(host, port + BUS_PORT_OFFSET)):
-            PortRange(first, locks).release()
-            return None
+    try:
+        for port in range(first, first + count):
+            lock = _lock(port)
+            if lock is not None:
+                locks.append(lock)
+            if lock is None or not is_free(host, port):
+                is_airplay = sys.platform == "darwin" and port in _AIRPLAY_PORTS
+                raise PortsTaken(f"port {port} is in use{', probably by AirPlay Receiver' if is_airplay else ''}")
+            if with_bus and not is_free(host, port + BUS_PORT_OFFSET):
+                raise PortsTaken(f"port {port + BUS_PORT_OFFSET}, the bus port of {port}, is in use")
+    except OSError:
+        PortRange(first, locks).release()
+        raise
     return PortRange(first, locks)
 
 
@@ -85,21 +92,30 @@ def _lock(port: int) -> int | None:
 
 
 def is_free(host: str, port: int) -> bool:
-    """Return whether a server could listen on a port."""
-    if not 0 < port <= 65_535:
+    """Return whether a server could listen on a port without sharing it.
+
+    Binding is not proof enough, because macOS lets 127.0.0.1:7000 be bound while AirPlay listens on *:7000. So if a
+    wildcard address is in use, a connection decides. It is the last resort and has a timeout, because in WSL's mirrored
+    networking a closed port does not answer.
+    """
+    if not 0 < port <= 65_535 or _bind_error(host, port):
         return False
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-        except OSError:
-            return False
-    return True
-
-
-def is_served(host: str, port: int) -> bool:
-    """Return whether a server listens on a port. On macOS, a port looks free if its server listens on all addresses."""
-    if not is_free(host, port):
+    if all(_bind_error(wildcard, port) != errno.EADDRINUSE for wildcard in _WILDCARDS):
         return True
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-        return probe.connect_ex((host, port)) == 0
+    try:
+        socket.create_connection((host, port), _CONNECT_TIMEOUT_S).close()
+    except OSError:
+        return True
+    return False
+
+
+def _bind_error(host: str, port: int) -> int | None:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+    except OSError as failure:
+        if failure.errno == errno.EMFILE:  # This says nothing about the port.
+            raise
+        return failure.errno
+    return None

@@ -27,7 +27,7 @@ TEXTS = ("summary", "complexity", "history", "replaced_by")
 def ask(address: tuple[str, int], *argv: bytes) -> Any:
     """Send one command over RESP3 and return the reply as Python values."""
     reader = hiredis.Reader(encoding="utf-8", notEnoughData=Ellipsis)
-    with socket.create_connection(address) as connection:
+    with socket.create_connection(address, timeout=10) as connection:
         for request in ((b"HELLO", b"3"), argv):
             connection.sendall(hiredis.pack_command(request))  # type: ignore[arg-type]  # Its stub is too narrow.
         replies: list[Any] = []

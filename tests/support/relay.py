@@ -80,7 +80,8 @@ class Relay:
             if self._is_cut:
                 self._swallow(client)
                 return
-            with socket.create_connection(("127.0.0.1", self._target_port)) as server:
+            with socket.create_connection(("127.0.0.1", self._target_port), timeout=10) as server:
+                server.settimeout(None)
                 self._sockets.add(server)
                 back = threading.Thread(target=self._pass_on, args=(server, client), daemon=True)
                 back.start()

@@ -126,7 +126,7 @@ def test_the_view_of_a_page_ends_when_the_server_is_killed(tmp_path: Path) -> No
     with three_masters(node_port).serve():
         server = spawn([sys.executable, cli, *words], cwd=tmp_path, log=tmp_path / "log")
         try:
-            eventually(lambda: socket.create_connection(("127.0.0.1", web_port)).close() is None)
+            eventually(lambda: socket.create_connection(("127.0.0.1", web_port), 1).close() is None)
             (view,) = asyncio.run(open_page_and_kill_server())
             eventually(lambda: not lives(view))
         finally:
