@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
-import select
 import sys
 import threading
 import time
@@ -27,6 +26,7 @@ from cluster.admin.watch.live_model import Report
 from cluster.admin.watch.live_text import Line
 
 _WIDE_COLUMNS, _TALL_ROWS = 130, 40
+_SERVER_POLL_S = 0.5
 _CURVES = {  # By field of Totals: the title, and the format of a value.
     "requests_per_s": ("requests/s", short_count),
     "client_count": ("clients", short_count),
@@ -162,18 +162,18 @@ async def _reports_of_server(path: str) -> AsyncIterator[Report]:
         writer.close()
 
 
-def _end_with_server() -> None:
-    """End this process when standard input is closed, which happens however the web server ends.
+def _end_with_server(server_pid: int) -> None:
+    """End this process when its parent, the web server, has ended.
 
-    Textual would try to write its last screen to the server, and wait forever.
+    Textual would try to write its last screen to the server, and wait forever. Standard input cannot signal the end,
+    because Textual reads it, and poll() on macOS reports no hang-up for an empty event mask.
     """
-    poller = select.poll()
-    poller.register(0, 0)  # Textual reads the input. This waits only for POLLHUP.
-    poller.poll()
+    while os.getppid() == server_pid:
+        time.sleep(_SERVER_POLL_S)
     os._exit(0)
 
 
 if __name__ == "__main__":
     # live_web starts this for each page.
-    threading.Thread(target=_end_with_server, daemon=True).start()
+    threading.Thread(target=_end_with_server, args=[int(sys.argv[2])], daemon=True).start()
     LiveView(_reports_of_server(sys.argv[1])).run()

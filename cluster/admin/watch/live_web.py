@@ -98,7 +98,7 @@ class LiveServer(Server):
     def __init__(self, feed: Feed, host: str, port: int, title: str) -> None:
         # With exec, no shell stands between this process and the view. -P ignores a cluster.py in the working
         # directory.
-        words = ["exec", sys.executable, "-P", "-m", "cluster.admin.watch.live_screen", feed.path]
+        words = ["exec", sys.executable, "-P", "-m", "cluster.admin.watch.live_screen", feed.path, str(os.getpid())]
         super().__init__(shlex.join(words), host=host, port=port, title=title)
         self._feed = feed
 
