@@ -247,7 +247,7 @@ clean:  ## remove caches, build results and the example's data
 	find . -path ./$(VENV) -prune -o -name __pycache__ -type d -print | xargs rm -rf
 
 distclean: clean  ## also remove .venv
-	rm -rf $(VENV) .venvs
+	rm -rf $(VENV) .venvs venv.nosync
 
 redis: $(VENV)/.development  ## unpack Redis 7.0, 8.0 and 8.8, Valkey 9.1, HAProxy and Prometheus's tools into ~/.cache/hashslot; nothing is installed
 	@$(BIN)/python -m tests.support.fetch_servers

@@ -101,7 +101,9 @@ def _description(failure: Exception) -> str:
 
 def _is_ours(filename: str) -> bool:
     path = Path(filename)  # Compiled modules have relative names.
-    return not path.is_absolute() or (path.is_relative_to(_REPOSITORY) and ".venv" not in path.parts)
+    return not path.is_absolute() or (
+        path.is_relative_to(_REPOSITORY) and {".venv", "venv.nosync"}.isdisjoint(path.parts)
+    )
 
 
 def _shown(frame: traceback.FrameSummary) -> str:
