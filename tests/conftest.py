@@ -9,8 +9,10 @@ import importlib
 import os
 import pkgutil
 import sys
+import tempfile
 import time
 from collections.abc import Generator, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -53,6 +55,7 @@ settings.load_profile("default")
 # oldest generation, and its collections take longer than the tests.
 gc.set_threshold(30_000)
 processes.hear_interrupts()
+processes.raise_open_files_limit()
 os.environ["REDISCLI_HISTFILE"] = os.devnull  # On a terminal, redis-cli would write into the user's home.
 
 pytest_plugins = ["tests.support.tiers", "tests.support.order"]
@@ -171,6 +174,13 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     if left:
         print(f"\nprocesses left behind by tests: {[process.args for process in left]}")
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+
+@pytest.fixture
+def short_tmp_path() -> Iterator[Path]:
+    """Provide a directory for Unix sockets. On macOS, `tmp_path` alone can exceed the 103 bytes of an address."""
+    with tempfile.TemporaryDirectory(prefix="hashslot-", dir="/tmp") as directory:
+        yield Path(directory).resolve()
 
 
 @pytest.fixture

@@ -86,8 +86,8 @@ def test_users_need_no_permissions_for_the_set(in_file: bool, tmp_path: Path) ->
         assert client.get("order:17") is None
 
 
-def test_clients_on_a_given_unix_socket_meet_faults(tmp_path: Path) -> None:
-    path = str(tmp_path / "s")
+def test_clients_on_a_given_unix_socket_meet_faults(short_tmp_path: Path) -> None:
+    path = str(short_tmp_path / "s")
     with hashslot.Replication(1, directives={"unixsocket": path}) as servers:
         client = redis.Redis(unix_socket_path=path, retry=None)
         assert servers.environment["REDIS_SOCKET"] == path

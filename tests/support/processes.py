@@ -11,6 +11,7 @@ import atexit
 import contextlib
 import functools
 import os
+import resource
 import shutil
 import signal
 import subprocess
@@ -30,6 +31,7 @@ BUILD_VARIABLE: Final = "HASHSLOT_PACKAGE"
 FORKED_NODE: Final = "hashslot"
 """The first word of a command line that forks a node, which saves the time to import the server."""
 _POLL_S: Final = 0.003
+_OPEN_FILES: Final = 4096
 
 _lock = threading.Lock()
 _running: set[Process] = set()
@@ -86,6 +88,14 @@ def hear_interrupts() -> None:
     """Stop ignoring SIGINT. `make test &` starts pytest with SIGINT ignored, and test processes would inherit this."""
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def raise_open_files_limit() -> None:
+    """Allow this process hundreds of connections. A shell on macOS starts with a limit of 256 open files."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if 0 <= soft < _OPEN_FILES:
+        wanted = _OPEN_FILES if hard == resource.RLIM_INFINITY else min(_OPEN_FILES, hard)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 def spawn(argv: Sequence[str], *, cwd: Path, log: Path, env: Mapping[str, str] | None = None) -> Process:

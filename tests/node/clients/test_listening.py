@@ -73,11 +73,11 @@ def test_a_bind_that_fails_leaves_the_server_where_it_was(monkeypatch: pytest.Mo
         socket.create_connection(("127.0.0.1", port), 5).close()
 
 
-def test_the_unix_socket_takes_the_place_of_a_stale_one_and_goes_with_the_server(tmp_path: Path) -> None:
-    path = tmp_path / "redis.sock"
+def test_the_unix_socket_takes_the_place_of_a_stale_one_and_goes_with_the_server(short_tmp_path: Path) -> None:
+    path = short_tmp_path / "redis.sock"
     with socket.socket(socket.AF_UNIX) as earlier:
         earlier.bind(str(path))
-    settings = Settings(port=0, unixsocket=str(path), unixsocketperm=0o700, logfile=str(tmp_path / "log"))
+    settings = Settings(port=0, unixsocket=str(path), unixsocketperm=0o700, logfile=str(short_tmp_path / "log"))
     log = Log(settings)
 
     listeners = listen_at_start(settings, log)

@@ -27,9 +27,9 @@ class SupervisedNode(OurNode):
 
 
 @pytest.fixture
-def systemd(tmp_path: Path) -> Iterator[socket.socket]:
+def systemd(short_tmp_path: Path) -> Iterator[socket.socket]:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-        sock.bind(str(tmp_path / "notify"))
+        sock.bind(str(short_tmp_path / "notify"))
         sock.settimeout(10)
         yield sock
 
