@@ -9,6 +9,9 @@ it stops the nodes and deletes their directory. Requests and responses are lines
 A response repeats the "number" of its request. "start" names any other program by its path, and may also give a
 working "directory" and an "environment".
 
+On macOS each node executes a new Python instead, because system libraries there can crash in a child that is only
+forked, for example when it resolves a host name.
+
 The process starts no threads, because a fork would copy only one. It reaps a node only on request, so that the node's
 process id cannot be reused while the test might still send a signal to it.
 """
@@ -84,8 +87,14 @@ def _import_server() -> Callable[[list[str]], int]:
     return run_process
 
 
+def _node_command(arguments: list[str]) -> list[str]:
+    return [sys.executable, "-E", "-P", "-c", _RUN_NODE.format(path=sys.path), *arguments]
+
+
 def _start(argv: list[str], log: str, directory: str | None, environment: dict[str, str] | None) -> int:
     """Fork a node. Return its process id."""
+    if sys.platform == "darwin" and argv[0] == "hashslot":
+        argv = _node_command(argv[1:])
     run = _import_server() if argv[0] == "hashslot" else functools.partial(os.execv, argv[0])
     pid = os.fork()
     if pid:
@@ -106,7 +115,7 @@ def _start(argv: list[str], log: str, directory: str | None, environment: dict[s
             os.environ.clear()
             os.environ.update(environment)
         # DEBUG RESTART runs this command line again. Unchanged, it would start another fork server.
-        sys.orig_argv = [sys.executable, "-E", "-P", "-c", _RUN_NODE.format(path=sys.path), *argv[1:]]
+        sys.orig_argv = _node_command(argv[1:])
         sys.argv = ["-c", *argv[1:]]
         status = run(argv)
     except BaseException:

@@ -1,18 +1,22 @@
 """A Python in which this project's code finds what macOS offers, and nothing that only Linux has.
 
-Role        ``make_python`` creates a virtual environment. Each of its processes calls ``begin`` at the start, also
-            with ``-E``. On macOS itself, ``begin`` only notes the process.
-Limits      The kernel is still Linux. The standard library and trio keep their calls, so nothing uses kqueue.
-Source      The stubs of typeshed for darwin; in XNU, soshutdown in uipc_socket.c and killpg1 in kern_sig.c.
+``make_python`` creates a virtual environment whose processes all call ``begin`` at startup, even with ``-E``. On macOS
+itself, ``begin`` only notes the process.
+
+The kernel is still Linux, so this is no substitute for a run on macOS. trio and ``selectors`` use an imitated kqueue;
+otherwise libraries keep their Linux calls. The behaviour follows typeshed's stubs for darwin and, in XNU, soshutdown
+in uipc_socket.c and killpg1 in kern_sig.c.
 """
 
 from __future__ import annotations
 
 import errno
 import fcntl
+import importlib
 import os
 import resource
 import select
+import selectors
 import socket
 import sys
 from pathlib import Path
@@ -37,6 +41,7 @@ LINUX_ONLY = {
 LINUX_FUNCTIONS = ("malloc_trim", "prctl")
 LINUX_DIRECTORIES = ("/proc/", "/sys/")
 _OWN_MODULES = ("__main__", "cluster", "hashslot", "redis_cluster_cli", "redis_cluster_node", "tests")
+_TRIO_BACKEND_CHOOSER = "trio._core._run"
 _UNIX_PATH_BYTES = 104
 _F_FULLFSYNC = 51
 _PROCESSES = "processes"
@@ -48,7 +53,8 @@ def make_python(directory: Path, search_path: list[str]) -> Path:
 
     venv.create(directory, symlinks=True)
     (packages,) = directory.glob("lib/*/site-packages")
-    (packages / "imitation.py").symlink_to(__file__)
+    for name in ("imitation.py", "kqueue_on_epoll.py"):
+        (packages / name).symlink_to(Path(__file__).with_name(name))
     (packages / "imitation.pth").write_text("\n".join([*search_path, "import imitation; imitation.begin()"]))
     return directory / "bin" / "python"
 
@@ -64,6 +70,8 @@ def begin() -> None:
     os.register_at_fork(after_in_child=_note_process)
     if "epoll" not in vars(select):  # This is macOS, or the second call: Python reads a .pth file twice.
         return
+    importlib.import_module("kqueue_on_epoll").install()
+    importlib.reload(selectors)  # socket has imported it already.
     socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE
     fcntl.F_FULLFSYNC = _F_FULLFSYNC
     fcntl.fcntl = _fcntl
@@ -87,7 +95,7 @@ def _replace(module: ModuleType, names: tuple[str, ...], on_macos: dict[str, Any
 
     def look_up(name: str) -> Any:
         caller = sys._getframe(1).f_globals.get("__name__", "")
-        values = on_macos if caller.partition(".")[0] in _OWN_MODULES else on_linux
+        values = on_macos if caller.partition(".")[0] in _OWN_MODULES or caller == _TRIO_BACKEND_CHOOSER else on_linux
         if name not in values:
             raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
         return values[name]

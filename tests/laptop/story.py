@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
+import selectors
 import signal
 import socket
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import redis
+import redis.asyncio
+import trio
 
 import hashslot
 from hashslot.ports import lease_ports
@@ -27,12 +33,40 @@ def cli(*words: str) -> str:
 
 def is_listening(port: int) -> bool:
     with socket.socket() as probe:
+        probe.settimeout(1)
         return probe.connect_ex((HOST, port)) == 0
 
 
 def test_this_is_not_linux() -> None:
     with pytest.raises(FileNotFoundError):
         Path("/proc/self/stat").read_text()
+
+
+def test_event_loops_use_kqueue() -> None:
+    async def backend() -> str:
+        return trio.lowlevel.current_statistics().io_statistics.backend
+
+    assert trio.run(backend) == "kqueue"
+    assert selectors.DefaultSelector is selectors.KqueueSelector
+
+
+def test_a_node_is_spawned(hashslot_node: hashslot.Node) -> None:
+    pid = str(hashslot_node.nodes[0].pid)
+    command = ["cat", f"/proc/{pid}/cmdline"] if os.uname().sysname == "Linux" else ["ps", "-ww", "-p", pid]
+    assert b"cluster.node.__main__" in subprocess.check_output(command)
+
+
+def test_a_node_sends_more_than_a_socket_holds(hashslot_node: hashslot.Node) -> None:
+    client, value = hashslot_node.client(), bytes(8 << 20)
+    client.set("large", value)
+    assert client.get("large") == value
+
+
+def test_lua_json_and_search(hashslot_node: hashslot.Node) -> None:
+    call = hashslot_node.call
+    call("FT.CREATE", "orders", "ON", "JSON", "SCHEMA", "$.state", "AS", "state", "TEXT")
+    call("EVAL", "redis.call('JSON.SET', KEYS[1], '$', cjson.encode({state = 'shipped'}))", 1, "order:17")
+    assert call("FT.SEARCH", "orders", "shipped", "NOCONTENT") == [1, b"order:17"]
 
 
 def test_a_node_saves_and_stops_and_its_files_are_loaded(tmp_path: Path) -> None:
@@ -116,6 +150,27 @@ def test_sentinels_replace_a_master(hashslot_sentinel: hashslot.Sentinel) -> Non
     hashslot_sentinel.wait_until_ok()
     assert hashslot_sentinel.master.name.startswith("replica")
     assert hashslot_sentinel.client().get("order:17") == b"paid"
+
+
+def test_a_durable_shard_serves_all_plain_ports_after_a_failover(hashslot_shard: hashslot.Shard) -> None:
+    hashslot_shard.client().set("order:17", "paid")
+    hashslot_shard.fail_over()
+    assert [redis.from_url(url).get("order:17") for url in hashslot_shard.urls] == [b"paid"] * 3
+
+
+@hashslot.simulate(seeds=1)
+def test_an_asyncio_application_is_simulated(world: hashslot.World) -> None:
+    async def echo() -> bytes:
+        while True:
+            try:
+                return await redis.asyncio.Redis().echo("hello")
+            except redis.RedisError:
+                await asyncio.sleep(1)
+
+    def application() -> Iterator[bytes]:
+        yield asyncio.run(echo())
+
+    assert list(world.run(application)) == [b"hello"]
 
 
 def test_the_command_line_runs_a_program_beside_a_server() -> None:
