@@ -156,14 +156,17 @@ def _read_stream(version: int) -> Callable[[Cursor], StreamValue]:
 
 
 def _read_nodes(cursor: Cursor, stream: StreamValue) -> StreamId:
-    """Fill a new stream with the readable live entries in the order of their ids; return the last id."""
+    """Fill a new stream with the readable live entries in the order of their ids; return the last id.
+
+    Entries with equal ids all stay, as in Redis, so they do not count as a repair.
+    """
     entries: list[tuple[StreamId, list[bytes]]] = []
     for master_id, blob in stream_layout.stored_nodes(cursor):
         items = _entries(cursor, blob, stream_layout.DAMAGED_NODE)
         if not items:
             raise cursor.error("Empty listpack inside stream")
         _read_node(cursor, master_id, items, entries)
-    if any(one[0] >= other[0] for one, other in pairwise(entries)):
+    if any(one[0] > other[0] for one, other in pairwise(entries)):
         cursor.repair(UNORDERED_STREAM)
         entries.sort(key=itemgetter(0))
     for entry_id, pairs in entries:

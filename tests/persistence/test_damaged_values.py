@@ -227,10 +227,12 @@ def test_a_stream_counts_its_entries_when_the_file_did_not() -> None:
 
 
 def test_entries_with_the_same_id_both_stay() -> None:
-    keyspace, _warnings = load(
+    keyspace, warnings = load(
         entry(RdbType.STREAM_LISTPACKS, stream([stream_node((5, 1), [b"f"], [ENTRIES[0], *ENTRIES])], 4, 5, 3))
     )
     assert plain(value(keyspace)) == [WHOLE[0], *WHOLE]
+    assert plain(restore(dump(value(keyspace)), on_repair=warnings.append)) == [WHOLE[0], *WHOLE]
+    assert warnings == []
 
 
 def pending(*numbers: int) -> bytes:
