@@ -121,7 +121,7 @@ class Election:
             if ctx.now_ms >= self._election_deadline_ms:
                 self._collect(Kind.PRE_VOTE_RESPONSE)
                 # An ineligible node sends PreVotes too, to learn of a master or of a later shard configuration.
-                shard.notify(shard.peers(), Kind.PRE_VOTE, is_manual=is_manual)
+                shard.notify([*shard.peers(), *shard.unjoined_replicas()], Kind.PRE_VOTE, is_manual=is_manual)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
 

@@ -429,6 +429,11 @@ class Durability:
             if is_called:
                 self._election.on_declined_lead(sender)
             shard.send([sender], ShardMessage(Kind.LEFT, shard_message.term, shard_message.shard_config))
+        elif shard_message.kind is Kind.PRE_VOTE and not (shard.is_active or shard_message.is_manual):
+            # A sole member needs no votes, so this is an invitation (Shard.unjoined_replicas).
+            if sender is self._ctx.state.myself.master and shard_message.shard_config.members == (sender.node_id,):
+                shard.join(shard_message.shard_config)
+                self._ctx.todo(Todo.ANNOUNCE)
         return False
 
     def _on_shard_message(self, sender: Node, shard_message: ShardMessage, header: Header) -> None:

@@ -62,6 +62,10 @@ AHEAD: Final = (
     "node {} has taken over with less data than I have, and serves no client yet. While my CLUSTER INFO shows "
     "durable_stopped:ahead, you can keep my writes: start the other members, or send CLUSTER FAILOVER TAKEOVER to me."
 )
+UNJOINED_REPLICA: Final = (
+    "ERR I have restarted without my data, and a takeover could erase replica {}. Send the command to that replica, "
+    "and stop me if it refuses. If it is gone for good, send me CLUSTER FORGET with its id"
+)
 
 
 def new_child(shard: Shard, held: Slots) -> ShardConfig:
@@ -141,6 +145,8 @@ class Lineage:
         A superseded node may take over from an unresponsive shard.
         """
         fence_reason, ctx = self._shard.fence_reason, self._shard.ctx
+        if is_takeover and (replicas := self._shard.unjoined_replicas()):
+            return UNJOINED_REPLICA.format(replicas[0].node_id)
         if is_takeover and fence_reason is FenceReason.SUPERSEDED:
             master, is_recent = ctx.state.myself.master, ctx.age_ms(self._stopped_ms) <= 2 * POLL_MS
             if master is None or not (is_recent and is_answering(ctx, master)):

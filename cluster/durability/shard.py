@@ -258,6 +258,17 @@ class Shard:
         """Return the nodes that must know this master: the members, and its other replicas."""
         return list(dict.fromkeys([*self.peers(), *self.ctx.state.myself.replicas]))
 
+    def unjoined_replicas(self) -> list[Node]:
+        """Return the replicas that have yet to join a new shard whose master has restarted without its data.
+
+        Suppose that A enables durable writes, and crashes before B gets its LEAD. As an ordinary replica, B could not
+        take over, and would resync from the empty A after a takeover there. So A invites B again, with a PreVote, and
+        refuses TAKEOVER until B has joined.
+        """
+        if not self.is_new or self.has_data:
+            return []
+        return [node for node in self.ctx.state.myself.replicas if not node.rules.is_durable]
+
     def notify(
         self,
         nodes: Iterable[Node],

@@ -7,6 +7,7 @@ import itertools
 import pytest
 
 from cluster import clock
+from cluster.errors import CommandError
 from cluster.settings import SavePoint
 from cluster.simulation.checkers.syncs import log_paths
 from cluster.simulation.clients.connection import Reply
@@ -233,20 +234,25 @@ def test_no_save_point_follows_a_shutdown_in_the_same_round_of_the_cron() -> Non
     assert not [line for line in node.log if "Background saving started" in line]
 
 
-def _world_with_an_empty_sole_member() -> World:
+_REPLICA_JOINS = "until node3 switched-on 1000, kill node0"
+_REPLICA_MISSES_THE_LEAD = "kill node0"
+
+
+def _world_with_an_empty_sole_member(crash: str) -> World:
     """Let a master crash when it has begun durable writes, before its replica with the keys is a member."""
     world = World(0)
-    steps = """
+    steps = f"""
         set appendonly no; cluster 2 1 1; clients log; hurry 200; wait 200
-        meanwhile until node0 switched-on 1000, until node3 switched-on 1000, kill node0, start node0
+        meanwhile until node0 switched-on 1000, {crash}, start node0
         switch node0 on-request; wait 600; writes off; wait 2500
     """
     perform(world, "; ".join(steps_in(steps)))
     return world
 
 
-def test_no_advice_adds_a_replica_to_an_empty_taker_beside_a_node_with_the_data() -> None:
-    world = _world_with_an_empty_sole_member()
+@pytest.mark.parametrize("crash", [_REPLICA_JOINS, _REPLICA_MISSES_THE_LEAD])
+def test_no_advice_adds_a_replica_to_an_empty_taker_beside_a_node_with_the_data(crash: str) -> None:
+    world = _world_with_an_empty_sole_member(crash)
     replica = world.nodes[3]
     world.nodes[0].command("CLUSTER", "FAILOVER", "TAKEOVER")
     world.run_until(lambda: b"durable_stopped:ahead" in replica.command("CLUSTER", "INFO"))
@@ -257,8 +263,9 @@ def test_no_advice_adds_a_replica_to_an_empty_taker_beside_a_node_with_the_data(
         assert not world.cli.has_printed("add a replica")
 
 
-def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without_its_data() -> None:
-    world = _world_with_an_empty_sole_member()
+@pytest.mark.parametrize("crash", [_REPLICA_JOINS, _REPLICA_MISSES_THE_LEAD])
+def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without_its_data(crash: str) -> None:
+    world = _world_with_an_empty_sole_member(crash)
     master, replica = world.nodes[0], world.nodes[3]
     keys = replica.command("DBSIZE")
     assert keys and not master.command("DBSIZE")
@@ -272,6 +279,19 @@ def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without
     perform(world, "take-advice")
 
     assert replica.is_master and master.command("DBSIZE") == keys
+
+
+def test_an_empty_sole_member_refuses_a_takeover_until_its_absent_replica_is_forgotten() -> None:
+    world = _world_with_an_empty_sole_member("kill node3, kill node0")
+    master = world.nodes[0]
+    replica_id = master.state.myself.replicas[0].node_id
+
+    with pytest.raises(CommandError, match=f"could erase replica {replica_id}"):
+        master.command("CLUSTER", "FAILOVER", "TAKEOVER")
+
+    master.command("CLUSTER", "FORGET", replica_id)
+    master.command("CLUSTER", "FAILOVER", "TAKEOVER")
+    world.run_until(lambda: any("taking over without a majority" in line for line in master.log))
 
 
 def test_flushall_starts_no_full_sync_inside_the_command() -> None:
