@@ -195,6 +195,15 @@ def _history_options(parser: argparse.ArgumentParser) -> None:
     json_option(parser)
 
 
+def _hotkeys_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--duration", type=int, default=5, metavar="SECONDS", help="how long to sample (default 5)")
+    add("--count", type=int, default=10, metavar="N", help="keys to list, at most 64 (default 10)")
+    add("--by", choices=("cpu", "net"), default="cpu", help="rank by CPU time or network bytes (default cpu)")
+    add("--replace", action="store_true", help="discard the results of an earlier, stopped tracking")
+    json_option(parser)
+
+
 def _shutdown_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--wait", type=int, default=60, metavar="SECONDS", help="time to wait for migrations and replicas (default 60)"
@@ -436,6 +445,14 @@ COMMANDS: dict[str, Command] = {
         example="history 127.0.0.1:7000 --failovers",
         more="Merges the recent events of all nodes that respond. Redis and Valkey nodes do not record events.",
     ),
+    "hotkeys": Command(
+        _CONTACT,
+        "sample all masters, and list the hottest keys with slot and node",
+        at_most=2,
+        add_options=_hotkeys_options,
+        example="hotkeys 127.0.0.1:7000 --duration 10 --by net",
+        more="A master that lacks HOTKEYS, or on which someone else uses it, is left out, and the exit status is 1.",
+    ),
     "lost-writes": Command(
         "host:port [file ...]",
         "list or replay lost writes, and inspect safety snapshots",
@@ -591,7 +608,7 @@ COMMANDS: dict[str, Command] = {
 COMMAND_GROUPS: dict[str, tuple[str, ...]] = {
     "Create a cluster and change its nodes": ("create", "add-node", "del-node", "meet", "replicate"),
     "Shrink a cluster, or replace its nodes": ("shrink", "hand-over"),
-    "Inspect a cluster": ("info", "check", "doctor", "watch", "history"),
+    "Inspect a cluster": ("info", "check", "doctor", "watch", "history", "hotkeys"),
     "Move slots": ("reshard", "rebalance"),
     "Repair after a failure": ("fix", "lost-writes"),
     "Back up and load data": ("backup", "restore", "import"),

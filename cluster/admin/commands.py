@@ -314,6 +314,18 @@ def run_history(context: Context, arguments: argparse.Namespace) -> bool:
     return show_history(context, _contact(arguments), only_failovers=arguments.failovers)
 
 
+def run_hotkeys(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.inspection.hot_keys import show_hot_keys
+
+    seconds, count = arguments.duration, arguments.count
+    if not 1 <= seconds <= 1_000_000:
+        raise UsageError("[ERR] --duration must be between 1 and 1000000 seconds.")
+    if not 1 <= count <= 64:
+        raise UsageError("[ERR] --count must be between 1 and 64.")
+    view = load_view(context, _contact(arguments))
+    return show_hot_keys(context, view, by=arguments.by, seconds=seconds, count=count, replace=arguments.replace)
+
+
 @_waits_for_loads
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.copy_config import copy_config

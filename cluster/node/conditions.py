@@ -36,8 +36,9 @@ class Conditions:
         self.min_replicas = 0
         """The number of good replicas that a write needs."""
         self.has_monitors = False
+        self.tracks_hot_keys = False
         self.times_each_call = False
-        """True while MONITOR or a low threshold of the slow log needs each command by itself."""
+        """True while MONITOR, HOTKEYS or a low threshold of the slow log needs each command by itself."""
         self.refuses_data = False
         """True while a durable shard cannot serve: commands that use data must pass the checks (node/durable/)."""
         self.limits_memory = False
@@ -75,7 +76,10 @@ class Conditions:
         self.is_read_only = replication.state.is_replica and settings.replica_read_only
         self.min_replicas = settings.min_replicas_to_write if settings.min_replicas_max_lag else 0
         self.has_monitors = bool(server.monitors)
-        self.times_each_call = self.has_monitors or 0 <= settings.slowlog_log_slower_than < _SHARED_TIME_US
+        self.tracks_hot_keys = server.hot_keys.is_active
+        self.times_each_call = (
+            self.has_monitors or self.tracks_hot_keys or 0 <= settings.slowlog_log_slower_than < _SHARED_TIME_US
+        )
         self.limits_memory = server.settings.maxmemory > 0
         slow_log_us, spike_ms = settings.slowlog_log_slower_than, settings.latency_monitor_threshold
         self.slow_us = min(slow_log_us if slow_log_us >= 0 else _NEVER_US, spike_ms * 1000 if spike_ms else _NEVER_US)

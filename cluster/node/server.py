@@ -41,6 +41,7 @@ from cluster.node.memory.overview import overview
 from cluster.node.migration.ledger_records import LedgerRecords
 from cluster.node.monitoring.error_codes import code_above_limit
 from cluster.node.monitoring.exception_log import ExceptionLog
+from cluster.node.monitoring.hot_keys import HotKeys
 from cluster.node.monitoring.info import info_text
 from cluster.node.monitoring.latency_monitor import LatencyMonitor
 from cluster.node.monitoring.slow_log import SlowLog
@@ -197,6 +198,7 @@ class Server:
         self.large_replies = SlowLog(self.settings.commandlog_large_reply_max_len)
         self.latency = LatencyMonitor(self.settings, self.statistics)
         self.monitors = MonitorFeed(self)
+        self.hot_keys = HotKeys(self)
         self.info = partial(info_text, self)
         """Returns the text of INFO for the named sections, in lower case; also default, all and everything."""
         self.memory_overview = partial(overview, self)

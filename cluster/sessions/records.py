@@ -45,6 +45,12 @@ ACL rules cannot name them, because Redis 7.0 could not load such rules.
 BACKPORTED_FROM_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
     "delex": ("get", "del"),
     "digest": ("get",),
+    "hotkeys": ("slowlog",),
+    "hotkeys|get": ("slowlog|get",),
+    "hotkeys|help": ("slowlog|help",),
+    "hotkeys|reset": ("slowlog|reset",),
+    "hotkeys|start": ("slowlog|reset",),
+    "hotkeys|stop": ("slowlog|reset",),
     "increx": ("incrby", "expire"),
     "msetex": ("set",),
     "xackdel": ("xack", "xdel"),

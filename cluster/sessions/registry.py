@@ -118,6 +118,7 @@ _HANDLER_MODULES: Final = (
     "cluster.commands.management.server",
     "cluster.commands.management.introspection",
     "cluster.commands.management.latency",
+    "cluster.commands.management.hot_keys",
     "cluster.commands.lcs",
     "cluster.commands.management.lolwut",
     "cluster.commands.management.memory",
@@ -346,6 +347,11 @@ def command(
     return register
 
 
+def declare_container(name: str, metadata: Metadata) -> None:
+    """Declare a command that is not recorded and consists only of subcommands."""
+    _declarations[name] = Declaration(metadata=metadata, docs=metadata.docs)
+
+
 _ATOMIC_MIGRATIONS: Final = (
     b"cluster|cancelslotmigrations",
     b"cluster|getslotmigrations",
@@ -476,7 +482,8 @@ def recorded_names() -> Iterator[bytes]:
         for record in read_records(compat_mode):
             yield record[0].lower().encode()
     for name in recorded.BACKPORTED_FROM_REDIS_8_8:
-        yield name.encode()
+        if "|" not in name:
+            yield name.encode()
 
 
 def read_records(compat_mode: str) -> list[list[Any]]:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, own_records
+from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
 from cluster.sessions.registry import load_command_table
 from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient
@@ -22,12 +22,12 @@ def test_a_master_has_them_even_if_clients_do_not(compat_mode: str, is_strict: b
     table = load_command_table(compat_mode, is_strict=is_strict)
 
     assert (table.find(b"DELEX") is not None) == is_offered
-    assert all(table.resolve_replicated([name.encode()]) for name in BACKPORTED_FROM_REDIS_8_8)
+    assert all(table.resolve_replicated(name.encode().split(b"|")) for name in BACKPORTED_FROM_REDIS_8_8)
 
 
 def test_they_need_the_permissions_of_old_commands(client: HarnessClient) -> None:
     assert {name for needed in BACKPORTED_FROM_REDIS_8_8.values() for name in needed} <= {
-        row[0] for row in own_records(REDIS_7_0)
+        row[0] for row in flatten(own_records(REDIS_7_0))
     }
     client.ask("ACL", "SETUSER", "u", "~*", "+incrby")
     assert client.ask("ACL", "DRYRUN", "u", "INCREX", "k") != b"+OK\r\n"

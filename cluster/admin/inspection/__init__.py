@@ -3,5 +3,5 @@
 - ``check``, with ``one_sided`` for asymmetric membership.
 - ``doctor``, with ``doctor_diagnostics``, ``doctor_differences`` and ``doctor_notices``.
 - ``history``, with ``history_merge``.
-- ``copy_config``, and ``overview`` for ``info``, ``call`` and ``set-timeout``.
+- ``hot_keys``, ``copy_config``, and ``overview`` for ``info``, ``call`` and ``set-timeout``.
 """

@@ -207,6 +207,8 @@ class Sessions:
                 server.handlers.count(*blocked.uncounted)
             if blocked.on_reply is not None:
                 blocked.on_reply(reply)
+            if server.conditions.tracks_hot_keys:
+                server.hot_keys.record_unblocked(session, session.request, reply)
             if server.settings.slowlog_log_slower_than == 0:  # The duration excludes the wait.
                 server.slow_log.add(session, session.request, 0)
         session.blocked = _RESUMING

@@ -1,4 +1,4 @@
-"""Runs the handler of one command, and records the call: its duration and failure, the slow log, MONITOR.
+"""Runs the handler of one command, and records the call: its duration and failure, the slow log, MONITOR, HOTKEYS.
 
 Commands of clients, transactions, scripts, the master and the AOF run in :meth:`Handlers.call`.
 
@@ -40,6 +40,11 @@ _SERIES_ARGS_MAX: Final = 16
 """A request with more arguments is timed by itself, because it may be slow."""
 CLOCK_AGE_NS: Final = 1_000_000
 """How long commands may run before the cached time for expiry checks is refreshed."""
+
+
+def _reply_bytes(session: Session, reply: bytes | None, first: int) -> int:
+    """Return the size of a reply. Without ``reply``, the output from chunk ``first`` on counts."""
+    return sum(map(len, session.out[first:])) if reply is None else len(reply)
 
 
 class Handlers:
@@ -109,6 +114,9 @@ class Handlers:
             self._server.event_loop.has_changes = True
         if is_counted:
             self._read_clock()
+            if self._conditions.tracks_hot_keys:
+                reply_bytes = _reply_bytes(session, reply, earlier_chunks)
+                self._server.hot_keys.record(session, cmd, argv, self._now_ns - began_ns, reply_bytes)
             self._record(session, cmd, argv, self._now_ns - began_ns)
         self.has_just_read = shares_time
         return reply
@@ -193,9 +201,9 @@ class Handlers:
         return INTERNAL_ERROR
 
     def _note_sizes(self, session: Session, cmd: Command, argv: list[bytes], reply: bytes | None, first: int) -> None:
-        """Record a large request or reply in COMMANDLOG. Without ``reply``, the output from ``first`` on counts."""
+        """Record a large request or reply in COMMANDLOG."""
         server = self._server
-        reply_bytes = sum(map(len, session.out[first:])) if reply is None else len(reply)
+        reply_bytes = _reply_bytes(session, reply, first)
         size = request_bytes(argv)
         if max(size, reply_bytes) < self._conditions.large_bytes or cmd.flags & Flag.SKIP_SLOWLOG:
             return

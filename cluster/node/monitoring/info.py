@@ -46,6 +46,8 @@ _SCALES: Final = [10**places for places in range(7)]
 
 def is_shown(name: str, server: Server) -> bool:
     """Return whether the server's compatibility mode has a field of a Sentinel, or the section of this title."""
+    if name == "Hotkeys":
+        return server.hot_keys.collection is not None or b"hotkeys" in server.commands.by_name
     if name == "Search":
         return bool(listed_modules(server))
     return name not in _SHOWN or server.settings.compatible_with in _SHOWN[name]
@@ -466,6 +468,15 @@ def _cpu(server: Server, text: list[str]) -> None:
         text.append(f"used_active_time_main_thread:{_decimals(server.statistics.iterations_ns / 1e9, 6)}\r\n")
 
 
+def _hot_keys(server: Server, text: list[str]) -> None:
+    collection = server.hot_keys.collection
+    if collection is not None:
+        text.append(
+            f"hotkeys-tracking-active:{int(server.hot_keys.is_active)}\r\n"
+            f"hotkeys-cmd-cpu-time:{collection.overhead_ns // 1_000_000}\r\n"
+        )
+
+
 def _modules(server: Server, text: list[str]) -> None:
     for name in listed_modules(server):
         text.append(f"module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]\r\n")
@@ -550,6 +561,7 @@ SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"stats": ("Stats", _stats),
     b"replication": ("Replication", _replication),
     b"cpu": ("CPU", _cpu),
+    b"hotkeys": ("Hotkeys", _hot_keys),
     b"modules": ("Modules", _modules),
     b"search": ("Search", _search),
     b"commandstats": ("Commandstats", _command_stats),
@@ -575,6 +587,8 @@ def info_text(server: Server, wanted: set[bytes], plain: Callable[[str, object],
     parts: list[str] = []
     for name, (title, section) in SECTIONS.items():
         is_implied = name not in _ONLY_BY_NAME and (has_all or (has_default and name not in _NOT_DEFAULT))
+        if name == b"hotkeys" and server.hot_keys.collection is None:
+            is_implied = False  # Redis 7.0 and 8.0 have no such heading.
         if (is_implied or name in wanted) and is_shown(title, server):
             parts.append(f"\r\n# {title}\r\n" if parts else f"# {title}\r\n")
             if plain is None:

@@ -1,0 +1,177 @@
+"""``hotkeys``: run HOTKEYS on all masters at the same time, and merge their results.
+
+A node has only one tracking, and HOTKEYS START discards earlier results. The command therefore leaves out a master that
+is in use, and recognises its own tracking by the start time. DURATION ends the tracking even if the CLI is killed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import Link, call
+from cluster.admin.console import Console
+from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
+from cluster.admin.interrupt import interrupted_by_signals
+from cluster.admin.nodes.view import ClusterNode, ClusterView, report_absent
+from cluster.admin.printable import printable_name
+from cluster.slots.hashing import key_slot
+
+_TIMEOUT_S: Final = 10
+_TRUNCATED_NAME: Final = re.compile(rb".{16384}\.\.\. \(\d+ bytes, crc32 \w{8}, slot (\d{1,5})\)", re.DOTALL)
+
+
+class _Metric(NamedTuple):
+    reply_field: bytes
+    json_field: str
+    heading: str
+
+
+_METRICS: Final = {
+    "cpu": _Metric(b"by-cpu-time-us", "cpu_us", "CPU (us)"),
+    "net": _Metric(b"by-net-bytes", "net_bytes", "BYTES"),
+}
+
+
+class _Tracking(NamedTuple):
+    is_active: bool
+    started_ms: int
+    weights: dict[bytes, int]
+
+
+class _HotKey(NamedTuple):
+    weight: int
+    name: bytes
+    node: ClusterNode
+
+    @property
+    def slot(self) -> int:
+        truncated = _TRUNCATED_NAME.fullmatch(self.name)
+        return int(truncated[1]) if truncated else key_slot(self.name)
+
+
+def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int, count: int, replace: bool) -> bool:
+    """Sample the masters for ``seconds``, and print the ``count`` hottest keys."""
+    console = context.console
+    report_absent(context, view, replicas=False, given_up=False)
+    for node in view.failed_nodes:
+        if node.is_master:
+            console.left_out("node", str(node.address), "it is marked as failed")
+    sampler = _Sampler(context, by)
+    started: list[ClusterNode] = []
+    keys: list[_HotKey] = []
+    with interrupted_by_signals(), contextlib.closing(sampler):
+        for node in view.masters:
+            with _left_out_on_error(console, node):
+                sampler.start(node.link, seconds, count, replace=replace)
+                started.append(node)
+        if not started:
+            raise Refused("[ERR] No master can be sampled.")
+        console.info(f">>> Sampling {len(started)} master(s) for {seconds} s")
+        console.flush()
+        context.sleep_s(seconds)
+        for node in started:
+            with _left_out_on_error(console, node):
+                keys += [_HotKey(weight, name, node) for name, weight in sampler.results(node.link).items()]
+    console.result({"by": by, "seconds": seconds})
+    _report(console, _METRICS[by], sorted(keys, key=lambda key: (-key.weight, key.name))[:count])
+    return True
+
+
+@contextlib.contextmanager
+def _left_out_on_error(console: Console, node: ClusterNode) -> Iterator[None]:
+    try:
+        yield
+    except AdminError as error:
+        console.left_out("node", str(node.address), error.reason if isinstance(error, ReplyError) else str(error))
+
+
+class _Sampler:
+    """The trackings that this run has started."""
+
+    def __init__(self, context: Context, by: str) -> None:
+        self._context = context
+        self._by = by
+        self._started_ms: dict[Address, int | None] = {}
+        """None from just before HOTKEYS START until the node has reported the start time."""
+
+    def start(self, link: Link, seconds: int, count: int, *, replace: bool) -> None:
+        earlier = self._read(link)
+        if earlier is not None and earlier.is_active:
+            raise Refused("someone else is tracking hot keys there")
+        if earlier is not None and not replace:
+            raise Refused("it holds the results of an earlier tracking, which --replace discards")
+        options = ("METRICS", 1, self._by.upper(), "COUNT", count, "DURATION", seconds)
+        self._started_ms[link.address] = None
+        try:
+            call(link, "HOTKEYS", "START", *options, timeout_s=_TIMEOUT_S)
+        except ReplyError:
+            del self._started_ms[link.address]
+            raise
+        own = self._read(link)
+        self._started_ms[link.address] = 0 if own is None else own.started_ms
+
+    def results(self, link: Link) -> dict[bytes, int]:
+        own = self._read_own(link)
+        if own is None:
+            raise Refused("its tracking was reset or replaced meanwhile")
+        return own.weights
+
+    def close(self) -> None:
+        """Remove the trackings over new connections, because Ctrl-C may have left a reply unread on the old ones."""
+        for address in self._started_ms:
+            try:
+                link = self._context.connect(address)
+                if (own := self._read_own(link)) is not None:
+                    if own.is_active:
+                        call(link, "HOTKEYS", "STOP", timeout_s=_TIMEOUT_S)
+                    call(link, "HOTKEYS", "RESET", timeout_s=_TIMEOUT_S)
+            except AdminError as error:
+                self._context.console.warn(f"*** WARNING: Could not reset HOTKEYS on {address}: {error}")
+
+    def _read_own(self, link: Link) -> _Tracking | None:
+        tracking, started_ms = self._read(link), self._started_ms[link.address]
+        return tracking if tracking is not None and started_ms in (None, tracking.started_ms) else None
+
+    def _read(self, link: Link) -> _Tracking | None:
+        reply = call(link, "HOTKEYS", "GET", timeout_s=_TIMEOUT_S)
+        if reply is None:
+            return None
+        fields = _pairs(link, reply[0] if isinstance(reply, list) and reply else None)
+        started_ms = fields.get(b"collection-start-time-unix-ms")
+        listed = _pairs(link, fields.get(_METRICS[self._by].reply_field, []))
+        weights = {name: weight for name, weight in listed.items() if isinstance(weight, int)}
+        if not isinstance(started_ms, int) or len(weights) < len(listed):
+            raise UnexpectedReply(link.address, "HOTKEYS GET")
+        return _Tracking(fields.get(b"tracking-active") == 1, started_ms, weights)
+
+
+def _pairs(link: Link, flat: object) -> dict[bytes, object]:
+    if not isinstance(flat, list) or len(flat) % 2 or not all(isinstance(name, bytes) for name in flat[::2]):
+        raise UnexpectedReply(link.address, "HOTKEYS GET")
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def _report(console: Console, metric: _Metric, keys: list[_HotKey]) -> None:
+    rows = [
+        {
+            "key": printable_name(key.name),
+            metric.json_field: key.weight,
+            "slot": key.slot,
+            "node": str(key.node.address),
+            "node_id": key.node.node_id,
+        }
+        for key in keys
+    ]
+    console.result({"keys": rows})
+    if not keys:
+        console.line("The sample has no key that this user may read.")
+        return
+    width = max(len(str(key.node.address)) for key in keys)
+    console.line(f"{metric.heading:>12}   SLOT  {'NODE':<{width}}  KEY")
+    for key, row in zip(keys, rows, strict=True):
+        console.line(f"{key.weight:>12}  {key.slot:>5}  {row['node']:<{width}}  {row['key']}")

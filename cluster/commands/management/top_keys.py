@@ -1,0 +1,61 @@
+"""Finds the keys with the largest total weight in bounded memory: the Space-Saving algorithm, with batched eviction.
+
+A full table drops its lighter half. A key that enters later may have been dropped before, so it competes with a credit
+of the largest dropped weight. Without that credit, a key that becomes hot late could never displace the earlier ones.
+Reported weights exclude the credit, so they are never too high.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import Final
+
+from cluster.slots.hashing import key_slot
+
+KEYS_MAX: Final = 2048
+TOTAL_BYTES_MAX: Final = 4 << 20
+NAME_BYTES_MAX: Final = 16 << 10
+"""Small enough for half a table to hold the 64 keys that HOTKEYS may report."""
+
+
+def bounded_name(key: bytes) -> bytes:
+    """Return the key, or a truncated name for a long one. ``redis-cluster-cli hotkeys`` reads the slot from it."""
+    if not is_truncated(key):
+        return key
+    return b"%b... (%d bytes, crc32 %08x, slot %d)" % (key[:NAME_BYTES_MAX], len(key), zlib.crc32(key), key_slot(key))
+
+
+def is_truncated(name: bytes) -> bool:
+    return len(name) > NAME_BYTES_MAX
+
+
+class TopKeys:
+    """The heaviest keys by one metric."""
+
+    def __init__(self) -> None:
+        self._weights: dict[bytes, int] = {}
+        self._credits: dict[bytes, int] = {}
+        self._largest_dropped = 0
+        self._name_bytes = 0
+
+    def add(self, name: bytes, weight: int) -> None:
+        """Add to the weight of a :func:`bounded_name`."""
+        if name in self._weights:
+            self._weights[name] += weight
+        elif weight:
+            if len(self._weights) >= KEYS_MAX or self._name_bytes + len(name) > TOTAL_BYTES_MAX:
+                self._drop_lighter_half()
+            self._weights[name] = weight
+            self._credits[name] = self._largest_dropped
+            self._name_bytes += len(name)
+
+    def ranking(self) -> list[tuple[bytes, int]]:
+        """Return the names with their weights, heaviest first."""
+        return sorted(self._weights.items(), key=lambda entry: -entry[1])
+
+    def _drop_lighter_half(self) -> None:
+        for name in sorted(self._weights, key=lambda name: self._weights[name] + self._credits[name]):
+            if len(self._weights) <= KEYS_MAX // 2 and self._name_bytes <= TOTAL_BYTES_MAX // 2:
+                break
+            self._largest_dropped = self._weights.pop(name) + self._credits.pop(name)
+            self._name_bytes -= len(name)
