@@ -335,6 +335,7 @@ class Settings:
     cluster_allow_replica_migration: bool = True  # enable replica migration
     cluster_require_full_coverage: bool = True  # serve nothing while a slot has no owner
     cluster_replica_no_failover: bool = False  # never stand for election
+    cluster_replica_priority: int = 0  # among replicas with the same data, the lowest value is promoted
     cluster_allow_reads_when_down: bool = False  # serve reads while the cluster is down
     cluster_allow_pubsubshard_when_down: bool = True  # serve shard channels while it is down
     cluster_link_sendbuf_limit: int = 0  # bytes queued for a bus link before it is closed; 0: no limit

@@ -163,7 +163,7 @@ class Cluster(ServerSet):
             self.kill(master, noticed=False)
             self.wait_for(is_replaced, what)
         else:
-            successor = successors_among(self.replicas_of(master))[0]
+            successor = _by_priority(successors_among(self.replicas_of(master)))[0]
             self._command_and_wait(lambda: successor.call("CLUSTER", "FAILOVER"), is_replaced, what)
         self.wait_until_ok()
         return self.master_of(slot)
@@ -249,7 +249,7 @@ class Cluster(ServerSet):
                 # A replica that has already won its election reports no such offset, and needs no request.
                 offsets = {node: int(node.info("replication").get("slave_repl_offset", -1)) for node in replicas}
                 if -1 not in offsets.values():
-                    self._elect(max(replicas, key=offsets.__getitem__), failed)
+                    self._elect(max(_by_priority(replicas), key=offsets.__getitem__), failed)
                 replaced.add(failed)
         # Wait for the new master, because many clients refresh once immediately and then not for a second.
         with contextlib.suppress(TimeoutError):
@@ -271,7 +271,7 @@ class Cluster(ServerSet):
         for master in lost:
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
             if len(replicas) > (1 + self.replica_count) // 2:
-                successor = max(replicas, key=_durable_position)
+                successor = max(_by_priority(replicas), key=_durable_position)
                 with contextlib.suppress(
                     ReplyError, TimeoutError
                 ):  # Another replica has won, or other faults prevent it.
@@ -417,6 +417,18 @@ class _Slots:
 
 def _durable_field(node: Server, name: str) -> str:
     return fields(node.call("CLUSTER", "INFO"))[f"durable_{name}"]
+
+
+def _by_priority(replicas: list[Server]) -> list[Server]:
+    """Sort replicas by ``cluster-replica-priority``, which counts as 0 on a node that does not tell it."""
+
+    def priority(node: Server) -> int:
+        with contextlib.suppress(ReplyError):
+            if node.is_reachable and (reply := node.call("CONFIG", "GET", "cluster-replica-priority")):
+                return int(reply[1])
+        return 0
+
+    return sorted(replicas, key=priority) if len(replicas) > 1 else replicas
 
 
 def _durable_position(node: Server) -> list[int]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from checks.fault_matrix import lasting, lasting_on_redis, restarts, restarts_on_redis
+from checks.fault_matrix import lasting, lasting_on_redis, priorities, restarts, restarts_on_redis
 
 OK: Final = "ok"
 """The outcome of a case that keeps its family's invariant. Any other outcome is one word for the violation."""
@@ -28,7 +28,8 @@ class Family(NamedTuple, Generic[Case]):
 
     def read(self, *, of_redis: bool = False) -> dict[str, str]:
         """Return the committed outcome of each case, by its name."""
-        rows = (line.split(maxsplit=1) for line in self._path(of_redis).read_text().splitlines())
+        path = self._path(of_redis)
+        rows = [line.split(maxsplit=1) for line in path.read_text().splitlines()] if path.exists() else []
         return {name: outcome for outcome, name in rows}
 
     def write(self, outcomes: dict[str, str], *, of_redis: bool = False) -> None:
@@ -46,5 +47,6 @@ class Family(NamedTuple, Generic[Case]):
 
 FAMILIES: Final[list[Family[Any]]] = [
     Family("lasting", lasting.CASES, lasting.Case.run, lasting_on_redis.run, {}),
+    Family("priorities", priorities.CASES, priorities.Case.run, lambda _case: None, {}),  # Redis has no priorities.
     Family("restarts", restarts.CASES, restarts.Case.run, restarts_on_redis.run, restarts.MEMBERS_CASES),
 ]

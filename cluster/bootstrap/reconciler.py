@@ -298,9 +298,11 @@ class Reconciler:
         if not self._orphaned_ms:
             self._orphaned_ms = ctx.now_ms
             outgoing.pong_replicas_of_my_shard(ctx)
-        mine = (myself.is_nofailover, 0, myself.node_id)
+        mine = (myself.is_nofailover, 0, myself.replica_priority, myself.node_id)
         rivals = [node for node in master.replicas if not node.is_myself and table.is_heard(ctx, node)]
-        rank = sum((node.is_nofailover, -lead_of(ctx, node), node.node_id) < mine for node in rivals)
+        rank = sum(
+            (node.is_nofailover, -lead_of(ctx, node), node.replica_priority, node.node_id) < mine for node in rivals
+        )
         is_due = ctx.age_ms(self._orphaned_ms) >= HEARING_MS + rank * TURN_MS
         if is_due and ctx.age_ms(self._forced_ms) >= (len(rivals) + 2) * TURN_MS:
             self._forced_ms = ctx.now_ms - ctx.rng.randrange(TURN_MS)  # Elections of several shards spoil each other.

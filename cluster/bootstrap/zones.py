@@ -132,11 +132,19 @@ class EvenZones:
             return False
         if not successors.is_safe(ctx, myself, master) or not successors.has_memory(myself, master):
             return False
+        if myself.replica_priority > master.replica_priority:
+            return False
         masters = self._voters()
         counts, mine = Counter(map(_zone, masters)), _zone(myself)
         if not mine or "" in counts:
             return False
-        onward = [_zone(replica) for node in masters if _zone(node) == mine for replica in node.replicas]
+        onward = [
+            _zone(replica)
+            for node in masters
+            if _zone(node) == mine
+            for replica in node.replicas
+            if replica.replica_priority <= node.replica_priority
+        ]
         fewest = min(counts[zone] for zone in (mine, *onward) if zone)
         return counts[_zone(master)] > max(counts[mine], fewest + 1)
 

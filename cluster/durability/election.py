@@ -29,7 +29,8 @@ from cluster.gossip import outgoing, promotions
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
 from cluster.gossip.failure_detection import health, unresponsive_hosts
-from cluster.gossip.nodes import Node
+from cluster.gossip.failure_detection.failure_detector import is_answering
+from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.ownership import slot_config
 
 ELECTION_TIMEOUT_MS: Final = 400
@@ -38,6 +39,8 @@ REPEAT_MS: Final = 90
 """PreVotes and vote requests are repeated with each tick."""
 PRECEDENCE_MS: Final = 2000
 """How long the better of two equal candidates denies the other's PreVote. It may reach no majority itself."""
+NOTICE_MS: Final = 300
+"""The members notice the loss of their master within this time of each other."""
 RETIREMENT_MS: Final = 2000
 """How long a master that has stepped down leaves the elections to the other members."""
 COMPLAIN_MS: Final = 10_000
@@ -169,7 +172,7 @@ class Election:
         if message.kind is Kind.VOTE:
             if ctx.now_ms >= shard.promised_until_ms or self._has_consent():
                 self._win([shard.my_id, *self._answers])
-        elif (self.misses_master() and not self._awaits_master()) or (
+        elif (self.misses_master() and not self._awaits_master() and not self._awaits_preferred()) or (
             ctx.state.manual.can_start and self._is_master_ready()
         ):
             shard.enter_term(shard.term + 1)
@@ -191,6 +194,21 @@ class Election:
             return False
         self._electable_ms = self._electable_ms or ctx.now_ms
         return ctx.age_ms(shard.returned_ms) < ctx.node_timeout_ms or ctx.age_ms(self._electable_ms) < PRECEDENCE_MS
+
+    def _awaits_preferred(self) -> bool:
+        """Return whether a running replica with a lower ``cluster-replica-priority`` may still stand for election.
+
+        Its denial alone would not stop this node in a shard of five. If it has less data, it grants the PreVote, which
+        ends the wait. The priority plays no part in the vote itself (:meth:`_is_up_to_date`).
+        """
+        ctx, myself = self._ctx, self._ctx.state.myself
+        waited_ms = ctx.age_ms(self._content_ms)
+        return waited_ms < PRECEDENCE_MS and any(
+            is_answering(ctx, node) and (waited_ms < NOTICE_MS or node.data_received_ms > self._content_ms)
+            for node in self._shard.peers()
+            if node.replica_priority < myself.replica_priority and node.node_id not in self._answers
+            if node.is_replica and not node.is_nofailover and Condition.HAS_BAD_DISK not in node.condition
+        )
 
     def _is_master_ready(self) -> bool:
         """Return whether a master that has paused for a manual failover has sent its last replies."""
@@ -367,7 +385,7 @@ class Election:
     def _goes_first(self, rival: Node, message: ShardMessage) -> bool:
         """Return whether this node is the better one of two equal candidates, which would otherwise split the votes.
 
-        The node with the longer stream spares the other one a full sync.
+        The node with the longer stream spares the other one a full sync. With equal streams, the priority decides.
         """
         shard = self._shard
         is_early = self._ctx.age_ms(self._content_ms) < PRECEDENCE_MS
@@ -375,7 +393,8 @@ class Election:
             return False
         if not is_early or message.position != shard.position or not self._is_eligible():
             return False
-        return (self._ctx.local_node.replication_offset(), shard.my_id) > (rival.repl_offset, rival.node_id)
+        mine = (self._ctx.local_node.replication_offset(), -self._ctx.state.myself.replica_priority, shard.my_id)
+        return mine > (rival.repl_offset, -rival.replica_priority, rival.node_id)
 
     def on_request(self, sender: Node, message: ShardMessage) -> None:
         """Vote for an up-to-date candidate, at most once per term and not during the master's lease.

@@ -13,8 +13,8 @@ Redis always delays the request by 500 to 999 ms, for three reasons. Here a repl
 * The voters must know that the master is FAIL. The candidate sends FAIL just before its request, on the same
   connections, so that Redis masters also learn it in time.
 * The replica with the most data must go first. Replicas exchange offsets when their master fails, and one that knows it
-  is ahead starts at once. Ties go to a working disk, then to the smallest node id. The others wait as in Redis: 500 ms,
-  a random 0 to 499 ms, and 1000 ms per rank.
+  is ahead starts at once. Ties go to a working disk, the lowest ``cluster-replica-priority``, and then the smallest
+  node id. The others wait as in Redis: 500 ms, a random 0 to 499 ms, and 1000 ms per rank.
 * Replicas of different failed masters must not compete for the one vote per epoch. They take turns in the order of
   their masters' ids, also for repeated requests: 500 ms for each earlier master, counted from the latest competing
   request or promotion. In a large cluster, slow elections may overlap (_may_overlap).
@@ -56,7 +56,7 @@ SPARE_VOTES_SHARE: Final = 3
 OVERLAP_AFTER_MS: Final = 250
 """Elections overlap only after a replica has waited so long for its turn. Quick ones are over by then."""
 RANK_DELAY_MS: Final = 1000
-"""The delay for each replica of the same master that has more data. So the one with most data is the first."""
+"""The delay for each replica of the same master that has more data, or the same data and a lower priority."""
 VOTE_TIMEOUT_FACTOR: Final = 2
 VOTE_TIMEOUT_MS_MIN: Final = 2000
 RETRY_FACTOR: Final = 2
@@ -211,13 +211,9 @@ def warn_of_loss(ctx: Context) -> None:
 
 
 def my_rank(ctx: Context) -> int:
-    """Return the number of electable replicas of the same master that have processed more of its stream."""
-    myself = ctx.state.myself
-    siblings = [] if myself.master is None else _siblings(ctx, myself.master)
-    rank = sum(lead_of(ctx, node) > 0 for node in siblings)
-    if ctx.settings.compat_mode.ranks_replicas_by_id:
-        rank += sum(lead_of(ctx, node) == 0 and node.node_id < myself.node_id for node in siblings)
-    return rank
+    """Return the number of electable replicas of the same master that go before this one."""
+    master = ctx.state.myself.master
+    return 0 if master is None else sum(_outranks_me(ctx, node, master) for node in _siblings(ctx, master))
 
 
 def register(ctx: Context) -> None:
@@ -354,16 +350,41 @@ def _siblings(ctx: Context, master: Node) -> list[Node]:
     return siblings
 
 
+def _outranks_me(ctx: Context, sibling: Node, master: Node) -> bool:
+    """Return whether this replica leaves ``sibling`` the time for an election.
+
+    Data before priority: the priority only breaks ties. If the preferred replica B lacks a write that C has, promoting
+    B would erase that write on C too. B's priority also counts only if B has outlived the master, so that the loss of
+    their whole site does not delay C.
+    """
+    myself = ctx.state.myself
+    if lead := lead_of(ctx, sibling):
+        return lead > 0
+    if sibling.replica_priority == myself.replica_priority:
+        return ctx.settings.compat_mode.ranks_replicas_by_id and sibling.node_id < myself.node_id
+    is_alive = _has_reported_offset(sibling, master) and not sibling.is_absent and not sibling.is_suspected
+    return is_alive and _tie_breaker(ctx, sibling) < _tie_breaker(ctx, myself)
+
+
+def _tie_breaker(ctx: Context, node: Node) -> tuple[bool, int, str]:
+    """Return the sort key among replicas with the same data."""
+    has_bad_disk = bool(ctx.state.failing_files) if node.is_myself else Condition.HAS_BAD_DISK in node.condition
+    return has_bad_disk, node.replica_priority, node.node_id
+
+
+def _has_reported_offset(sibling: Node, master: Node) -> bool:
+    # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.
+    return sibling.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_SYNC in sibling.condition
+
+
 def _is_first_replica(ctx: Context, master: Node) -> bool:
-    """Return whether this replica surely is the first of its shard: by offset, then working disk, then node id."""
+    """Return whether this replica surely is the first of its shard: by offset, and then by the tie-breaker."""
     siblings = _siblings(ctx, master)
     if siblings and ctx.local_node.is_in_sync() and not master.is_unreachable:
         return False  # The master may still send, so offsets that nodes report at different times say nothing.
-    mine = (0, bool(ctx.state.failing_files), ctx.state.myself.node_id)
-    # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.
+    mine = (0, _tie_breaker(ctx, ctx.state.myself))
     return all(
-        (node.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_SYNC in node.condition)
-        and mine < (-lead_of(ctx, node), Condition.HAS_BAD_DISK in node.condition, node.node_id)
+        _has_reported_offset(node, master) and mine < (-lead_of(ctx, node), _tie_breaker(ctx, node))
         for node in siblings
     )
 

@@ -161,7 +161,7 @@ class ClusterEngine:
         return self._gossip.before_sleep()
 
     def on_settings_changed(self, now_ms: int) -> list[LocalEffect]:
-        """Adopt announced addresses, hostname and cluster-replica-no-failover after CONFIG SET."""
+        """Adopt announced addresses, hostname and failover preferences after CONFIG SET."""
         self._ctx.now_ms = now_ms
         self._gossip.refresh_myself()
         self._ctx.todo(Todo.UPDATE_STATE)

@@ -232,7 +232,13 @@ class LostDataWait:
 
         def preference(node: Node) -> tuple[int, ...]:
             newer = sum(order_of(other, node.history or "") is Order.AHEAD for other in replicas)
-            return -(self._tried.count(node) // 2), not node.is_nofailover, -newer, node.repl_offset
+            return (
+                -(self._tried.count(node) // 2),
+                not node.is_nofailover,
+                -newer,
+                node.repl_offset,
+                -node.replica_priority,
+            )
 
         chosen = max(replicas, key=preference)
         if health.has_heard_majority(ctx):

@@ -90,5 +90,6 @@ class MinorityFailover:
         rejoin_ms = health.WRITABLE_DELAY_MS + min(ctx.node_timeout_ms, health.REJOIN_DELAY_MS_MAX)
         since_ms = self._unable_ms if master.is_fail else ctx.now_ms
         candidates = [node for node in master.replicas if not node.is_suspected and not node.is_nofailover]
-        rank = sum(node.node_id < ctx.state.myself.node_id for node in candidates)
+        mine = (ctx.state.myself.replica_priority, ctx.state.myself.node_id)
+        rank = sum((node.replica_priority, node.node_id) < mine for node in candidates)
         return max(ctx.now_ms, since_ms + rejoin_ms) + rank * ATTEMPT_MS

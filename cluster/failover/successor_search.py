@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.failover.graceful_shutdown import GracefulShutdown
+from cluster.gossip.failure_detection.crashes import ACKNOWLEDGED_MS
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.successors import has_memory
 from cluster.replication.replica import Replica, ReplicaState
@@ -42,7 +43,7 @@ class SuccessorSearch:
         # The winner of a durable shard can be heard as a master before this node follows it.
         if now_ms < self._attempt_until_ms and (self.tried[-1] in successors or self.tried[-1].is_master):
             return None
-        chosen = self._choose([node for node in successors if self.tried.count(node) < ATTEMPTS_MAX], replicas)
+        chosen = self._choose([node for node in successors if self.tried.count(node) < ATTEMPTS_MAX], replicas, now_ms)
         self.has_candidate = chosen is not None
         if chosen is None or now_ms - self._began_ms < GRACE_MS + self._graceful_shutdown.wait_for_turn_ms():
             return None
@@ -55,24 +56,33 @@ class SuccessorSearch:
         self.tried += [node] * ATTEMPTS_MAX
         self._attempt_until_ms = 0
 
-    def _choose(self, nodes: list[Node], replicas: Iterable[Replica]) -> Node | None:
-        """Return the best node, or None: by enough memory, fewest attempts, a working disk, and then the offset."""
-        offsets = {
-            (replica.host, replica.announced.listening_port): replica.acknowledged_offset
+    def _choose(self, nodes: list[Node], replicas: Iterable[Replica], now_ms: int) -> Node | None:
+        """Return the best node, or None: by enough memory, fewest attempts, a working disk, priority, and offset.
+
+        The priority can go before the offset, because a manual failover promotes a replica only once it has caught up.
+        Under load, the offsets mostly show which replica was the last to send its acknowledgement.
+        """
+        online = {
+            (replica.host, replica.announced.listening_port): replica
             for replica in replicas
             if replica.state is ReplicaState.ONLINE and not replica.leaving
         }
-        if not offsets:
+        if not online:
             return None
-        # Behind NAT, the cluster knows a replica by another address than its replication link shows.
-        return max(
-            nodes,
-            key=lambda node: (
+        has_priorities = len({node.replica_priority for node in nodes}) > 1
+
+        def preference(node: Node) -> tuple[int, ...]:
+            # Behind NAT, the cluster knows a replica by another address than its replication link shows.
+            replica = online.get((node.ip, node.port))
+            return (
                 node.master is not None and has_memory(node, node.master),
                 -self.tried.count(node),
                 Condition.HAS_BAD_DISK not in node.condition,
-                offsets.get((node.ip, node.port), -1),
+                # A preferred replica that has stopped acknowledging would waste an attempt.
+                has_priorities and replica is not None and now_ms - replica.ack_ms <= ACKNOWLEDGED_MS,
+                -node.replica_priority,
+                -1 if replica is None else replica.acknowledged_offset,
                 node.repl_offset,
-            ),
-            default=None,
-        )
+            )
+
+        return max(nodes, key=preference, default=None)

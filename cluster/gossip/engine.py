@@ -144,6 +144,7 @@ class GossipEngine:
             header.failback_master,
         )
         sender.memory_limit_kb, sender.memory_needed_kb = header.memory_limit_kb, header.memory_needed_kb
+        sender.replica_priority = header.replica_priority
         if sender is state.myself.master:
             crashes.note_offset(ctx, sender, header.repl_offset)
         sender.repl_offset = header.repl_offset
@@ -467,6 +468,9 @@ class GossipEngine:
         if myself.is_nofailover != settings.cluster_replica_no_failover:
             myself.set_flag(NodeFlags.NOFAILOVER, settings.cluster_replica_no_failover)
             ctx.todo(SAVE_UPDATE | Todo.ANNOUNCE)  # A master chooses its successor by this flag.
+        if myself.replica_priority != settings.cluster_replica_priority:
+            myself.replica_priority = settings.cluster_replica_priority
+            ctx.todo(Todo.ANNOUNCE)
         persistence_level = persistence_levels.my_persistence_level(settings)
         if myself.persistence_level != persistence_level and not myself.is_stopping:
             if myself.persistence_level:

@@ -201,6 +201,8 @@ class Node:
     memory_limit_kb: int = 0
     memory_needed_kb: int = 0
     """Its ``maxmemory``, and the memory that its successor needs (successors.py); 0: none, or not announced."""
+    replica_priority: int = 0
+    """Its ``cluster-replica-priority``, or 0 if it announces none. The lowest is the preferred successor."""
     health: int = ClusterHealth.FAIL
     """Its own ``cluster_state``, according to its last message."""
     voted_ms: int = 0

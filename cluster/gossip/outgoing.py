@@ -184,6 +184,7 @@ def build_header(
         failback_master=short_id(state.failback_master_id),
         memory_limit_kb=myself.memory_limit_kb,
         memory_needed_kb=myself.memory_needed_kb,
+        replica_priority=myself.replica_priority,
     )
 
 

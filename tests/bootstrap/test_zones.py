@@ -105,6 +105,7 @@ def test_a_replica_acts_only_if_the_zones_gain(zones: str, onward: str, acts: bo
         ("myself.profile", Profile(), True),
         ("myself.flags", NodeFlags.MYSELF | NodeFlags.SLAVE | NodeFlags.NOFAILOVER, True),
         ("a.persistence_level", 1, True),
+        ("myself.replica_priority", 1, True),
         ("a.slot_count", 0, True),
         ("data.is_link_up", False, True),
         ("data.missed_command", True, False),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import OpenLink, SaveConfig, Send, StopReplication
-from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.state import FOREVER_MS, CantFailover
 from cluster.gossip.wire.messages import EMPTY, Fail, MessageFlags, MessageType
 from cluster.settings import SavePoint
@@ -494,3 +494,35 @@ def test_a_replica_that_cannot_go_on_says_why_now_and_then() -> None:
         "Please check the 'cluster-replica-validity-factor' configuration option."
     )
     assert (first, second) == ([expected], [expected])
+
+
+def delay_beside_sibling(priority: int, letter: str = "s", **report: object) -> int:
+    """Return the delay of a replica at offset 100. Its sibling has priority 5, and is dead without a report."""
+    bench = Replica(cluster_replica_priority=priority)
+    sibling = bench.peer(letter, of=bench.master)
+    sibling.replica_priority, sibling.repl_offset = 5, 100
+    bench.data.is_link_up = False
+    bench.master_fails()
+    bench.wait(100)
+    if report:
+        bench.hear(sibling, MessageType.PONG, **report)
+    return bench.state.election.start_ms - bench.state.election.scheduled_ms
+
+
+@pytest.mark.parametrize("letter", ["d", "z"])
+def test_the_lower_priority_goes_first_among_replicas_with_the_same_data(letter: str) -> None:
+    assert delay_beside_sibling(4, letter, repl_offset=100) == 0
+    assert delay_beside_sibling(6, letter, repl_offset=100) > DELAY_MS_MAX
+
+
+def test_data_before_priority() -> None:
+    assert delay_beside_sibling(4, repl_offset=101) > DELAY_MS_MAX
+    assert delay_beside_sibling(6, repl_offset=99) == 0
+
+
+def test_a_working_disk_counts_more_than_the_priority() -> None:
+    assert delay_beside_sibling(6, repl_offset=100, condition=Condition.HAS_BAD_DISK) == 0
+
+
+def test_the_priority_of_a_dead_replica_adds_no_delay() -> None:
+    assert delay_beside_sibling(6) == delay_beside_sibling(5) < DELAY_MS_MAX

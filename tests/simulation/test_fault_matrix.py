@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from checks.fault_matrix import restarts
+from checks.fault_matrix import priorities, restarts
 from checks.fault_matrix.families import FAMILIES, OK
 from checks.fault_matrix.lasting import Case
 from cluster.failover.lost_data_wait import LostDataWait
@@ -22,6 +22,21 @@ from cluster.failover.lost_data_wait import LostDataWait
     ids=str,
 )
 def test_a_shard_serves_during_a_lasting_fault(case: Case) -> None:
+    assert case.run() == OK
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "case",
+    [
+        priorities.Case("3 1 1", "graceful shutdown", "in sync"),
+        priorities.Case("3 1 1", "graceful shutdown", "stale"),
+        priorities.Case("5:yes", "crash", "in sync"),
+        priorities.Case("3:yes", "crash", "stale"),
+    ],
+    ids=str,
+)
+def test_the_preferred_replica_takes_over_unless_it_lacks_writes(case: priorities.Case) -> None:
     assert case.run() == OK
 
 

@@ -247,6 +247,7 @@ class EngineHarness:
             "failback_master": sender.failback_master,
             "memory_limit_kb": sender.memory_limit_kb,
             "memory_needed_kb": sender.memory_needed_kb,
+            "replica_priority": sender.replica_priority,
         }
         return Header(**(fields | changes))
 

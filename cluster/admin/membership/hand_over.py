@@ -44,6 +44,7 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.indexes import build_percent
+from cluster.admin.nodes.node_config import read_replica_priority
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.types import module_names
@@ -180,7 +181,8 @@ def _prepare(context: Context, view: ClusterView, words: Sequence[str]) -> HandO
         replacements = [Replacement(one.node_id, other.node_id) for one, other in zip(old, new, strict=True)]
     elif len(new) == len(view.nodes) == len(newcomers):
         replacements = pair_nodes(
-            _members(view.nodes), [Newcomer(node.node_id, node.address.host) for node in newcomers]
+            _members(view.nodes),
+            [Newcomer(node.node_id, node.address.host, read_replica_priority(node.link)) for node in newcomers],
         )
     else:
         raise UsageError(

@@ -32,6 +32,7 @@ class Newcomer:
 
     node_id: str
     host: str
+    replica_priority: int = 0
 
 
 @attrs.frozen
@@ -55,7 +56,7 @@ def pair_nodes(old: Sequence[Member], new: Sequence[Newcomer]) -> list[Replaceme
     """Choose a new node for every old one; both lists are equally long.
 
     The order of preference: a host that no other replacement of the shard is on, the old node's own host, the order
-    in which the new nodes were given. Masters choose first.
+    in which the new nodes were given. Masters choose first, among the nodes with the lowest replica priority.
     """
     assert len(old) == len(new), "the caller compares the numbers"
     free = list(new)
@@ -63,7 +64,9 @@ def pair_nodes(old: Sequence[Member], new: Sequence[Newcomer]) -> list[Replaceme
     chosen: dict[str, Replacement] = {}
     for member in sorted(old, key=lambda member: member.master_id is not None):
         used = hosts_of_shard.setdefault(member.shard_id, set())
-        best = min(free, key=lambda newcomer: (newcomer.host in used, newcomer.host != member.host))
+        lowest = min(newcomer.replica_priority for newcomer in free)
+        candidates = [newcomer for newcomer in free if member.master_id or newcomer.replica_priority == lowest]
+        best = min(candidates, key=lambda newcomer: (newcomer.host in used, newcomer.host != member.host))
         free.remove(best)
         used.add(best.host)
         chosen[member.node_id] = Replacement(member.node_id, best.node_id)

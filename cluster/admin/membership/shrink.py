@@ -32,7 +32,7 @@ from cluster.admin.membership.shrink_names import entry_named, node_named, read_
 from cluster.admin.membership.shrink_plan import NodeAssignment, ShrinkPlan, plan_shrink
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
-from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.node_config import read_replica_priority, read_setting
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots
@@ -153,7 +153,10 @@ def _checked_plan(
 def _assignment_of(node: ClusterNode, *, leaves: bool) -> NodeAssignment:
     zone = read_info(node.link, "server").get(ZONE_FIELD, "")
     shard_id, is_durable = node.master_id or node.node_id, durable_shards.rules_of(node).is_durable
-    return NodeAssignment(node.node_id, shard_id, len(node.slots), leaves, zone, node.address.host, is_durable)
+    priority = read_replica_priority(node.link)
+    return NodeAssignment(
+        node.node_id, shard_id, len(node.slots), leaves, zone, node.address.host, is_durable, priority
+    )
 
 
 def _slots_to_move(view: ClusterView, plan: ShrinkPlan) -> dict[tuple[str, str], list[int]]:

@@ -29,6 +29,7 @@ class NodeAssignment:
     zone: str = ""
     host: str = ""
     is_durable: bool = False
+    replica_priority: int = 0
 
     @property
     def is_master(self) -> bool:
@@ -179,7 +180,7 @@ def _choose_masters(kept: Sequence[NodeAssignment], shards: _Shards, *, evens_zo
     def improve(shard_id: str) -> bool:
         master = chosen[shard_id]
         best = min(
-            shards[shard_id], key=lambda assignment: (others_in(assignment, shard_id), assignment.shard_id != shard_id)
+            shards[shard_id], key=lambda one: (one.replica_priority, others_in(one, shard_id), one.shard_id != shard_id)
         )
         may_change = evens_zones or master.node_id != shard_id
         is_better = master.leaves or (may_change and others_in(best, shard_id) < others_in(master, shard_id))

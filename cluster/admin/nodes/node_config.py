@@ -26,6 +26,12 @@ def read_setting(link: Link, name: str) -> str | None:
     return _text_pairs(link.receive()).get(name)
 
 
+def read_replica_priority(link: Link) -> int:
+    """Return ``cluster-replica-priority``, or its default if the node does not tell it."""
+    value = read_setting(link, "cluster-replica-priority") or ""
+    return int(value) if value.isdecimal() else 0
+
+
 def read_settings(link: Link) -> dict[str, str]:
     """Return all directives with their values, passwords included. Raises ReplyError."""
     settings = _text_pairs(call(link, "CONFIG", "GET", "*"))

@@ -119,6 +119,8 @@ class Header:
     memory_limit_kb: int = 0
     memory_needed_kb: int = 0
     """The sender's ``maxmemory``, and the memory that its successor needs (successors.py). 0 before version 0.4."""
+    replica_priority: int = 0
+    """The sender's ``cluster-replica-priority``. As an extension, Valkey 9.1 would log a warning for each message."""
 
 
 class GossipEntry(NamedTuple):

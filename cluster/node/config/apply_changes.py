@@ -41,6 +41,7 @@ _CLUSTER_DIRECTIVES = (
     "cluster-allow-replica-migration",
     "cluster-require-full-coverage",
     "cluster-replica-no-failover",
+    "cluster-replica-priority",
     "cluster-allow-reads-when-down",
     "cluster-allow-pubsubshard-when-down",
     "cluster-announce-ip",

@@ -354,6 +354,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-allow-replica-migration", _SWITCH),
     _row("cluster-require-full-coverage", _SWITCH),
     _row("cluster-replica-no-failover", _SWITCH, alias="cluster-slave-no-failover"),
+    _row("cluster-replica-priority", _COUNT, HIDDEN | Flag.OWN),
     _row("cluster-allow-reads-when-down", _SWITCH),
     _row("cluster-allow-pubsubshard-when-down", _SWITCH),
     _row("cluster-link-sendbuf-limit", _UNLIMITED_BYTES),

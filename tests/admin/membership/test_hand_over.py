@@ -336,3 +336,11 @@ def test_a_sync_that_fails_again_and_again_is_given_up() -> None:
         assert not watch.has_given_up
     watch.is_in_sync(DOWN, 6000)
     assert watch.has_given_up
+
+
+def test_the_new_node_with_the_lowest_priority_replaces_the_master() -> None:
+    old = [Member("master", "a", None), Member("replica", "b", "master")]
+
+    pairs = pair_nodes(old, [Newcomer("far", "a", 10), Newcomer("near", "b", 0)])
+
+    assert [pair.new_id for pair in pairs] == ["near", "far"]

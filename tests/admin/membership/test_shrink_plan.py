@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 
+import attrs
 import pytest
 
 from cluster.admin.errors import Refused
@@ -84,3 +85,11 @@ def test_a_name_is_an_entry_a_host_or_a_first_label_if_only_one_fits() -> None:
     assert [entry_named(name, entries) for name in ("db-10.db:6379", "10", "db")] == [entries[1], None, None]
     with pytest.raises(Refused, match="fits several"):
         entry_named("10.0.0.1", entries)
+
+
+@pytest.mark.parametrize("preferred", ["b1", "c1"])
+def test_the_replica_with_the_lowest_priority_replaces_a_leaving_master(preferred: str) -> None:
+    before = assignments("a1 b1 c1, b2 c2, b3 a3", "a1")
+    before = [attrs.evolve(one, replica_priority=int(one.node_id not in (preferred, "b2", "b3"))) for one in before]
+
+    assert plan_shrink(before, 1).masters == {"a1": preferred, "b2": "b2", "b3": "b3"}
