@@ -111,3 +111,18 @@ def test_a_replica_with_a_working_disk_is_preferred_as_successor(stop: str, fail
     perform(world, f"{stop} node0; expect node{7 - failing} serving 5000")
 
     assert not world.nodes[failing].has_logged("Starting a failover election")
+
+
+def test_a_replica_whose_first_aof_rewrite_fails_is_asked_only_after_it_has_a_file() -> None:
+    world = World(0)
+    perform(world, "cluster 2 1 1; send node3 CONFIG SET appendonly no; wait 200")
+    master, replica = world.nodes[0], world.nodes[3]
+    replica.command("CONFIG", "SET", "appendonly", "yes")
+
+    perform(world, "fill-disk node3; wait 2000; fill-disk node0")
+    master.command("SET", tag_of(0), 1)
+    world.run(4000)
+
+    assert not replica.server.aof.rewrites.last_ok and not replica.server.aof.write_error
+    assert not master.has_logged(ASKS)
+    perform(world, "repair-disk node3; send node3 BGREWRITEAOF; expect node3 serving 4000")

@@ -60,13 +60,22 @@ class FailingDisk:
         if isinstance(server.shard, FormerMaster):
             server.shard.check_aof()
         errors = {
-            "aof": server.aof.write_error or server.shard.file_error(),
+            "aof": server.aof.write_error or server.shard.file_error() or self._is_replica_without_aof(),
             "rdb": server.saving.saver.writes_must_be_refused,
             "nodes.conf": server.bus.cannot_save,
         }
         failing = [name for name, error in errors.items() if error]
         if replica := self._failover.advance(failing, server.replication.feed.replicas, clock.monotonic_ms()):
             self._ask(replica)
+
+    def _is_replica_without_aof(self) -> bool:
+        """Return whether the rewrite that creates this replica's AOF has failed. Without a file, no write can fail.
+
+        A master in that state accepts writes, and so needs no failover.
+        """
+        server = self._server
+        lacks_file = server.settings.appendonly and server.aof.state is not AofState.ON
+        return lacks_file and not server.aof.rewrites.last_ok and server.replication.state.is_replica
 
     def _ask(self, replica: Node) -> None:
         server = self._server
