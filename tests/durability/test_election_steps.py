@@ -12,6 +12,7 @@ from cluster.durability.election import (
     COMPLAIN_MS,
     ELECTION_TIMEOUT_MS,
     GO_ON_WITH_THE_REST,
+    NOTICE_MS,
     OTHER_SHARD,
     PRECEDENCE_MS,
     REPEAT_MS,
@@ -21,7 +22,7 @@ from cluster.durability.election import (
 )
 from cluster.durability.records import FenceReason, Kind
 from cluster.gossip.effects import DeleteKeysInSlots, StartReplication, StopReplication
-from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.nodes import Condition, Node, NodeFlags
 from cluster.replication.state import LinkState, MasterClient, Transfer
 from tests.durability.member_harness import EARLIER, LATER, ME, SHARD_CONFIG, TERM, A, B, MemberHarness, note, notes
 from tests.support.engines import START_MS, TIMEOUT_MS, logged, node_id, of_kind
@@ -69,6 +70,13 @@ SITUATIONS: Situations = {
     "later_log": {"shard.position": LATER},
     "earlier_log": {"shard.position": EARLIER},
     "longer_stream": {"data.offset": 1},
+    "standby": {"myself.replica_priority": 1},
+    "b_standby": {"b.replica_priority": 1},
+    "b_dead": {"b.refused_since_ms": 1},
+    "b_heard": {"b.data_received_ms": START_MS + 1},
+    "b_nofailover": {"b.flags": NodeFlags.SLAVE | NodeFlags.NOFAILOVER},
+    "b_bad_disk": {"b.condition": Condition.HAS_BAD_DISK},
+    "noticed": {"ctx.now_ms": START_MS + NOTICE_MS},
     "late": {"ctx.now_ms": START_MS + PRECEDENCE_MS},
     "committed": {"commits.committed": 6},
     "voted_a": {"shard.voted_for": A},
@@ -446,3 +454,28 @@ def test_a_halted_sole_member_does_not_elect_itself() -> None:
     node = Member("sole halted")
     node.advance()
     assert not node.shard.leads
+
+
+@pytest.mark.parametrize(
+    ("given", "granting", "stands"),
+    [
+        ("", "a", True),
+        ("standby", "a", False),
+        ("standby", "b", True),
+        ("standby b_standby", "a", True),
+        ("standby b_dead", "a", True),
+        ("standby b_nofailover", "a", True),
+        ("standby b_bad_disk", "a", True),
+        ("standby noticed", "a", True),
+        ("standby noticed b_heard", "a", False),
+        ("standby late b_heard", "a", True),
+        ("standby manual", "a", True),
+    ],
+)
+def test_a_candidate_waits_only_for_a_preferred_replica_that_can_win(given: str, granting: str, stands: bool) -> None:
+    member = Member(given)
+    member.election.advance()
+
+    member.election.on_answer(member.find(granting), note(Kind.PRE_VOTE_RESPONSE))
+
+    assert member.shard.term == TERM + stands

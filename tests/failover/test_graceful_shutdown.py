@@ -148,6 +148,22 @@ def test_a_master_waits_for_a_successor_that_has_won_and_not_yet_claimed_the_slo
     assert search.advance([], bench.now_ms + ATTEMPT_MS) is None and not search.has_candidate
 
 
+@pytest.mark.parametrize(("silent_ms", "chosen"), [(1000, "p"), (2000, "q")])
+def test_the_preferred_replica_is_asked_despite_an_older_offset_unless_it_is_silent(
+    silent_ms: int, chosen: str
+) -> None:
+    bench, _ = given_master()
+    links = []
+    for letter, priority, offset, age_ms in (("p", 1, 100, silent_ms), ("q", 2, 200, 0)):
+        node = bench.peer(letter, of=bench.myself)
+        session, announced = Mock(address=f"{node.ip}:50000"), Announcement(listening_port=node.port)
+        links.append(Replica(session, announced, ReplicaState.ONLINE, since_ms=0, ack_ms=bench.now_ms - age_ms))
+        node.replica_priority, links[-1].acknowledged_offset = priority, offset
+    search = SuccessorSearch(bench.engine.graceful_shutdown, bench.now_ms - GRACE_MS)
+
+    assert search.advance(links, bench.now_ms) is bench.find(chosen)
+
+
 def test_masters_that_stop_together_take_turns() -> None:
     """``b`` comes before this node (``m``), and ``z`` after it."""
     bench, _ = given_master()
