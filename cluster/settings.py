@@ -161,8 +161,8 @@ class Settings:
     tls_ca_cert_file: str = ""  # file of trusted CA certificates
     tls_ca_cert_dir: str = ""  # directory of trusted CA certificates
     tls_auth_clients: str = "yes"  # whether clients must present a certificate
-    tls_auth_clients_user: str = "off"  # field of a certificate that logs its client in
-    tls_auto_reload_interval: int = 0  # seconds between reloads of certificates (here use CONFIG SET)
+    tls_auth_clients_user: str = "off"  # field of a client's certificate that names its ACL user
+    tls_auto_reload_interval: int = 0  # seconds between checks for changed certificates; 0: never
     tls_replication: bool = False  # TLS on the link to the master, and from a Sentinel to its instances
     tls_cluster: bool = False  # TLS on the cluster bus and for MIGRATE
     tls_protocols: str = ""  # accepted protocol versions

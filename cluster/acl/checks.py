@@ -29,6 +29,7 @@ class Reason(enum.IntEnum):
     KEY = 2
     AUTH = 3
     CHANNEL = 4
+    TLS_CERT = 5
 
 
 @attrs.frozen

@@ -15,7 +15,7 @@ PROGRAM = "redis-cluster-cli"
 CERTIFICATE_DAYS = 14
 _CONTACT = "<host:port> or <host> <port>"
 TLS_VALUES = {
-    "--sni": ("HOST", "server name to ask for"),
+    "--sni": ("HOST", "server name to ask for (default: the host name)"),
     "--cacert": ("FILE", "CA certificate used to verify the nodes"),
     "--cacertdir": ("DIR", "directory of CA certificates (default: the system's)"),
     "--cert": ("FILE", "client certificate"),

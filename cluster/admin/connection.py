@@ -321,7 +321,7 @@ def _log_in(address: Address, credentials: Credentials) -> Connection:
 
 def _secure(address: Address, sock: socket.socket, options: TlsOptions) -> socket.socket:
     try:
-        return options.secure(sock)
+        return options.secure(sock, address.host)
     except OSError as error:
         sock.close()
         problem = getattr(error, "verify_message", None)  # Only an untrusted certificate has one.

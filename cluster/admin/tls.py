@@ -4,7 +4,7 @@ Turns the options of the command line into a context of Python's ``ssl``, and en
 with ``--tls``, because ``ssl`` takes longer to import than the rest of the CLI.
 
 The node's certificate is verified, unless ``insecure`` is set. As in redis-cli, the names in it are not compared with
-the node's address. No server name is sent without ``sni``.
+the node's address. The server name is ``sni``, or else the node's host name.
 
 Based on cliSecureConnection in cli_common.c.
 """
@@ -19,6 +19,7 @@ import ssl
 import attrs
 
 from cluster.admin.errors import TlsError
+from cluster.net.hosts import as_server_name
 from cluster.node.tls.ciphersuites import choose_ciphersuites
 
 
@@ -40,14 +41,17 @@ class TlsOptions:
         """Return the options that a command line has."""
         return cls(**{name: getattr(arguments, name) for name in attrs.fields_dict(cls) if hasattr(arguments, name)})
 
-    def secure(self, sock: socket.socket) -> ssl.SSLSocket:
+    def server_name(self, host: str) -> str | None:
+        return (as_server_name(host) or None) if self.sni is None else self.sni
+
+    def secure(self, sock: socket.socket, host: str = "") -> ssl.SSLSocket:
         """Negotiate TLS on a connected socket.
 
         Raises TlsError for an option that cannot be used, and OSError if the node refuses or is not trusted.
         """
         context = make_context(self)
         try:
-            return context.wrap_socket(sock, server_hostname=self.sni)
+            return context.wrap_socket(sock, server_hostname=self.server_name(host))
         except OSError:  # An untrusted certificate is a ValueError, too.
             raise
         except ValueError:

@@ -1,29 +1,50 @@
-"""Reads the expiry date of an X.509 certificate (RFC 5280, 4.1), which ``ssl`` reports only for a verified peer."""
+"""Reads the fields of an X.509 certificate (RFC 5280, 4.1) that ``ssl`` reports only for a verified peer."""
 
 from __future__ import annotations
 
 import calendar
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
 _VERSION_TAG: Final = 0xA0
 _TIME: Final = re.compile(rb"(\d\d|\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
 
 
-def end_unix_s(der: bytes) -> int | None:
-    """Return the notAfter of a certificate in DER as Unix time, or None if the bytes are no certificate."""
+class Certificate(NamedTuple):
+    """The serial number, in OpenSSL's hexadecimal notation, and the validity period."""
+
+    serial: str
+    start_unix_s: int
+    end_unix_s: int
+
+
+def parse_certificate(der: bytes) -> Certificate | None:
+    """Return None if the bytes are no certificate in DER."""
     try:
         signed = _elements(_elements(_elements(der)[0][1])[0][1])
-        _, validity = signed[4 if signed[0][0] == _VERSION_TAG else 3]
-        found = _TIME.fullmatch(_elements(validity)[1][1])
-        if found is None:
-            return None
-        year, *rest = map(int, found.groups())
-        if len(found[1]) == 2:
-            year += 2000 if year < 50 else 1900
-        return calendar.timegm((year, *rest))
+        serial, _algorithm, _issuer, validity, *_ = (content for tag, content in signed if tag != _VERSION_TAG)
+        start, end = (_unix_s(content) for _, content in _elements(validity))
     except (IndexError, ValueError):
         return None
+    number = int.from_bytes(serial, signed=True)
+    digits = abs(number).to_bytes(len(serial)).lstrip(b"\0").hex().upper() or "0"
+    return Certificate("-" + digits if number < 0 else digits, start, end)
+
+
+def end_unix_s(der: bytes) -> int | None:
+    """Return the notAfter of a certificate in DER as Unix time, or None if the bytes are no certificate."""
+    certificate = parse_certificate(der)
+    return None if certificate is None else certificate.end_unix_s
+
+
+def _unix_s(text: bytes) -> int:
+    found = _TIME.fullmatch(text)
+    if found is None:
+        raise ValueError(text)
+    year, *rest = map(int, found.groups())
+    if len(found[1]) == 2:
+        year += 2000 if year < 50 else 1900
+    return calendar.timegm((year, *rest))
 
 
 def _elements(der: bytes) -> list[tuple[int, bytes]]:

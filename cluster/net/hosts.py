@@ -31,6 +31,14 @@ def is_announceable(text: str) -> bool:
 
 
 @functools.lru_cache(maxsize=1024)
+def as_server_name(host: str) -> str:
+    """Return a host as TLS sends it in SNI (RFC 6066, 3), or "" for an IP address or a text that is no DNS name."""
+    name = host.removesuffix(".")
+    labels = name.split(".")
+    is_name = len(name) <= 253 and all(re.fullmatch(r"[A-Za-z0-9_-]{1,63}", label) for label in labels)
+    return name if is_name and not labels[-1].isdigit() else ""
+
+
 def is_loopback(host: str) -> bool:
     """Return whether an address, or ``localhost``, leads each machine to itself."""
     try:

@@ -22,6 +22,7 @@ from cluster.machine import MACHINE
 from cluster.node.memory.trimming import Trimmer
 from cluster.node.monitoring.stalls import StallDetector
 from cluster.node.persistence.failing_disk import FailingDisk
+from cluster.node.tls.reload import CertificateReloader
 from cluster.persistence.child import collect_orphans
 
 if TYPE_CHECKING:
@@ -79,6 +80,7 @@ class Cron:
             *(allocator_jobs if MACHINE.process.owns_interpreter else []),
             (1000, lambda: server.migrate_connections.close_idle(clock.monotonic_ms())),
             (1000, server.conditions.refresh),
+            (1000, CertificateReloader(server).tick),
             (_ORPHANS_MS, collect_orphans),
         ]
         if server.plain is not None:

@@ -82,6 +82,8 @@ class Open:
     connection: Connection
     ip: str
     port: int
+    hostname: str
+    """The configured host, for TLS to send as the server name."""
 
 
 @attrs.frozen

@@ -71,7 +71,7 @@ def _may_have_crashed(instance: Instance) -> bool:
 
 def _open(ctx: Context, instance: Instance, kind: ConnectionKind) -> Connection:
     connection = Connection(instance.link, kind, ctx.now_ms)
-    ctx.emit(Open(connection, instance.address.ip, instance.address.port))
+    ctx.emit(Open(connection, instance.address.ip, instance.address.port, instance.address.hostname))
     credentials = _credentials(ctx, instance)
     if credentials:
         _send_on(ctx, connection, instance, RequestKind.IGNORED, "AUTH", *credentials)

@@ -89,9 +89,8 @@ class Poller:
         if tls is None:
             return await asyncio.open_connection(address.host, address.port)
 
-        # asyncio would send the host as server name if it got none.
         return await asyncio.open_connection(
-            address.host, address.port, ssl=make_context(tls), server_hostname=tls.sni or ""
+            address.host, address.port, ssl=make_context(tls), server_hostname=tls.server_name(address.host) or ""
         )
 
     async def _ask_node(self, address: Address) -> Answer:

@@ -195,7 +195,7 @@ def _describe_entry(client: Session, entry: LogEntry, now_ms: int) -> bytes:
     return client.encoder.map(
         [
             *(bulk(b"count"), integer(entry.count)),
-            *(bulk(b"reason"), bulk(entry.reason.name.lower().encode())),
+            *(bulk(b"reason"), bulk(entry.reason.name.lower().replace("_", "-").encode())),
             *(bulk(b"context"), bulk(entry.context.encode())),
             *(bulk(b"object"), bulk(entry.subject)),
             *(bulk(b"username"), bulk(entry.user_name)),

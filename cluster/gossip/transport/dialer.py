@@ -40,7 +40,7 @@ class Dialer:
             connection.link.is_accepted = True
             if self._settings.tls_cluster:
                 assert self._encrypt is not None
-                sock = await self._encrypt(sock, is_server=False)
+                sock = await self._encrypt(sock, peer=(host, port))
             handshake = None if is_tokenless else new_handshake(self._settings, is_caller=True)
             if handshake is None or await _prove(connection, sock, handshake):
                 return sock, handshake

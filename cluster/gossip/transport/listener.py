@@ -40,8 +40,11 @@ HANDSHAKE_SECONDS: Final = 10
 class Encryption(Protocol):
     """The function that performs a TLS handshake on a connected socket, for ``tls-cluster``."""
 
-    def __call__(self, sock: socket.socket, *, is_server: bool) -> Awaitable[socket.socket]:
-        """Take over ``sock``; return the non-blocking socket to use instead. Raises OSError."""
+    def __call__(self, sock: socket.socket, *, peer: tuple[str, int] | None) -> Awaitable[socket.socket]:
+        """Take over ``sock``; return the non-blocking socket to use instead. Raises OSError.
+
+        ``peer`` is the dialled address, or None for an accepted connection.
+        """
 
 
 def new_handshake(settings: Settings, *, is_caller: bool) -> Handshake | None:
@@ -184,7 +187,7 @@ class BusListener:
     async def _await_tls(self, pending: PendingConnection) -> None:
         assert self._encrypt is not None
         try:
-            pending.sock = await self._encrypt(pending.sock, is_server=True)
+            pending.sock = await self._encrypt(pending.sock, peer=None)
         except OSError as error:
             self._fail(pending, reason_of(error))
             return

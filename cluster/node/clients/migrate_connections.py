@@ -79,10 +79,19 @@ class MigrateConnection:
 class MigrateConnections:
     """The cached connections of one server, by target."""
 
-    def __init__(self, rng: random.Random, tls: Callable[[], ssl.SSLContext | None] = lambda: None) -> None:
-        """Create an empty cache. ``tls`` returns the context for new connections, or None for unencrypted ones."""
+    def __init__(
+        self,
+        rng: random.Random,
+        tls: Callable[[], ssl.SSLContext | None] = lambda: None,
+        name_of: Callable[[str, int], str] | None = None,
+    ) -> None:
+        """Create an empty cache. ``tls`` returns the context for new connections, or None for unencrypted ones.
+
+        ``name_of`` returns the TLS server name for a host and port.
+        """
         self._rng = rng
         self._tls = tls
+        self._name_of = name_of
         self._by_target: dict[tuple[bytes, bytes], MigrateConnection] = {}
 
     def __len__(self) -> int:
@@ -99,7 +108,7 @@ class MigrateConnections:
         sock = _connect(host, port, timeout_ms)
         context = self._tls()
         if context is not None:
-            sock = _encrypted(sock, context, timeout_ms)
+            sock = _encrypted(sock, context, timeout_ms, host, self._name_of)
         connection = self._by_target[host, port] = MigrateConnection(sock, now_ms)
         return connection
 
@@ -129,7 +138,7 @@ class MigrateConnections:
 
     def separate(self) -> MigrateConnections:
         """Return an object without connections, for use in a thread."""
-        return MigrateConnections(self._rng, self._tls)
+        return MigrateConnections(self._rng, self._tls, self._name_of)
 
     def close_idle(self, now_ms: int) -> None:
         """Close connections that were not used for IDLE_MS_MAX. Call this about once a second."""
@@ -341,11 +350,18 @@ def _exchange(connection: MigrateConnection, data: bytes, answers: int, timeout_
     return lines, None
 
 
-def _encrypted(sock: socket.socket, context: ssl.SSLContext, timeout_ms: int) -> socket.socket:
+def _encrypted(
+    sock: socket.socket,
+    context: ssl.SSLContext,
+    timeout_ms: int,
+    host: bytes,
+    name_of: Callable[[str, int], str] | None,
+) -> socket.socket:
     """Perform the TLS handshake; return the socket to use instead. Raises OSError."""
     try:
         sock.settimeout(timeout_ms / 1000)
-        return context.wrap_socket(sock)
+        name = "" if name_of is None else name_of(host.decode("latin-1"), sock.getpeername()[1])
+        return context.wrap_socket(sock, server_hostname=name.encode() or None)
     except ssl.SSLError as failure:
         raise OSError(errno.EPROTO, os.strerror(errno.EPROTO)) from failure
     finally:

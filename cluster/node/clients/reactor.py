@@ -41,6 +41,7 @@ from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
 from cluster.node.clients.run_queue import DEFERRED
 from cluster.node.clients.time_slices import NEVER_NS
 from cluster.node.monitoring.stalls import REACTOR_TASK
+from cluster.node.tls.login import certificate_names, log_in
 from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:
@@ -562,6 +563,8 @@ class Reactor:
         self.poller.register(sock.fileno(), READ)
         client = self._server.sessions.add(sock, address)
         (self._tls_clients if client.uses_tls else self._clients)[client.fd] = client
+        if client.uses_tls:
+            log_in(self._server, client, certificate_names(self._server, sock))
         return client
 
     def divert(self, client: Client, take: Callable[[bytes], None]) -> None:

@@ -174,8 +174,10 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("tls-ca-cert-file", _OPTIONAL_TEXT, VOLATILE),
     _row("tls-ca-cert-dir", _OPTIONAL_TEXT, VOLATILE),
     _row("tls-auth-clients", Choice(("no", "yes", "optional"))),
-    _row("tls-auth-clients-user", Choice(("off",)), NONE, REFUSED, known=IN_VALKEY),
-    _row("tls-auto-reload-interval", Number(0, 0), NONE, REFUSED, known=IN_VALKEY),
+    _row(
+        "tls-auth-clients-user", Choice(("CN", "URI", "off")), Flag.ASKED_BY_TOOLS | Flag.SET_FOR_TOOLS, known=IN_VALKEY
+    ),
+    _row("tls-auto-reload-interval", _COUNT, Flag.ASKED_BY_TOOLS | Flag.SET_FOR_TOOLS, known=IN_VALKEY),
     _row("tls-replication", _SWITCH),
     _row("tls-cluster", _SWITCH),
     _row("tls-protocols", _OPTIONAL_TEXT),

@@ -228,8 +228,9 @@ class Choice(Kind):
         return ", ".join(self.words)
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:
-        word = decode_text(c_text(arguments[0]).lower())
-        if word not in self.words:
+        given = decode_text(c_text(arguments[0]).lower())
+        word = next((word for word in self.words if word.lower() == given), None)
+        if word is None:
             raise ConfigError(f"argument(s) must be one of the following: {', '.join(self.words)}")
         return self.synonyms.get(word, word)
 

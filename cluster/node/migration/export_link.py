@@ -274,7 +274,7 @@ class _Connection:
             self._lacked_types = await ask_for_lacked_types(server, node.ip, port)
         sock = await open_connection(node.ip, port, settings.bind_source_addr)
         if settings.tls_replication:
-            sock = await encrypt_link(server, sock, is_server=False)
+            sock = await encrypt_link(server, sock, peer=(node.ip, port))
         self._socket, self._address = sock, (node.ip, port)
         server.reactor.watch(sock.fileno(), self._read)
         self.link.heard_ms = clock.monotonic_ms()

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 Section = Callable[["Server", list[str]], None]
 
 _SHOWN: Final[dict[str, CompatModes]] = {
+    "TLS": IN_VALKEY,
     "Threads": IN_REDIS_8,
     "Cluster Info": IN_VALKEY,
     "Debug": IN_NEWER,
@@ -50,6 +51,8 @@ def is_shown(name: str, server: Server) -> bool:
         return server.hot_keys.collection is not None or b"hotkeys" in server.commands.by_name
     if name == "Search":
         return bool(listed_modules(server))
+    if name == "TLS" and server.settings.tls_auto_reload_interval:
+        return True
     return name not in _SHOWN or server.settings.compatible_with in _SHOWN[name]
 
 
@@ -150,6 +153,15 @@ def _server(server: Server, text: list[str]) -> None:
     if server.tls is not None and server.tls.end_unix_s is not None:
         text.append(f"hashslot_certificate_end:{server.tls.end_unix_s}\r\n")
     text.append(f"python_version:{platform.python_version}\r\n")
+
+
+def _tls(server: Server, text: list[str]) -> None:
+    now_s = clock.system_unix_ms() // 1000
+    for role in ("server", "client", "ca"):
+        certificate = None if server.tls is None else server.tls.certificates[role]
+        serial = "none" if certificate is None else certificate.serial
+        seconds = 0 if certificate is None else max(certificate.end_unix_s - now_s, 0)
+        text.append(f"tls_{role}_cert_serial:{serial}\r\ntls_{role}_cert_expires_in_seconds:{seconds}\r\n")
 
 
 def _clients(server: Server, text: list[str]) -> None:
@@ -442,7 +454,8 @@ def _stats(server: Server, text: list[str]) -> None:
         )
     if compat_mode in IN_VALKEY:
         text.append(
-            f"acl_access_denied_tls_cert:0\r\nacl_access_denied_db:{statistics.denials.get(Reason.DATABASE, 0)}\r\n"
+            f"acl_access_denied_tls_cert:{statistics.denials.get(Reason.TLS_CERT, 0)}\r\n"
+            f"acl_access_denied_db:{statistics.denials.get(Reason.DATABASE, 0)}\r\n"
         )
 
 
@@ -554,6 +567,7 @@ def _unsaved(server: Server, text: list[str]) -> None:
 
 SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"server": ("Server", _server),
+    b"tls": ("TLS", _tls),
     b"clients": ("Clients", _clients),
     b"memory": ("Memory", _memory),
     b"persistence": ("Persistence", _persistence),
@@ -573,7 +587,7 @@ SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"debug": ("Debug", _debug),
     b"unsaved": ("Unsaved", _unsaved),
 }
-_NOT_DEFAULT: Final = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
+_NOT_DEFAULT: Final = frozenset({b"tls", b"commandstats", b"latencystats", b"cluster_info"})
 _ONLY_BY_NAME: Final = frozenset({b"debug", b"search", b"unsaved"})
 
 

@@ -26,6 +26,7 @@ from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
 from cluster.node.plain.opening import Opening
 from cluster.node.plain.outage import ELECTION_MS, Outage
 from cluster.node.plain.relay import close_client
+from cluster.node.tls.login import certificate_names
 from cluster.resp.encode import error
 
 if TYPE_CHECKING:
@@ -165,7 +166,8 @@ class Admission:
             opening = Opening(self._server, node, port.link_ports, partial(self._on_opened, waiting))
             del self._queue[waiting]
             self._openings[waiting] = opening
-            opening.begin(waiting.address, address_of(waiting.sock, "", peer=False))
+            names = certificate_names(self._server, waiting.sock)
+            opening.begin(waiting.address, address_of(waiting.sock, "", peer=False), names)
         return True
 
     def _adopt(self, waiting: _Waiting, now_ms: int) -> None:

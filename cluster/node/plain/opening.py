@@ -19,7 +19,8 @@ from cluster import clock
 from cluster.gossip.transport.sockets import begin_connection, host_bytes, prepare_connection
 from cluster.machine import MACHINE
 from cluster.node.clients.poller import READ, WRITE
-from cluster.node.plain.proxied import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT
+from cluster.node.plain.proxied import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT, name_option
+from cluster.node.tls.server_names import server_name_of
 from cluster.node.tls.socket import TlsSocket, text_of
 from cluster.replication.unit_encoding import encode_command
 from cluster.settings import encode_text
@@ -56,12 +57,13 @@ class Opening:
         self.cause = b""
         """The reason of a failure after which the client may wait."""
 
-    def begin(self, address: str, local_address: str) -> None:
-        """Connect for the client with these addresses."""
+    def begin(self, address: str, local_address: str, names: list[bytes]) -> None:
+        """Connect for the client with these addresses, and these user names in its certificate."""
         settings, cluster = self._server.settings, self._server.cluster
         assert cluster is not None
         addresses, node_id = f"{address} {local_address}".encode(), cluster.myself.node_id.encode()
-        requests: list[tuple[bytes, ...]] = [(b"REPLCONF", OPTION, addresses, NODE_OPTION, node_id)]
+        identity = [word for name in names for word in (name_option(settings), name)]
+        requests: list[tuple[bytes, ...]] = [(b"REPLCONF", OPTION, addresses, *identity, NODE_OPTION, node_id)]
         commands = self._server.access.login_commands(self.node.ip, self.node.port) + requests
         self._unsent, self._replies = b"".join(map(encode_command, commands)), len(commands)
         try:
@@ -119,7 +121,8 @@ class Opening:
         elif tls is None:
             raise OSError(errno.ECONNABORTED, os.strerror(errno.ECONNABORTED))
         else:
-            link = self.link = TlsSocket(link, tls.client, is_server=False)
+            name = server_name_of(self._server, self.node.ip, self.node.port)
+            link = self.link = TlsSocket(link, tls.client, is_server=False, server_name=name)
             self._step = self._shake_hands
         self._step(link)
 

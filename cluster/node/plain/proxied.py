@@ -2,7 +2,8 @@
 
 The request needs the permissions of replication. Afterwards the session is logged out, plain, never local, and has the
 client's addresses. The answers are simple strings, so that they do not count as errors of clients. The option
-``NODE <id>`` may follow, and names the proxying node. Version 0.1 neither sends nor reads it.
+``NODE <id>`` may follow, and names the proxying node. Version 0.1 neither sends nor reads it. Before it,
+``CERT-CN <name>`` or any number of ``CERT-URI <name>`` pass on the user names in the client's certificate.
 """
 
 from __future__ import annotations
@@ -15,12 +16,14 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.gossip.transport.sockets import prepare_connection
 from cluster.node.clients.accepting import refusal_for_remote
+from cluster.node.tls.login import log_in, named_user
 from cluster.resp.encode import simple
 from cluster.sessions.blocking import may_block
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
     from cluster.node.plain.port import PlainPort
+    from cluster.settings import Settings
 
 OPTION: Final = b"passed-on"
 NODE_OPTION: Final = b"node"
@@ -30,6 +33,14 @@ WAIT: Final = b"WAIT"
 REFUSED: Final = b"REFUSED"
 """The first word of a final refusal. The error for the client follows."""
 _ADDRESS: Final = re.compile(r"(?:([0-9.]+)|\[([0-9a-f:.]+)(?:%[\w.-]{1,32})?\]):[0-9]{1,5}", re.ASCII)
+_CANNOT_DELEGATE: Final = (
+    b"NOPERM To pass on a login by certificate, the user of this node needs ACL SETUSER on the master"
+)
+
+
+def name_option(settings: Settings) -> bytes:
+    """Return the option for a name in the client's certificate. A master ignores the names of another field."""
+    return b"cert-" + settings.tls_auth_clients_user.lower().encode()
 
 
 def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[bytes]) -> bytes:
@@ -50,6 +61,9 @@ def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[by
     if refusal := plain.admission.refusal_for_replicas(len(server.reactor) - 1):
         server.statistics.rejected_connections += 1
         return simple(REFUSED + b" " + refusal)
+    names = _certificate_names(server.settings, argv)
+    if named_user(server, names) is not None and not _may_act_as_any_user(client):
+        return simple(REFUSED + b" " + _CANNOT_DELEGATE)
     _watch_machine(client)
     plain.closing.may_have_sessions = client.is_plain = client.is_proxied = True
     if argv[-2].lower() == NODE_OPTION:
@@ -57,7 +71,27 @@ def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[by
     client.address, client.local_address = address, local_address
     client.user = server.acl.default
     server.sessions.set_authenticated(client, authenticated=server.acl.default.needs_no_password)
+    log_in(server, client, names)
     return simple(ACCEPTED)
+
+
+def _certificate_names(settings: Settings, argv: list[bytes]) -> list[bytes]:
+    if settings.tls_auth_clients_user == "off":
+        return []
+    return [argv[at + 1] for at in range(1, len(argv), 2) if argv[at].lower() == name_option(settings)]
+
+
+def _may_act_as_any_user(client: Client) -> bool:
+    """Return whether the proxying node can change users anyway, and so gains nothing by naming one.
+
+    The master cannot verify the names. Without this rule, a user that may only replicate could claim to be ``admin``.
+    """
+    server, words = client.server, [b"acl", b"setuser", b"default"]
+    users = server.sharing.users if server.sharing is not None else None
+    if users is not None and client.user is users.node_user:
+        return True
+    cmd = server.commands.resolve(words)
+    return cmd is not None and server.acl.check(client.user, cmd, words) is None
 
 
 def _watch_machine(client: Client) -> None:

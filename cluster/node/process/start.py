@@ -46,6 +46,7 @@ from cluster.node.process.system_checks import (
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.node.sentinel.start import run_sentinel
 from cluster.node.server import Server
+from cluster.node.tls.server_names import server_name_of
 from cluster.persistence.crc64 import EXTENSION_MISSING
 from cluster.sessions.registry import recorded_names
 from cluster.settings import Settings
@@ -113,7 +114,9 @@ def _start(server: Server, *, in_background: bool) -> int:
     for old, new in settings.rename_command:
         server.commands.rename(old, new)
     server.migrate_connections = MigrateConnections(
-        server.rng, lambda: server.tls.client if server.tls is not None and settings.tls_cluster else None
+        server.rng,
+        lambda: server.tls.client if server.tls is not None and settings.tls_cluster else None,
+        functools.partial(server_name_of, server),
     )
     follows = settings.replicaof is not None and not settings.cluster_enabled
     log.role = lambda: "S" if server.replication.state.is_replica or (follows and not server.cron) else "M"

@@ -270,7 +270,7 @@ class ReplicaLink:
             is_urgent = self._replication.state.rules.is_durable  # Replies wait for this link.
             sock = await open_connection(host, port, self._server.settings.bind_source_addr, is_urgent=is_urgent)
             if self._server.settings.tls_replication:
-                sock = await encrypt_link(self._server, sock, is_server=False)
+                sock = await encrypt_link(self._server, sock, peer=(host, port))
             return sock
         except socket.gaierror as problem:
             self._failed(f"Unable to connect to MASTER: {reason_of(problem)}")

@@ -38,7 +38,7 @@ class PeerConnection:
         settings = server.settings
         sock = await open_connection(host, port, settings.bind_source_addr)
         if uses_tls:
-            sock = await encrypt_link(server, sock, is_server=False)
+            sock = await encrypt_link(server, sock, peer=(host, port))
         connection = cls(server, sock)
         try:
             if logs_in:

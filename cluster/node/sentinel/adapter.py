@@ -176,12 +176,12 @@ class SentinelAdapter:
         self.before_sleep()
         nursery.start_soon(self._tick)
 
-    async def _connect(self, ip: str, port: int) -> socket.socket:
+    async def _connect(self, ip: str, port: int, hostname: str) -> socket.socket:
         """Connect to an instance, with TLS if ``tls-replication`` is on. Raises OSError."""
         settings = self.server.settings
         sock = await open_connection(ip, port, settings.bind_source_addr)
         if settings.tls_replication:
-            return await encrypt_link(self.server, sock, is_server=False)
+            return await encrypt_link(self.server, sock, peer=(hostname, port))
         return sock
 
     async def _tick(self) -> None:

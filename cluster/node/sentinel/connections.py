@@ -48,7 +48,7 @@ class InstanceConnections:
         engine: SentinelEngine,
         perform: Callable[[list[Effect]], None],
         nursery: trio.Nursery,
-        connect: Callable[[str, int], Awaitable[socket.socket]],
+        connect: Callable[[str, int, str], Awaitable[socket.socket]],
         report_exception: Callable[[], None],
     ) -> None:
         self._engine = engine
@@ -105,7 +105,7 @@ class InstanceConnections:
         """Serve a connection. Return whether the instance has closed it."""
         if effect.port in self._refused_ports:
             return False
-        with await self._connect(effect.ip, effect.port) as sock:
+        with await self._connect(effect.ip, effect.port, effect.hostname) as sock:
             local_ip = sock.getsockname()[0]
             self._perform(self._engine.connected(effect.connection, local_ip, clock.monotonic_ms()))
             async with trio.open_nursery() as nursery:

@@ -24,6 +24,7 @@ from cluster.errors import CommandError
 from cluster.machine import MACHINE
 from cluster.node.sharing import user_lines
 from cluster.node.sharing.kind import SharedKind
+from cluster.node.tls.login import certificate_names, named_user
 from cluster.settings import decode_text, is_bus_protected
 from cluster.sharing.records import new_record
 
@@ -122,6 +123,8 @@ class SharedUsers(SharedKind):
         names = super().receive(node, link, message)
         for client in list(self._server.sessions.by_id.values()) if is_first and names else ():
             user = client.user
+            if user is named_user(self._server, certificate_names(self._server, client.sock)):
+                continue
             if client.authenticated and user.name in names and not user.accepts_hash(client.password_hash):
                 self._server.sessions.close(client)
         return names

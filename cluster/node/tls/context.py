@@ -24,8 +24,9 @@ import trio
 from cluster.errors import ConfigError
 from cluster.machine import MACHINE
 from cluster.node.tls.ciphersuites import choose_ciphersuites
-from cluster.node.tls.expiry import end_of_certificate
+from cluster.node.tls.files import fingerprint, first_ca_to_expire, leaf_certificate
 from cluster.node.tls.reasons import CERTIFICATE, LOST_REASONS, PRIVATE_KEY, reason_for
+from cluster.node.tls.server_names import server_name_of
 from cluster.node.tls.socket import HANDSHAKE_SECONDS, TlsSocket, text_of
 from cluster.settings import encode_text
 
@@ -55,12 +56,17 @@ def contexts_for(settings: Settings) -> TlsContexts | None:
     return TlsContexts(settings) if needs_tls(settings) else None
 
 
-async def encrypt_link(server: Server, sock: socket.socket, *, is_server: bool) -> socket.socket:
-    """Perform the TLS handshake of a link between this node and another. Raises OSError."""
+async def encrypt_link(server: Server, sock: socket.socket, *, peer: tuple[str, int] | None) -> socket.socket:
+    """Perform the TLS handshake of a link between this node and another. Raises OSError.
+
+    ``peer`` is the host and port to which this node has connected, or None for an accepted bus link.
+    """
     if server.tls is None:  # A client has just turned TLS off.
         sock.close()
         raise ConnectionAbortedError(errno.ECONNABORTED, os.strerror(errno.ECONNABORTED))
-    return await secure(sock, server.tls.bus if is_server else server.tls.client, is_server=is_server)
+    if peer is None:
+        return await secure(sock, server.tls.bus, is_server=True)
+    return await secure(sock, server.tls.client, server_name=server_name_of(server, *peer))
 
 
 class TlsContexts:
@@ -82,14 +88,19 @@ class TlsContexts:
                 "tls-auth-clients are enabled!"
             )
         versions = _accepted_versions(settings.tls_protocols)
+        self.fingerprint = fingerprint(settings)
+        """Taken before OpenSSL reads the files, so that a concurrent change is noticed later."""
         self.server: ssl.SSLContext = _server_context(settings, versions)
         """For accepted clients."""
         self.bus: ssl.SSLContext = _server_context(settings, versions)
         """For accepted links of the cluster bus. Other nodes always need a certificate."""
         self.client: ssl.SSLContext = _client_context(settings, versions)
         """For outgoing connections: to the master, to other nodes, and from a Sentinel to its instances."""
-        ends = map(end_of_certificate, filter(None, (settings.tls_cert_file, settings.tls_client_cert_file)))
-        self.end_unix_s: int | None = min(filter(None, ends), default=None)
+        own = leaf_certificate(settings.tls_cert_file)
+        outgoing = leaf_certificate(settings.tls_client_cert_file) if settings.tls_client_key_file else None
+        self.certificates = {"server": own, "client": outgoing, "ca": first_ca_to_expire(settings)}
+        """The certificates in use, by their names in INFO."""
+        self.end_unix_s: int | None = min((one.end_unix_s for one in (own, outgoing) if one), default=None)
         """The time at which the first of this node's own certificates expires."""
         self.demand_certificates(settings)
 
@@ -202,12 +213,14 @@ def _is_certificate(path: str) -> bool:
     return context.cert_store_stats()["x509"] > 0
 
 
-async def secure(sock: socket.socket, context: ssl.SSLContext, *, is_server: bool = False) -> TlsSocket:
+async def secure(
+    sock: socket.socket, context: ssl.SSLContext, *, is_server: bool = False, server_name: str = ""
+) -> TlsSocket:
     """Perform the handshake on a connected, non-blocking socket, and return the socket that encrypts.
 
     ``sock`` is taken over in any case. Raises OSError if the handshake fails or takes longer than HANDSHAKE_SECONDS.
     """
-    secured = TlsSocket(sock, context, is_server=is_server)
+    secured = TlsSocket(sock, context, is_server=is_server, server_name=server_name)
     try:
         with trio.fail_after(HANDSHAKE_SECONDS):
             while not secured.shake_hands():

@@ -66,11 +66,11 @@ class TlsSocket(socket.socket):
 
     __slots__ = ("_header", "_is_ready", "_record_left", "stream")
 
-    def __init__(self, sock: socket.socket, context: ssl.SSLContext, *, is_server: bool) -> None:
+    def __init__(self, sock: socket.socket, context: ssl.SSLContext, *, is_server: bool, server_name: str = "") -> None:
         """Take over the descriptor of ``sock``, which cannot be used afterwards."""
         super().__init__(sock.family, sock.type, sock.proto, fileno=sock.detach())
         self.setblocking(False)
-        self.stream = TlsStream(context, is_server)
+        self.stream = TlsStream(context, is_server, server_name)
         """The encryption. The reactor uses it directly for its clients."""
         self._is_ready = False
         """True from the end of the handshake until the socket is closed."""

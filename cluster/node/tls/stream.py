@@ -30,10 +30,12 @@ _INPUT_BYTES: Final = 2 * RECORD_BYTES
 class TlsStream:
     """The TLS state of one connection."""
 
-    def __init__(self, context: ssl.SSLContext, is_server: bool) -> None:
+    def __init__(self, context: ssl.SSLContext, is_server: bool, server_name: str = "") -> None:
         self.incoming = ssl.MemoryBIO()
         self.outgoing = ssl.MemoryBIO()
-        self.tls: ssl.SSLObject = context.wrap_bio(self.incoming, self.outgoing, server_side=is_server)
+        self.tls: ssl.SSLObject = context.wrap_bio(
+            self.incoming, self.outgoing, server_side=is_server, server_hostname=server_name.encode() or None
+        )
         # Calls of the object inside save two calls of Python functions for each request.
         engine: Any = getattr(self.tls, "_sslobj", self.tls)
         self._read: Any = engine.read

@@ -189,7 +189,7 @@ def test_a_connection_to_the_master_takes_the_port_of_a_closed_one(replica: Repl
         for _ in range(3):
             replica.now_ms += REUSE_DELAY_MS
             opening = Opening(replica.server, master, ports, Mock())
-            opening.begin("192.0.2.7:5000", "192.0.2.1:6379")
+            opening.begin("192.0.2.7:5000", "192.0.2.1:6379", [])
             accepted, address = listener.accept()
             with accepted:
                 used.add(address)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.node.tls.expiry import end_of_certificate
+from cluster.node.tls.files import leaf_certificate
 from tests.support.certificates import shared_certificates, tls_server
 
 
@@ -23,13 +23,13 @@ def test_the_end_is_that_of_the_first_certificate(days: int, tmp_path: Path) -> 
     command = ["openssl", "req", "-x509", "-subj", "/CN=x", "-key", shared["tls_key_file"], "-days", str(days)]
     chain = subprocess.check_output(command) + Path(shared["tls_ca_cert_file"]).read_bytes()
     path.write_bytes((Path(shared["tls_key_file"]).read_bytes() + chain).replace(b"\n", b"\r\n"))
-    assert end_of_certificate(str(path)) == end_by_openssl(path)
+    assert leaf_certificate(str(path)).end_unix_s == end_by_openssl(path)
 
 
 @pytest.mark.parametrize("text", ["", "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"])
 def test_a_damaged_file_has_no_end(text: str, tmp_path: Path) -> None:
     (tmp_path / "file").write_text(text)
-    assert end_of_certificate(str(tmp_path / "file")) is None
+    assert leaf_certificate(str(tmp_path / "file")) is None
 
 
 def test_info_names_the_end() -> None:

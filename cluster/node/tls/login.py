@@ -1,0 +1,46 @@
+"""Logs a client in as the ACL user that its certificate names (``tls-auth-clients-user``; tlsGetPeerUser in Valkey)."""
+
+from __future__ import annotations
+
+import socket
+from typing import TYPE_CHECKING, Any
+
+from cluster.acl.checks import Reason
+from cluster.node.tls.socket import TlsSocket
+
+if TYPE_CHECKING:
+    from cluster.acl.users import User
+    from cluster.node.clients.connection import Client
+    from cluster.node.server import Server
+
+
+def certificate_names(server: Server, sock: socket.socket) -> list[bytes]:
+    """Return the candidate user names in the peer's verified certificate: its first common name, or all its URIs."""
+    field = server.settings.tls_auth_clients_user
+    if field == "off" or not isinstance(sock, TlsSocket):
+        return []
+    try:
+        certificate: Any = sock.stream.tls.getpeercert() or {}  # Empty unless it was verified.
+    except (OSError, ValueError):  # A field cannot be decoded.
+        return []
+    if field == "CN":
+        names = [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"][:1]
+    else:
+        names = [value for key, value in certificate.get("subjectAltName", ()) if key == "URI"]
+    return [name.encode() for name in names if name]
+
+
+def named_user(server: Server, names: list[bytes]) -> User | None:
+    """Return the first enabled user among ``names``."""
+    return next((user for user in map(server.acl.find, names) if user is not None and user.enabled), None)
+
+
+def log_in(server: Server, client: Client, names: list[bytes]) -> None:
+    """Log a new client in. Without a matching user it stays the default user, and ACL LOG gets the last name."""
+    user = named_user(server, names)
+    if user is not None:
+        client.user = user
+        server.sessions.set_authenticated(client, authenticated=True)
+        server.log.verbose("TLS: Auto-authenticated client as *redacted*")  # As Valkey does by default.
+    elif names:
+        server.access.note_denial(client, Reason.TLS_CERT, b"", user_name=names[-1])
