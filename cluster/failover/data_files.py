@@ -7,6 +7,8 @@ from typing import Final
 
 import attrs
 
+from cluster.replication.last_run import LastRun
+
 
 class Provenance(enum.Enum):
     """How the loaded files relate to those that the node last wrote (node/persistence/own_files.py)."""
@@ -42,8 +44,8 @@ class Files:
     """At a start: a snapshot that stands in for a missing append-only file."""
     is_declared_backup: bool = False
     """At a start: an operator has written ``restore`` to the node's record."""
-    last_replid: str = ""
-    """At a start: the replication id under which this master last ran, according to its directory."""
+    last_run: LastRun = attrs.field(factory=LastRun)
+    """At a start: how this master last ran, according to its directory."""
 
     @property
     def is_restored(self) -> bool:

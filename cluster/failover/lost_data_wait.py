@@ -24,7 +24,8 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.wire.messages import EMPTY, MessageType
-from cluster.replication.history import Order, has_written_after, parse_history
+from cluster.replication.history import Order, parse_history
+from cluster.replication.last_run import proves_restore
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the failover request."""
@@ -175,8 +176,8 @@ class LostDataWait:
             return True
         if self._has_keys and not is_expected and successors.would_evict(replica, self._ctx.state.myself):
             return False  # A resync keeps the replica's data in a safety snapshot, whereas evicted keys are gone.
-        if self._has_keys and has_written_after(parse_history(replica.history or ""), self._loaded.last_replid):
-            return False  # The directory knows nothing of this master's last run, so it is a restored copy.
+        if self._has_keys and proves_restore(parse_history(replica.history or ""), self._loaded.last_run):
+            return False
         match order_of(replica, self._loaded_history):
             case Order.AHEAD:
                 return self._has_keys or Condition.HAS_KEYS in replica.condition

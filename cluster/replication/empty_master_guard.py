@@ -26,6 +26,7 @@ from typing import Final
 from cluster.errors import AWAITS_SUCCESSOR, RESTARTED_EMPTY, YIELDING_MASTER
 from cluster.replication.effects import Effect, Log, RoleChanged, SaveReplacedData
 from cluster.replication.history import Order, ReplicationHistory, compare, contains
+from cluster.replication.last_run import LastRun, as_evidence_for, proves_restore
 from cluster.replication.replica import EVICTS_PREFIX, HAS_DATA, HISTORY_PREFIX, NO_QUORUM, TAKES_OVER, Announcement
 from cluster.replication.server_view import ServerView
 from cluster.replication.state import ReplicationState
@@ -72,6 +73,8 @@ class EmptyMasterGuard:
         self._loaded: ReplicationHistory | None = None
         """The history of a master's own files, with which those of its replicas are compared."""
         self._loaded_offset = 0
+        self._last_run: LastRun | None = None
+        """None unless the loaded files have keys, because an empty data set never counts as a restore."""
         self._refused_ms = 0
         self._most_sentinels = 0
         self._served: set[str] = set()
@@ -91,8 +94,9 @@ class EmptyMasterGuard:
         is_empty = (was_emptied or not has_log) and not self._server_view.has_keys()
         state.started_empty = is_master and (is_empty or has_lost_log)
 
-    def own_files_loaded(self) -> None:
-        """Note that the loaded files are those that this server last wrote, so nobody has asked for older data."""
+    def own_files_loaded(self, last_run: LastRun) -> None:
+        """Note that the loaded files are those that this server last wrote, according to its directory."""
+        self._last_run = last_run if self._server_view.has_keys() else None
         loaded = self._server_view.history()
         if self._state.is_replica or self._settings.cluster_enabled or loaded.position is None:
             return
@@ -111,7 +115,9 @@ class EmptyMasterGuard:
     def examine(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         """Decide whether a replica's PSYNC would replace data that this master has lost, and whether to yield."""
         announced.refusal = b""
-        if self._state.started_empty:
+        if self._last_run is not None and proves_restore(announced.history, self._last_run):
+            announced.refusal = AWAITS_SUCCESSOR if self._state.is_yielding else b""
+        elif self._state.started_empty:
             self._examine_as_empty(announced, name, replid, offset, now_ms)
         elif self._is_successor(announced) and self._may_yield(now_ms):
             if announced.takes_over and not announced.lacks_quorum:
@@ -218,7 +224,8 @@ class EmptyMasterGuard:
         if settings.replica_priority and (view.has_keys() or (state.has_synchronised and state.has_complete_data)):
             words += [TAKES_OVER] if view.is_monitored() else []
             may_be_monitored = view.is_monitored() or now_ms - self._started_ms < SENTINELS_MS
-            if may_be_monitored and not state.failed_command and (history := str(view.history())):
+            history = str(as_evidence_for(view.history(), f"{state.master_host}:{state.master_port}"))
+            if may_be_monitored and not state.failed_command and history:
                 words.append(HISTORY_PREFIX + history.encode())
                 words += [NO_QUORUM] if self._lacks_quorum() else []
                 if settings.maxmemory_policy != "noeviction" and 0 < settings.maxmemory <= view.needed_memory_bytes():

@@ -52,7 +52,7 @@ class ReplicationHistory:
     position: Span | None = None
     """The span that has all writes of the data set. None if no stream has counted its last writes."""
     ancestors: tuple[Span, ...] = ()
-    """The spans that the data set contains, the latest first."""
+    """The spans that the data set contains, the latest first. An empty one can be a stop id (last_run.py)."""
 
     def span_of(self, replid: str) -> Span | None:
         """Return the part of a history that the data set contains, or None."""
@@ -126,9 +126,3 @@ def contains(holder: ReplicationHistory, other: ReplicationHistory) -> bool | No
     if position.reach <= shared.offset or position == shared:
         return True
     return False if position.offset > shared.reach else None
-
-
-def has_written_after(history: ReplicationHistory, replid: str) -> bool:
-    """Return whether a data set descends from ``replid``, and has writes under a later id."""
-    ids = [span.replid for span in history.ancestors]
-    return history.position is not None and replid in ids and history.position.replid in ids[: ids.index(replid)]

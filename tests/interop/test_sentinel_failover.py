@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -81,3 +83,22 @@ def test_redis_sentinel_replaces_a_master_that_has_restarted_from_an_old_snapsho
         group.detect_failures()
 
         assert group.await_new_master(old).call("GET", "key") == b"new"
+
+
+@pytest.mark.real_redis
+def test_a_directory_that_is_put_back_after_a_clean_stop_is_restored(tmp_path: Path) -> None:
+    nodes: list[Kind] = ["ours", "ours", "real"]
+    with SentinelGroup(sentinels=["real"], nodes=nodes, quorum=1, sentinel_lines=[LONG_DOWN_AFTER]) as group:
+        master, *replicas = group.nodes
+        master.call("SET", "key", "old")
+        master.call("SAVE")
+        shutil.copytree(master.directory, tmp_path / "copy")
+        master.call("SET", "key", "new")
+        eventually(lambda: all(replica.call("GET", "key") == b"new" for replica in replicas))
+
+        master.stop()
+        shutil.copytree(tmp_path / "copy", master.directory, dirs_exist_ok=True)
+        master.start()
+
+        eventually(lambda: all(replica.call("GET", "key") == b"old" for replica in replicas))
+        assert "Refusing writes" not in master.log_text()

@@ -104,6 +104,38 @@ def test_a_whole_directory_from_an_earlier_run_is_restored(settings: Configurati
     assert outcome(world, f"{NEW}; kill node0; put-back node0; start node0") == ("node0", b"old")
 
 
+@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])
+@pytest.mark.parametrize("stop", ["stop node0", "stop node0 NOW", "stop node0 NOW; wait 50; stop node1"])
+def test_a_whole_directory_from_the_last_run_is_restored_after_a_clean_stop(settings: Configuration, stop: str) -> None:
+    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; wait 50; put-back node0")
+
+    assert outcome(world, "start nodes") == ("node0", b"old")
+    assert outcome(world, f"{NEW}; {CRASH}")[1] == b"new"
+
+
+@pytest.mark.parametrize("steps", ["start node0", f"stop node1 SAVE; start node0; wait 200; {CRASH} node1"])
+def test_an_announced_stop_without_a_save_is_no_restore(steps: str) -> None:
+    world = shard({**SNAPSHOTS, "shutdown_on_sigterm": "nosave now"}, f"send node0 SAVE; {NEW}; stop node0; wait 50")
+
+    assert outcome(world, steps) == ("node1", b"new")
+
+
+def test_a_stop_that_cannot_be_recorded_is_not_announced() -> None:
+    world = shard({**SNAPSHOTS, "shutdown_on_sigterm": "nosave now"}, f"send node0 SAVE; {NEW}")
+    module = "cluster.node.persistence.own_files"
+    with mock.patch(f"{module}.write_all", side_effect=OSError), mock.patch(f"{module}.remove_quietly"):
+        perform(world, "stop node0; wait 50")
+
+    assert outcome(world, "start node0") == ("node1", b"new")
+
+
+def test_the_stop_notice_leaves_a_partial_resync_possible() -> None:
+    world = shard(SNAPSHOTS)
+    outcome(world, "stop node0 NOW; start node0")
+
+    assert b"sync_partial_ok:1" in world.nodes[0].command("INFO", "stats")
+
+
 @pytest.mark.parametrize("steps", ["wait 1500", "send node0 BGREWRITEAOF; wait 300"])
 def test_an_aof_that_lacks_fsynced_writes_is_restored_after_a_crash(steps: str) -> None:
     world = shard(AOF, f"copy-folder node0; {NEW}; {steps}; kill node0; put-back node0 data")

@@ -23,7 +23,8 @@ from cluster.gossip.nodes import ClusterHealth
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import HISTORY_FIELD
-from cluster.replication.history import ReplicationHistory, Span, parse_history, with_ancestor
+from cluster.replication.history import ReplicationHistory, Span, parse_history, parse_span, with_ancestor
+from cluster.replication.last_run import stop_id
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -117,6 +118,14 @@ class HistoryTracker:
         self._loaded_version, self._recorded = self.version, ()
         stream.ancestors = with_ancestor(self._branch, stream.ancestors)
         return self._branch
+
+    def note_master_stop(self, announced_id: str) -> None:
+        """Add the id of the master's clean shutdown to the history (replication/last_run.py)."""
+        stream, ids = self._stream, [announced_id]
+        if self._server.cluster is None:
+            ids.append(stop_id(stream.replid, f"{stream.master_host}:{stream.master_port}"))
+        for span in filter(None, (parse_span(f"{each}:0:0") for each in ids)):
+            stream.ancestors, self._recorded = with_ancestor(span, stream.ancestors), ()
 
     def leave_branch(self) -> None:
         """Return to the position of the files, because this node becomes a replica. It has no write to lose."""

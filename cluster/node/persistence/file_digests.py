@@ -49,7 +49,7 @@ def loaded_files(server: Server) -> Files:
         was_emptied=was_emptied(server),
         lacks_later_writes=is_never_renewed or server.ignored_files.has_snapshot_lost_its_aof(),
         is_declared_backup=server.own_files.is_declared_backup,
-        last_replid=server.own_files.last_replid(),
+        last_run=server.own_files.last_run(),
     )
 
 

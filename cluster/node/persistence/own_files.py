@@ -9,9 +9,9 @@ and a serial number. If the record names save 7, then save 8 of the same process
 backup. So the record needs no fsync after a save.
 
 A running master also records how far its append-only file is fsynced, because no crash leaves a shorter one. And it
-records its replication id: if a replica has gone on to a later id, the whole directory is a copy from an earlier run.
+records its replication id and its shutdown, by which replicas expose a copied directory (replication/last_run.py).
 
-Other restores look exactly like a crash, such as a copy of the latest snapshot. An operator declares them by writing
+Other restores look exactly like a crash, such as the latest snapshot after a kill. Operators declare them by writing
 ``restore`` to the record. In case that was forgotten, a master that yields keeps its files as a safety snapshot.
 """
 
@@ -33,6 +33,8 @@ from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import SAVE_FIELD
 from cluster.persistence.snapshot_head import read_head
 from cluster.replication.history import parse_span
+from cluster.replication.last_run import NOTICE, LastRun, stop_id
+from cluster.replication.replica import Replica, ReplicaState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -70,6 +72,7 @@ class Record(NamedTuple):
     """A lower bound, as ``<base number>.<incr number>.<size of that incr file>``."""
     stream: str = _NONE
     """``<replication id>@<config epoch>``. The epoch exposes an entry that a power cut has left outdated."""
+    stop_id: str = _NONE
 
 
 class OwnFiles:
@@ -88,6 +91,7 @@ class OwnFiles:
         self.has_loaded_final_snapshot = False
         self.is_declared_backup = False
         self._may_keep_loaded_files = False
+        self._has_synced_stop_id = False
         self._synced_end = self._pending_end = (0, 0, 0)
         self._pending_position = 0
         """The position of the append-only file that must be fsynced before ``_pending_end`` counts."""
@@ -144,11 +148,15 @@ class OwnFiles:
             return False
         return self._aof_end() < tuple(map(int, recorded.split(".")))
 
-    def last_replid(self) -> str:
-        """Return the recorded replication id of this cluster master, or nothing."""
+    def last_run(self) -> LastRun:
+        """Return what the record says about this master's last run."""
         replid, _, epoch = self._record.stream.partition("@")
         cluster = self._server.cluster
-        return replid if cluster is not None and epoch == str(cluster.myself.config_epoch) else ""
+        is_current = cluster is not None and epoch == str(cluster.myself.config_epoch)
+        return LastRun(replid if is_current else "", self._record.stop_id, self._node_id())
+
+    def _node_id(self) -> str:
+        return "" if self._server.cluster is None else self._server.cluster.myself.node_id
 
     def _branch(self) -> None:
         server = self._server
@@ -162,8 +170,8 @@ class OwnFiles:
         server = self._server
         if self._is_adopted or (server.cluster is not None and server.cluster.backup is Backup.SURE):
             return
-        self._is_adopted = True
-        self._write(Record(server.run_id, snapshot=self._record.snapshot, branch=self._record.branch), fsync=True)
+        self._is_adopted, old = True, self._record
+        self._write(Record(server.run_id, snapshot=old.snapshot, branch=old.branch, stop_id=old.stop_id), fsync=True)
 
     def before_following(self) -> None:
         """Keep the loaded files if a replica's data has won against them, because they may be a backup."""
@@ -249,8 +257,24 @@ class OwnFiles:
             record = record._replace(kind=Kind.FLAGGED)
         if server.settings.appendonly:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
+        if witnesses := self._witnesses():
+            record = record._replace(stop_id=stop_id(server.replication.state.replid, self._node_id()))
         if record != self._record:
-            self._write(record, fsync=True)
+            self._has_synced_stop_id = self._write(record, fsync=True) and bool(witnesses)
+
+    def announce_stop(self) -> None:
+        """Send the stop notice if the record is on disk. Nothing may follow it in the stream."""
+        if self._has_synced_stop_id:
+            for replica in self._witnesses():
+                self._server.replication.send(replica, NOTICE % self._record.stop_id.encode())
+
+    def _witnesses(self) -> list[Replica]:
+        """Return the replicas to which this master has sent its whole stream."""
+        state, feed = self._server.replication.state, self._server.replication.feed
+        if state.is_replica or not state.rules.can_lose_data:
+            return []
+        online = [each for each in feed.replicas if each.state is ReplicaState.ONLINE and not each.start_stream_on_ack]
+        return [replica for replica in online if replica.cursor == state.master_repl_offset + 1]
 
     def flag_snapshot(self) -> bool:
         """Set the stop flag if a restore needs it, and return whether it is set."""
@@ -286,10 +310,11 @@ class OwnFiles:
         has_snapshot = self._record.snapshot != NO_CONTENT
         return self._is_on_disk or server.cluster is not None or all(signs) or (has_snapshot and any(signs))
 
-    def _write(self, record: Record, *, fsync: bool) -> None:
+    def _write(self, record: Record, *, fsync: bool) -> bool:
+        """Update the record, and return whether it was written."""
         self._record = record
         if not self._is_adopted or not self._is_needed():
-            return
+            return False
         self._is_on_disk = True
         text = " ".join(map(str, record)).encode()
         try:
@@ -302,12 +327,14 @@ class OwnFiles:
                 MACHINE.files.close(descriptor)
         except OSError:
             remove_quietly(self._path)  # With a stale record, the next start would take its own files for a backup.
+            return False
+        return True
 
 
 def _parse(line: bytes) -> Record | None:
     checksum, _, text = line.partition(b" ")
     with contextlib.suppress(ValueError):
-        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream = text.decode().split()
+        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream, stop = text.decode().split()
         if checksum == b"%08x" % zlib.crc32(text):
-            return Record(run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream)
+            return Record(run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream, stop)
     return None

@@ -191,6 +191,7 @@ async def _serve(server: Server, in_background: bool) -> int:
     server.own_files.process_ends()
     leave_cluster(server)
     server.reactor.output.flush()
+    server.own_files.announce_stop()
     server.replication.feed.replicas.clear()  # No replica is lost, so none is logged as lost.
     server.reactor.close()
     remove_unix_socket(server.settings, server.log)
@@ -261,7 +262,7 @@ async def _load_data(server: Server) -> bool:
             clock.monotonic_ms(), has_log=has_log, was_emptied=was_emptied, has_lost_log=has_lost_log
         )
         if server.own_files.provenance is Provenance.OWN:
-            server.replication.engine.guard.own_files_loaded()
+            server.replication.engine.guard.own_files_loaded(server.own_files.last_run())
     return loaded
 
 

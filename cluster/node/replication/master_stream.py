@@ -17,6 +17,7 @@ from cluster import clock
 from cluster.durability.failed_commands import changes_data
 from cluster.errors import DB_INDEX_OUT_OF_RANGE
 from cluster.node.monitoring.log import panic
+from cluster.replication.last_run import NOTICE_WORDS
 from cluster.replication.stream import StreamError, StreamParser
 from cluster.sessions.registry import Command, Flag
 
@@ -100,6 +101,7 @@ class MasterStream:
                         break
                 argv, self._held = self._held or parser.take(), None
                 if argv is None:
+                    self._check_stop_notice(parser.incomplete_command())
                     more = False
                     break
                 if paused and self._must_wait(argv):
@@ -126,6 +128,10 @@ class MasterStream:
         self._session.out.clear()
         server.reactor.request_flush()
         return more
+
+    def _check_stop_notice(self, words: list[bytes]) -> None:
+        if len(words) == 3 and words[:2] == NOTICE_WORDS:
+            self._server.erase_guard.history_tracker.note_master_stop(words[2].decode("latin-1"))
 
     def _run_batch(self, deadline_ns: int) -> bool:
         """Run the next writes of keys together, also whole transactions of them; return whether the time is over."""

@@ -110,6 +110,14 @@ MUTATIONS = [
         "restart-at-once",
     ),
     Mutation(
+        "stop-announced-without-record",
+        "cluster/node/persistence/own_files.py",
+        "if self._has_synced_stop_id:",
+        "if True:",
+        "a master whose disk has failed at the shutdown takes its old snapshot for a backup",
+        test="tests/simulation/test_newest_data.py::test_a_stop_that_cannot_be_recorded_is_not_announced",
+    ),
+    Mutation(
         "stop-saves-nothing",
         "cluster/node/process/shutdown.py",
         "if save or (save is None and server.settings.save):",
