@@ -6,11 +6,13 @@ the beginning and its checksum at the end.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster.failover.data_files import Files
+from cluster.failover.failback import BY_CONTENT
 from cluster.machine import MACHINE
 from cluster.node.persistence.emptied_files import has_logged_writes, was_emptied
 from cluster.persistence import stop_flag
@@ -41,14 +43,17 @@ def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
     adapter = server.aof_adapter
     is_never_renewed = adapter.has_loaded_snapshot and not server.settings.save
+    paths = aof_paths(server) if adapter.has_loaded_aof else [server.saving.path()]
+    stop_record = "" if server.cluster is None else server.cluster.stop_record
+    is_legacy = bool(stop_record) and BY_CONTENT not in stop_record.split(",")
     return Files(
-        content_digest(aof_paths(server) if adapter.has_loaded_aof else [server.saving.path()]),
+        content_digest(paths),
         server.own_files.provenance,
         is_current=server.own_files.has_loaded_final_snapshot,
         has_writes=has_logged_writes(server),
         was_emptied=was_emptied(server),
         lacks_later_writes=is_never_renewed or server.ignored_files.has_snapshot_lost_its_aof(),
-        is_declared_backup=server.own_files.is_declared_backup,
+        legacy_digest=legacy_digest(paths) if is_legacy else "",
         last_run=server.own_files.last_run(),
     )
 
@@ -61,6 +66,21 @@ def aof_paths(server: Server) -> list[str]:
 
 def content_digest(paths: Iterable[str], *, with_stop_flag: bool = False) -> str:
     """Return a digest that a copy of the files has too. Missing and empty files add nothing."""
+    return _hash(paths, with_stop_flag).hexdigest()
+
+
+def legacy_digest(paths: list[str]) -> str:
+    """Return the digest that Hashslot 0.3 records at a handover for files that its shutdown has not written.
+
+    That format includes modification times. Without it, a node's own old snapshot would pass for a backup.
+    """
+    digest = _hash(paths, with_stop_flag=True)
+    with contextlib.suppress(OSError):
+        digest.update(repr([stat.st_mtime_ns for stat in map(MACHINE.files.stat, paths) if stat.st_size]).encode())
+    return digest.hexdigest()
+
+
+def _hash(paths: Iterable[str], with_stop_flag: bool) -> hashlib.blake2b:
     content = hashlib.blake2b(digest_size=DIGEST_BYTES)
     for path in paths:
         try:
@@ -75,4 +95,4 @@ def content_digest(paths: Iterable[str], *, with_stop_flag: bool = False) -> str
             continue
         if head:
             content.update(b"%d:%b%b" % (size, head, tail))
-    return content.hexdigest()
+    return content
