@@ -55,12 +55,12 @@ def installed(package: str, version: str) -> Path:
     return target
 
 
-def failure_of(name: str, version: str, recovery: bool, **options: str) -> str:
+def failure_of(name: str, version: str, recovery: bool, first_seed: int = 1, **options: str) -> str:
     """Run a bug's test with one release, and keep its output. Return that output, or nothing if the test passes."""
     bug = BUGS[name]
     variables = {"PYTHONPATH": str(installed(bug.package, version)), "PYTHONHASHSEED": "0"}
     variables |= {f"HASHSLOT_{option.upper()}": value for option, value in options.items()}
-    command = [sys.executable, str(APPLICATIONS), bug.test, bug.servers, "yes" if recovery else "no"]
+    command = [sys.executable, str(APPLICATIONS), bug.test, bug.servers, "yes" if recovery else "no", str(first_seed)]
     done = subprocess.run(
         command, cwd=DIRECTORY, env=os.environ | variables, capture_output=True, text=True, check=False
     )
@@ -72,9 +72,10 @@ def failure_of(name: str, version: str, recovery: bool, **options: str) -> str:
 
 def failures(name: str, recovery: bool, seeds: Sequence[int]) -> Iterator[str]:
     """Yield the report of each failing seed. An earlier seed can fail for another reason than the bug."""
-    if not seeds and (report := failure_of(name, BUGS[name].buggy, recovery)):
+    first_seed = 1
+    while not seeds and (report := failure_of(name, BUGS[name].buggy, recovery, first_seed)):
         yield report
-        seeds = range(int(re.findall(r"^Seed (\d+) fails", report, re.M)[0]) + 1, 101)
+        first_seed = int(re.findall(r"^Seed (\d+) fails", report, re.M)[0]) + 1
     for seed in seeds:
         if report := failure_of(name, BUGS[name].buggy, recovery, seed=str(seed)):
             yield report

@@ -1,7 +1,7 @@
 """Ordinary tests of small applications. None names a fault: each only expects its work to get done.
 
-``python applications.py TEST SERVERS yes|no`` runs one, with or without recovery faults. The libraries are imported
-untyped, because the caller chooses their versions.
+``python applications.py TEST SERVERS yes|no FIRST_SEED`` runs one, with or without recovery faults. The libraries are
+imported untyped, because the caller chooses their versions.
 """
 
 from __future__ import annotations
@@ -202,7 +202,17 @@ def coredis_cluster(world: hashslot.World) -> None:
     world.run(main)
 
 
+def search(name: str, servers: str, recovery: str, first_seed: str) -> None:
+    """Run a test, except for the seeds that an earlier search has covered."""
+
+    @hashslot.simulate(seeds=100, servers=servers, recovery=recovery == "yes")
+    def test(world: hashslot.World) -> None:
+        if not 0 < world.seed < int(first_seed):
+            globals()[name](world)
+
+    test()
+
+
 if __name__ == "__main__":
     logging.disable()
-    name, servers, recovery = sys.argv[1:]
-    hashslot.simulate(seeds=100, servers=servers, recovery=recovery == "yes")(globals()[name])()
+    search(*sys.argv[1:])
