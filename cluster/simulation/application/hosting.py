@@ -38,7 +38,7 @@ from cluster.simulation.application import (
 )
 from cluster.simulation.application.garbage import Collector, silence
 from cluster.simulation.application.instance import AppInstance
-from cluster.simulation.application.isolation import Isolation, with_thread_locals
+from cluster.simulation.application.isolation import Isolation, with_process_setup
 from cluster.simulation.application.names import Patcher
 from cluster.simulation.application.packages import Packages
 from cluster.simulation.application.process import ApplicationHost
@@ -69,7 +69,7 @@ class Hosting:
         """Add a machine for a function, a coroutine function, or a generator function of either kind. Start nothing."""
         count = len(self.instances)
         if self._run.isolation is not None:
-            main = with_thread_locals(main)
+            main = with_process_setup(main)
         self.instances.append(
             AppInstance(self._run, self._network, name or f"app{count}", self._first + 1 + count, main)
         )

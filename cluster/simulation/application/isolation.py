@@ -136,14 +136,19 @@ class Isolation:
         return state
 
 
-def with_thread_locals(main: Callable[[], object]) -> Callable[[], object]:
-    """Let an instance's main function begin with the thread-local values that imports have set in this thread."""
+def with_process_setup(main: Callable[[], object]) -> Callable[[], object]:
+    """Let an instance's main function begin with the thread-local values that imports have set in this thread.
+
+    It must not inherit Celery's cached host name, however, or all workers would have the same name.
+    """
     found = [globals_of(module).get(name) for module, name in _INHERITED_LOCALS]
     saved = [(local, dict(vars(local))) for local in found if local is not None]
 
     def start() -> object:
         for local, values in saved:
             vars(local).update(values)
+        if clear_cache := getattr(globals_of("celery.utils.nodenames").get("gethostname"), "clear", None):
+            clear_cache()
         return main()
 
     return start

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
+from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.application.names import Patch, Patches, around, instead
 from cluster.simulation.application.process import ApplicationProcess
 from cluster.simulation.application.scheduling import ApplicationThread, call_unpatched
@@ -20,23 +21,39 @@ _BUSY, _LOCKED_IN_SHARED_CACHE = 5, 262
 
 
 class _Transactions(Descriptor):
-    """The connections on which an instance has an open transaction. Its end rolls them back."""
+    """The connections on which an instance has an open transaction. Its end rolls them back.
 
-    def __init__(self) -> None:
+    A connection that the instance did not open, such as a fixture's, is rolled back only if the instance fails.
+    Otherwise the test would check an empty table, and pass.
+    """
+
+    def __init__(self, process: ApplicationProcess) -> None:
         super().__init__()
+        self._host = process.host
         self.connections: set[Any] = set()
+        self.opened_ids: set[int] = set()
 
     @staticmethod
     def of(process: ApplicationProcess) -> _Transactions:
         known = next((each for each in process.descriptors.values() if isinstance(each, _Transactions)), None)
         if known is None:
-            process.add(known := _Transactions())
+            process.add(known := _Transactions(process))
         return known
 
     def close(self) -> None:
+        has_succeeded = isinstance(host := self._host, AppInstance) and host.has_finished and host.failure is None
         for connection in self.connections:
+            if has_succeeded and id(connection) not in self.opened_ids:
+                continue
             with contextlib.suppress(connection.ProgrammingError):  # It is closed, or bound to its thread.
                 connection.rollback()
+
+
+def _connect(thread: ApplicationThread, real: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
+    connection = real(*args, **options)
+    if thread.run.isolation is not None:
+        _Transactions.of(thread.process).opened_ids.add(id(connection))
+    return connection
 
 
 def _execute(thread: ApplicationThread, real: Callable[..., Any], target: Any, /, *args: Any, **options: Any) -> Any:
@@ -78,6 +95,7 @@ def _through_cursor(name: str) -> Patch:
 
 
 PATCHES: Final[Patches] = {
+    **dict.fromkeys(("sqlite3:connect", "sqlite3.dbapi2:connect"), around(_connect)),
     **dict.fromkeys(("sqlite3:Cursor.execute", "sqlite3:Connection.commit"), around(_execute)),
     "sqlite3:Cursor.executemany": around(_execute_many),
     **{f"sqlite3:Connection.{name}": _through_cursor(name) for name in ("execute", "executemany")},
