@@ -78,16 +78,6 @@ class Fixtures:
         self.are_fresh = wants_fresh(item)
         self._are_used = False
 
-    @property
-    def exist(self) -> bool:
-        """True if the test has any."""
-        return any(each.scope == "function" for each in self._active.values())
-
-    def make_fresh(self) -> None:
-        """Tear down the fixtures that the runs have shared so far, and give each further run new ones."""
-        self._tear_down(self._active)
-        self.are_fresh = True
-
     def before_run(self) -> None:
         """Replace the fixtures that a run has used, if each run gets fresh ones."""
         if self.are_fresh and self._are_used:

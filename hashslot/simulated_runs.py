@@ -25,7 +25,7 @@ from hashslot.world import World
 if TYPE_CHECKING:
     import pytest
 
-    from cluster.simulation.testing.search import Finding
+    from cluster.simulation.testing.search import Finding, Search
 
 __tracebackhide__ = True
 
@@ -43,8 +43,8 @@ _NO_REQUESTS: Final = (
     "Pass the application to world.run, or choose faults=[]"
 )
 _LEAK: Final = (
-    "State that outlives a run changes what the application sends, so the seeds may have missed a bug. "
-    "Use isolate=True, and reset databases and files in a function-scoped fixture. Without faults:\n"
+    "State that outlives a run seems to change what the application sends, so the seeds may have missed a bug. "
+    "Use isolate=True, and reset databases and files in a function-scoped fixture.\n"
 )
 _MAY_LEAK: Final = "Hint: if the failure comes from the fixtures or globals of an earlier run, use isolate=True."
 _HASH_ORDER: Final = (
@@ -142,13 +142,11 @@ class _Body:
             if inspect.iscoroutine(result := self._call(world, values)):
                 runner.run(result)
 
-    def try_fresh_fixtures(self) -> bool:
-        """Give further runs fresh fixtures, unless the test has decided on that. Return whether this is a change."""
-        fixtures = self._fixtures
-        if fixtures is None or fixtures.are_fresh or not fixtures.exist or self._options.fresh_fixtures is False:
-            return False
-        fixtures.make_fresh()
-        return True
+    @property
+    def has_independent_runs(self) -> bool:
+        """True if the test has asked for isolation or fresh fixtures. Any other test may notice an additional run."""
+        has_fresh_fixtures = self._fixtures.are_fresh if self._fixtures else self._options.fresh_fixtures
+        return bool(has_fresh_fixtures) or self._options.isolate is not None
 
 
 def run_test(call: Callable[..., object], test: Callable[..., object], simulation: SimulationOptions) -> None:
@@ -184,8 +182,8 @@ def run_test(call: Callable[..., object], test: Callable[..., object], simulatio
     else:
         seeds = _number(caller, "seeds", 1) or simulation.seeds
         keeps_going = simulation.keep_going or caller.option("keep_going") not in (None, "0")
-        explore = functools.partial(runs.explore, seeds, records=wants_page, keeps_going=keeps_going)
-        finding = _without_leaks(explore, runs.leaked_state, body)
+        finding = runs.explore(seeds, records=wants_page, keeps_going=keeps_going)
+        _warn_of_leak(finding, runs, body)
 
     if finding.has_no_requests:
         raise UnusedFault(_NO_REQUESTS)
@@ -217,17 +215,10 @@ def _report_of(findings: list[Finding], caller: Caller) -> str:
     return "\n".join(lines if prefix else [*lines, _HASH_ORDER])
 
 
-def _without_leaks(explore: Callable[[], Finding], leaked_state: Callable[[], str], body: _Body) -> Finding:
-    """Search. If the test passes but its runs have affected each other, search again with fresh fixtures, and warn."""
-    finding = explore()
-    if finding.run.failure is None and not (finding.difference or finding.has_no_requests) and (leak := leaked_state()):
-        if body.try_fresh_fixtures():
-            # Only a fault makes a failure a new bug. A fixture may rely on being shared, to check a total of all seeds.
-            with contextlib.suppress(Exception):
-                finding = again if (again := explore()).run.plan else finding
-        if finding.run.failure is None:
-            _advise(LeakedState(_LEAK + leak))
-    return finding
+def _warn_of_leak(finding: Finding, runs: Search, body: _Body) -> None:
+    has_passed = finding.run.failure is None and not (finding.difference or finding.has_no_requests)
+    if has_passed and (leak := runs.leaked_state(may_rerun=body.has_independent_runs)):
+        _advise(LeakedState(_LEAK + leak))
 
 
 def _give_hints(finding: Finding, hint: str, simulation: SimulationOptions) -> None:

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import celery
+import celery.utils.nodenames
 import fastapi
 import flask
 import httpx
@@ -76,6 +77,12 @@ def test_the_global_thread_pool_of_asgiref(world) -> None:
     assert sorted(world.run(sync_to_async(visit), instances=2)) == [1, 2]
 
 
+@pytest.fixture
+def _cached_host_name() -> None:
+    celery.utils.nodenames.gethostname()  # As after any earlier test that has sent a task.
+
+
+@pytest.mark.usefixtures("_cached_host_name")
 @pytest.mark.parametrize("pool", ["solo", "threads"])
 @simulate
 def test_celery(world, pool: str) -> None:
@@ -113,3 +120,32 @@ def test_the_django_shop_has_its_bug_and_its_fix_passes(tmp_path: Path) -> None:
 
     assert "1 failed, 1 passed" in done.stdout, done.stdout
     assert re.search(r"(?s)_ test_bug _.*shipped twice.*Seed \d+ fails with \d", done.stdout), done.stdout
+
+
+PAYMENT_TESTS = """
+import hashslot, redis
+from shop.models import Order
+
+def pay():
+    if Order.objects.get_or_create(reference="a")[1]:
+        assert redis.Redis().incr("credit") == 1, "credited twice"
+
+@hashslot.simulate(seeds=3, servers="node", faults=["lose_reply"])
+def test_shared(world, db):
+    world.run(pay)
+
+@hashslot.simulate(seeds=3, servers="node", faults=["lose_reply"], isolate=True)
+def test_isolated(world, db):
+    world.run(pay)
+"""
+
+
+@pytest.mark.parametrize(("test", "error"), [("shared", "LeakedState"), ("isolated", "credited twice")])
+def test_rows_under_the_db_fixture_do_not_hide_a_bug_silently(tmp_path: Path, test: str, error: str) -> None:
+    shop = shutil.copytree(REPOSITORY / "examples" / "simulated" / "django_shop", tmp_path / "shop")
+    (shop / "tests" / "test_payment.py").write_text(PAYMENT_TESTS)
+
+    command = [sys.executable, "-m", "pytest", f"tests/test_payment.py::test_{test}"]
+    done = subprocess.run(command, cwd=shop, capture_output=True, text=True, check=False)
+
+    assert re.search(rf"(?m)^E .*{error}", done.stdout), done.stdout

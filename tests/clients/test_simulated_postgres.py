@@ -21,6 +21,8 @@ import psycopg
 import psycopg2
 import pytest
 import redis
+import sqlalchemy
+import sqlalchemy.orm
 
 import hashslot
 from cluster.simulation.application.refusals import CannotSimulate
@@ -111,6 +113,23 @@ def test_an_instance_that_waits_for_a_row_lock_lets_the_holder_run(world, url: s
     world.run(main, url, instances=2)
 
     assert db.execute(LOCK).fetchone() == (1 + 2,)
+
+
+@REPEATS
+@hashslot.simulate(seeds=1, servers="node", faults=[], isolate=True)
+def test_instances_share_an_engine_of_sqlalchemy(world, url: str) -> None:
+    engine = sqlalchemy.create_engine(url.replace("postgresql:", "postgresql+psycopg:"))
+
+    def add_credit() -> int:
+        with sqlalchemy.orm.Session(engine) as session, session.begin():
+            credit = session.scalar(sqlalchemy.text(LOCK)) + redis.Redis().incr("n")
+            session.execute(sqlalchemy.text("UPDATE account SET credit = :credit"), {"credit": credit})
+            return credit
+
+    assert add_credit() == 1
+    engine.dispose()
+
+    assert sorted(world.run(add_credit, instances=2)) == [1 + 2, 1 + 2 + 3]
 
 
 @simulate

@@ -18,12 +18,7 @@ def runs_of(library: str, hash_seed: int) -> list[list[str]]:
     done = subprocess.run(
         [sys.executable, "-m", "tests.clients.simulated_workers", library, str(SEEDS)],
         cwd=REPOSITORY,
-        env=os.environ
-        | {
-            "PYTHONHASHSEED": str(hash_seed),
-            "PYTHONPATH": os.environ["WORKERS_PATH"],
-            "dramatiq_lua_max_stack": "7992",
-        },
+        env=os.environ | {"PYTHONHASHSEED": str(hash_seed), "PYTHONPATH": os.environ["WORKERS_PATH"]},
         capture_output=True,
         text=True,
         check=False,

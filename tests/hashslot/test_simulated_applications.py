@@ -124,6 +124,23 @@ def test_an_instance_that_waits_for_sqlite_lets_the_holder_run(world, tmp_path: 
     assert world.run(main, instances=2) == [5000, 5000]
 
 
+@simulate(isolate=True)
+def test_uncommitted_rows_outlive_only_a_successful_instance_on_the_connection_of_the_test(world, tmp_path) -> None:
+    def insert(connect: Any, number: int) -> float:
+        connections.append(connect(tmp_path / "db", check_same_thread=False) if connect else db)
+        connections[-1].execute("INSERT INTO numbers VALUES (?)", [number])
+        return 1 / number
+
+    connections = [db := sqlite3.connect(tmp_path / "db", check_same_thread=False)]
+    db.execute("CREATE TABLE numbers (number)")
+    for number, connect in enumerate([None, sqlite3.connect, sqlite3.dbapi2.connect, None]):
+        world.run(insert, connect, number, allow=ZeroDivisionError)
+
+    assert db.execute("SELECT * FROM numbers").fetchall() == [(3,)]
+    for connection in connections:
+        connection.close()
+
+
 # -- fixtures ---------------------------------------------------------------------------------------------------------
 
 
@@ -187,28 +204,36 @@ def pay_once(world: hashslot.World, rows: list[str]) -> None:
 
 
 @pytest.mark.xfail(raises=ZeroDivisionError, strict=True, reason="the search must reach the bug")
-@simulate(seeds=3, faults=["lose_reply"])
+@simulate(seeds=3, faults=["lose_reply"], isolate=True)
 def test_a_fixture_that_hides_a_bug_is_replaced(world, rows: list[str]) -> None:
     pay_once(world, rows)
     if world.client().get("credit") == b"2":
         raise ZeroDivisionError
 
 
-@pytest.fixture
-def seeds() -> Iterator[set[int]]:
-    yield (seen := set())
-    assert seen == {0, 1}
+@pytest.mark.parametrize(("options", "expected"), [({}, [0, 1, 1]), ({"isolate": True}, [0, 1, 1, 0])])
+def test_only_an_option_lets_the_leak_check_add_a_run(rows: list[str], options: Any, expected: list[int]) -> None:
+    seeds = []
+
+    with pytest.raises(hashslot.LeakedState):
+        simulate(**options)(lambda world: (seeds.append(world.seed), pay_once(world, rows)))()
+
+    assert seeds == expected
 
 
-@pytest.mark.parametrize("cache", [[]])
-@simulate()
-def test_a_fixture_may_check_all_seeds_although_state_leaks(world, seeds: set[int], cache: list[str]) -> None:
-    warnings.simplefilter("ignore", hashslot.LeakedState)
-    seeds.add(world.seed)
-    pay_once(world, cache)
+def test_a_leak_is_told_from_random_values_and_faults(rows: list[str]) -> None:
+    def main() -> None:
+        redis.Redis().set("session", uuid.uuid4().hex)
+        redis.Redis().set("customer", "known" if rows else "new")
+        rows.append("customer")
+
+    test = simulate(seeds=10, faults=["lose_reply"])(lambda world: world.run(main, allow=redis.RedisError))
+    with pytest.raises(hashslot.LeakedState, match=r"SET customer new.*\n +sent from .* in main"):
+        test()
+    test()  # Now all runs find the customer.
 
 
-def test_other_leaked_state_is_an_error_only_if_a_filter_names_it(rows: list[str]) -> None:
+def test_leaked_state_is_an_error_only_if_a_filter_names_it(rows: list[str]) -> None:
     test = simulate()(lambda world: pay_once(world, rows))
     with pytest.raises(hashslot.LeakedState):
         test()

@@ -1,6 +1,6 @@
 """Implements ``hashslot.simulate``, which runs an application's test under the faults of many seeds.
 
-- ``search`` tries the seeds and shrinks a failure, which ``report`` explains.
+- ``search`` tries the seeds and shrinks a failure, which ``report`` explains. ``leaks`` compares their requests.
 - ``stage`` is one run, with its ``servers``, ``traffic``, ``logs`` and ``endings``.
 - ``provider`` imitates managed failover.
 - ``plans`` chooses the faults, ``faults`` injects them, and ``steps`` has those that target the application.

@@ -19,6 +19,7 @@ from cluster.simulation.application.call_sites import CallSite
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.testing import diagnoses
 from cluster.simulation.testing.endings import Ending, raising_site
+from cluster.simulation.testing.leaks import LeakDetector
 from cluster.simulation.testing.plans import Planned, RequestCounts, fitting_rows, generate_plan, read_plan
 from cluster.simulation.testing.servers import RefusedSetup, Servers, Setup
 from cluster.simulation.testing.stage import Stage
@@ -75,6 +76,7 @@ class Search:
         """What the run without faults reveals about a mistake in the test."""
         self._first_sends: list[Send] = []
         """The traffic of the run without faults, until the application has sent the same in another run."""
+        self._leaks = LeakDetector()
         self.kinds = [kind for kind in kinds if fitting_rows(kind, setup.words)]
         """The kinds of faults that can hit these servers."""
 
@@ -105,11 +107,14 @@ class Search:
                 return first._replace(others=tuple(reversed(others)))
             return self._repeat(sample, len(sample.accounts), records=records)
 
-    def leaked_state(self) -> str:
+    def leaked_state(self, *, may_rerun: bool) -> str:
         """After a search, return how state that outlives a run has changed the application's traffic, if it has.
 
         Repeating seed 1 cannot show this: a row that seed 0 has inserted is there for both runs of seed 1.
+        Repeating seed 0 can, so ``may_rerun`` gives an exact answer. Otherwise it is inferred from the runs so far.
         """
+        if not may_rerun:
+            return self._leaks.suspect()
         if not (first := self._first_sends):
             return ""
         with _own_collections():
@@ -160,12 +165,14 @@ class Search:
         try:
             recording = Recording(world) if records else None
             stage = Stage(world, plan, is_trial=bool(self.kinds) and not seed and not plan)
+            self._leaks.watch(seed, stage.traffic)
             try:
                 stage.play(self._test)
             except BaseException as error:
                 if _interrupts(error):
                     raise
                 failure = error
+            self._leaks.note_end(seed, had_faults=bool(stage.faults.accounts))
             if self._first_sends and diagnoses.payloads(self._first_sends) == diagnoses.payloads(stage.traffic.sends):
                 self._first_sends = []
         finally:
