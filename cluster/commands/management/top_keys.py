@@ -1,13 +1,15 @@
-"""Finds the keys with the largest total weight in bounded memory: the Space-Saving algorithm, with batched eviction.
+"""Finds the keys with the largest total weight in bounded memory: Filtered Space-Saving, with batched eviction.
 
 A full table drops its lighter half. A key that enters later may have been dropped before, so it competes with a credit
-of the largest dropped weight. Without that credit, a key that becomes hot late could never displace the earlier ones.
+of the largest weight dropped from its hash bucket. Without that credit, a key that becomes hot late could never
+displace the earlier ones. With one credit for all keys, a flood of unique keys would displace moderately hot ones.
 Reported weights exclude the credit, so they are never too high.
 """
 
 from __future__ import annotations
 
 import zlib
+from array import array
 from typing import Final
 
 from cluster.slots.hashing import key_slot
@@ -16,6 +18,7 @@ KEYS_MAX: Final = 2048
 TOTAL_BYTES_MAX: Final = 4 << 20
 NAME_BYTES_MAX: Final = 16 << 10
 """Small enough for half a table to hold the 64 keys that HOTKEYS may report."""
+_BUCKETS: Final = 1 << 15
 
 
 def bounded_name(key: bytes) -> bytes:
@@ -35,7 +38,10 @@ class TopKeys:
     def __init__(self) -> None:
         self._weights: dict[bytes, int] = {}
         self._credits: dict[bytes, int] = {}
-        self._largest_dropped = 0
+        # The heaviest key dropped from each bucket. If it returns, it gets its weight back.
+        self._dropped_hashes = array("q", [0]) * _BUCKETS
+        self._dropped_weights = array("q", [0]) * _BUCKETS
+        self._dropped_totals = array("q", [0]) * _BUCKETS  # Weight plus credit.
         self._name_bytes = 0
 
     def add(self, name: bytes, weight: int) -> None:
@@ -45,8 +51,10 @@ class TopKeys:
         elif weight:
             if len(self._weights) >= KEYS_MAX or self._name_bytes + len(name) > TOTAL_BYTES_MAX:
                 self._drop_lighter_half()
-            self._weights[name] = weight
-            self._credits[name] = self._largest_dropped
+            bucket = zlib.crc32(name) % _BUCKETS
+            earlier = self._dropped_weights[bucket] if self._dropped_hashes[bucket] == hash(name) else 0
+            self._weights[name] = earlier + weight
+            self._credits[name] = self._dropped_totals[bucket] - earlier
             self._name_bytes += len(name)
 
     def ranking(self) -> list[tuple[bytes, int]]:
@@ -57,5 +65,10 @@ class TopKeys:
         for name in sorted(self._weights, key=lambda name: self._weights[name] + self._credits[name]):
             if len(self._weights) <= KEYS_MAX // 2 and self._name_bytes <= TOTAL_BYTES_MAX // 2:
                 break
-            self._largest_dropped = self._weights.pop(name) + self._credits.pop(name)
+            weight, bucket = self._weights.pop(name), zlib.crc32(name) % _BUCKETS
+            total = weight + self._credits.pop(name)
+            if total > self._dropped_totals[bucket]:
+                self._dropped_hashes[bucket] = hash(name)
+                self._dropped_weights[bucket] = weight
+                self._dropped_totals[bucket] = total
             self._name_bytes -= len(name)

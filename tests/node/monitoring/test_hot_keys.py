@@ -109,3 +109,11 @@ def test_a_key_that_becomes_hot_late_displaces_earlier_ones() -> None:
         top.add(b"cold%d" % number if number % 100 else b"late", 1)
 
     assert top.ranking()[0] == (b"late", 50)
+
+
+def test_moderately_hot_keys_survive_a_flood_of_unique_keys() -> None:
+    top = TopKeys()
+    for number in range(30_000):
+        top.add(b"cold%d" % number if number % 300 else b"warm%d" % (number % 3000), 1)
+
+    assert all(name.startswith(b"warm") and 8 <= weight <= 10 for name, weight in top.ranking()[:10])
