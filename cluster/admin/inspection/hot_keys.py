@@ -22,6 +22,10 @@ from cluster.admin.printable import printable_name
 from cluster.slots.hashing import key_slot
 
 _TIMEOUT_S: Final = 10
+_UNSUPPORTED: Final = (
+    "it lacks HOTKEYS, which needs Redis 8.6, or Hashslot 0.4 with 'compatible-with' redis-7.0 or redis-8.0 and "
+    "'strict-compatibility no'"
+)
 _TRUNCATED_NAME: Final = re.compile(rb".{16384}\.\.\. \(\d+ bytes, crc32 \w{8}, slot (\d{1,5})\)", re.DOTALL)
 
 
@@ -87,7 +91,8 @@ def _left_out_on_error(console: Console, node: ClusterNode) -> Iterator[None]:
     try:
         yield
     except AdminError as error:
-        console.left_out("node", str(node.address), error.reason if isinstance(error, ReplyError) else str(error))
+        reason = error.reason if isinstance(error, ReplyError) else str(error)
+        console.left_out("node", str(node.address), _UNSUPPORTED if "unknown command" in reason else reason)
 
 
 class _Sampler:
