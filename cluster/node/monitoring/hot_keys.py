@@ -7,7 +7,7 @@ counts as a whole for its declared keys. If it declares none, the CPU time of it
 from __future__ import annotations
 
 import resource
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.sessions.registry import Command
     from cluster.sessions.session import Session
+
+_TRUSTED_NS: Final = 50_000
+"""Durations up to this count in full, because the CPU clock of some systems is coarse."""
 
 
 @attrs.define
@@ -44,6 +47,11 @@ def _clocks_ms() -> tuple[int, int, int]:
     return clock.monotonic_ms(), int(usage.ru_utime * 1000), int(usage.ru_stime * 1000)
 
 
+def _process_cpu_ns() -> int:
+    usage = MACHINE.process.usage(resource.RUSAGE_SELF)
+    return int((usage.ru_utime + usage.ru_stime) * 1e9)
+
+
 class Collection:
     """The results since one HOTKEYS START."""
 
@@ -55,6 +63,7 @@ class Collection:
         self.attributed_bytes = 0
         self.overhead_ns = 0
         self._random = MACHINE.process.new_random()
+        self._process_cpu_ns = _process_cpu_ns()
         self._started = _clocks_ms()
         self._stopped: tuple[int, int, int] | None = None
 
@@ -64,6 +73,14 @@ class Collection:
     def elapsed_ms(self) -> list[int]:
         """Return the duration of the tracking, and the process's user and system CPU time during it."""
         return [end - start for start, end in zip(self._started, self._stopped or _clocks_ms(), strict=True)]
+
+    def without_preemption(self, elapsed_ns: int) -> int:
+        """Limit a command's duration to the CPU time that the process has used since the previous command.
+
+        Otherwise, one GET during which another process ran for 10 ms would outweigh thousands of GETs of a hot key.
+        """
+        before_ns, self._process_cpu_ns = self._process_cpu_ns, _process_cpu_ns()
+        return min(elapsed_ns, max(self._process_cpu_ns - before_ns, _TRUSTED_NS))
 
     def add(self, keys: list[bytes], cpu_ns: int, net_bytes: int) -> None:
         """Count a command that has at least one key."""
@@ -131,5 +148,7 @@ class HotKeys:
         assert self.collection is not None
         began_ns = clock.monotonic_ns()
         if cmd.has_keys and not cmd.is_shard_pubsub and (keys := keys_of(cmd, argv)):
+            if cpu_ns and self.collection.options.tracks_cpu:
+                cpu_ns = self.collection.without_preemption(cpu_ns)
             self.collection.add(keys, cpu_ns, net_bytes)
             self.collection.overhead_ns += clock.monotonic_ns() - began_ns

@@ -8,6 +8,7 @@ import pytest
 
 from cluster import clock
 from cluster.commands.management.top_keys import KEYS_MAX, NAME_BYTES_MAX, TOTAL_BYTES_MAX, TopKeys, bounded_name
+from cluster.node.monitoring import hot_keys
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode, encode
 
@@ -64,6 +65,19 @@ def test_the_duration_ends_only_its_own_tracking_and_restores_the_fast_path(
     server.timers.run_due(clock.monotonic_ms() + 400_000)
     assert b"hotkeys-tracking-active:0" in client.ask("INFO", "hotkeys")
     assert not server.conditions.times_each_call and not server.conditions.tracks_hot_keys
+
+
+@pytest.mark.parametrize(("used_ns", "expected_us"), [(0, 50), (200_000, 200), (30_000_000, 10_000)])
+def test_time_without_the_cpu_does_not_count(
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch, used_ns: int, expected_us: int
+) -> None:
+    monkeypatch.setattr(hot_keys, "_process_cpu_ns", iter([0, used_ns]).__next__)
+    client.ask(*START)
+    server = bench.server
+    (session,) = server.sessions.by_id.values()
+    server.hot_keys.record(session, server.commands.by_name[b"get"], [b"GET", b"a"], 10_000_000, 5)
+
+    assert results(client)[b"by-cpu-time-us"] == [b"a", expected_us]
 
 
 def test_sampling_counts_a_share_of_the_commands(client: HarnessClient) -> None:
