@@ -103,7 +103,6 @@ def test_a_node_that_uses_neither_imports_neither() -> None:
         "jsonpath",
         "snowball",
         "Stemmer",
-        "cbor2",
         "numpy",
         "regex",
     )

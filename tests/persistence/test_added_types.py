@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import struct
 
-import cbor2
 import pytest
 
 from cluster.admin.loading.payloads import Format, entry_of, is_same_value, sealed
@@ -61,7 +60,8 @@ def test_the_commands_for_all_keys_work(bench: ServerHarness, client: HarnessCli
     ],
 )
 def test_packed_arrays_of_redis_8_8_are_read(tag: int, data: bytes, text: bytes) -> None:
-    payload = document(4, cbor2.dumps({"b": [cbor2.CBORTag(tag, data)], "a": None}))
+    tagged = struct.pack(">BIBB", 0xDA, tag, 0x58, len(data)) + data
+    payload = document(4, b"\xa2\x61b\x81%b\x61a\xf6" % tagged)
     assert restore(payload).text == b'{"b":[%b],"a":null}' % text
 
 
@@ -69,7 +69,8 @@ def test_packed_arrays_of_redis_8_8_are_read(tag: int, data: bytes, text: bytes)
     "payload",
     [
         *(document(3, text) for text in (b"", b"{", b'"\xff"', b"[" * 1000 + b"]" * 1000)),
-        *(document(4, cbor2.dumps(item)) for item in (b"x", {1: 2}, float("nan"), cbor2.CBORTag(86, b"x"), {1})),
+        # A byte string, an integer key, NaN, a truncated packed array, and a set.
+        *(document(4, bytes.fromhex(item)) for item in ("4178", "a10102", "f97e00", "d8564178", "d901028101")),
         *(document(4, data) for data in (b"", b"\x81" * 1000 + b"\0", b"\x82\xd8\x1c\x80\xd8\x1d\x00", b"\x61\xff")),
         sealed(b"\x07" + of_module("ReJSON-RL", 3, b"1", 2)),
     ],
@@ -87,7 +88,7 @@ def test_an_unknown_type_is_refused_by_name(name: str, version: int) -> None:
 
 
 def test_the_cli_writes_the_encoding_that_all_servers_read() -> None:
-    entry = entry_of(0, b"k", document(4, cbor2.dumps({"a": 1})), None)
+    entry = entry_of(0, b"k", document(4, b"\xa1\x61a\x01"), None)
     payload = Format(frozenset({10, 14}), False, 1 << 20, 1 << 20).payload(entry)
 
     assert payload == sealed(OF_VALKEY_JSON)
