@@ -3,12 +3,15 @@
 PYTHON ?= $(shell .ci/find-python)
 VENV := .venv
 BIN := $(VENV)/bin
+# pip with the pinned versions. .ci/use-pins explains the variables.
+PINS := $(wildcard constraints.txt)
+PIP = PIP_CONSTRAINT=$(PINS) PIP_BUILD_CONSTRAINT=$(PINS) $(BIN)/python -m pip
 # Test processes at once. With auto, tests/support/tiers.py chooses by the number of cores.
 JOBS ?= auto
 # Further words for pytest, e.g.  make test PYTEST_ARGS="-k failover -x"
 PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
-RELEASE_TESTS := test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-kubernetes test-python-build
+RELEASE_TESTS := test-lowest test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-kubernetes test-python-build
 RELEASE_COMPUTING := mutations fuzz-wheel simulate fault-matrix
 # A make without this one's flags. `make -n` runs each line that names $(MAKE) itself, and this make would lack the -n.
 FRESH_MAKE = env MAKEFLAGS= $(MAKE)
@@ -31,8 +34,8 @@ COMPILED := build/compiled
 TEST_BUILD := build/test-build
 # The same with all of the compiler's optimisation, as in the wheels, for `make bench` only.
 BENCH_BUILD := $(VENV)/optimised
-SOURCES := setup.py pyproject.toml $(shell find cluster -name '*.py' -o -name '*.[ch]')
-install-wheel = $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(1) \
+SOURCES := setup.py pyproject.toml $(PINS) $(shell find cluster -name '*.py' -o -name '*.[ch]')
+install-wheel = $(PIP) install --quiet --disable-pip-version-check --no-deps --target $(1) \
 	--no-index --find-links dist hashslot && touch $(1)/.done
 
 # The first port of an example, e.g.  make six-node PORT=8000. A PORT in the environment is meant for other programs.
@@ -141,6 +144,10 @@ test-clients: $(VENV)/.development  ## valkey-py, valkey-glide, ioredis and node
 test-pythons: $(VENV)/.development redis  ## tests of keyspace, memory, persistence, JSON, search and simulated applications with the machine's other Pythons
 	@JOBS=$(JOBS) .ci/test-pythons
 
+.PHONY: test-lowest
+test-lowest:  ## a smoke test with the lowest declared version of every dependency; needs Python 3.11
+	@.ci/test-lowest $(PYTEST_ARGS)
+
 test-platforms: $(VENV)/.development  ## the C and a node on 64-bit ARM and on 32 bits, with qemu
 	@.ci/test-platforms
 
@@ -239,6 +246,10 @@ picture: $(VENV)/.development  ## kill a master of six real nodes, and draw the 
 
 setup: $(VENV)/.development  ## make .venv with everything that tests and checks need
 
+.PHONY: pins
+pins: | $(BIN)/python  ## renew constraints.txt, the versions that make and CI install; ONLY="trio ruff"
+	@.ci/renew-pins $(ONLY)
+
 clean:  ## remove caches, build results and the example's data
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/six-node/six_node.py clean; fi
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/sentinel/sentinel.py clean; fi
@@ -257,28 +268,28 @@ $(BIN)/python:
 
 # What the examples run: the package, and redis-py for the client. They import few of the libraries' modules, so pip
 # writes no bytecode. With the user's HASHSLOT_COMPILE=1, pip would compile the package inside the checkout.
-$(VENV)/.runtime: pyproject.toml | $(BIN)/python
-	HASHSLOT_COMPILE=0 $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile -e . 'redis>=5'
+$(VENV)/.runtime: pyproject.toml $(PINS) | $(BIN)/python
+	HASHSLOT_COMPILE=0 $(PIP) install --quiet --disable-pip-version-check --no-compile -e . 'redis>=5'
 	@touch $@
 
 # What .ci/make-wheels runs: the extra `wheels`, without the package.
-$(VENV)/.wheels: pyproject.toml | $(BIN)/python
+$(VENV)/.wheels: pyproject.toml $(PINS) | $(BIN)/python
 	$(BIN)/python -c 'import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["project"]["optional-dependencies"]["wheels"], sep="\n")' \
 		<pyproject.toml >$@.txt
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --requirement $@.txt
+	$(PIP) install --quiet --disable-pip-version-check --no-compile --requirement $@.txt
 	@mv $@.txt $@
 
 # Without its cache, pip writes nothing outside the checkout. Python compiles the few modules that the tests import.
-$(VENV)/.testing: pyproject.toml | $(BIN)/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-compile -e '.[test]'
+$(VENV)/.testing: pyproject.toml $(PINS) | $(BIN)/python
+	$(PIP) install --quiet --disable-pip-version-check --no-cache-dir --no-compile -e '.[test]'
 	@touch $@
 
-$(VENV)/.docs: pyproject.toml | $(BIN)/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[docs]'
+$(VENV)/.docs: pyproject.toml $(PINS) | $(BIN)/python
+	$(PIP) install --quiet --disable-pip-version-check -e '.[docs]'
 	@touch $@
 
-$(VENV)/.development: pyproject.toml | $(BIN)/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[dev]'
+$(VENV)/.development: pyproject.toml $(PINS) | $(BIN)/python
+	$(PIP) install --quiet --disable-pip-version-check -e '.[dev]'
 	@touch $@ $(VENV)/.runtime $(VENV)/.wheels $(VENV)/.testing $(VENV)/.docs
 
 $(COMPILED)/.done: $(SOURCES) | $(BIN)/python

@@ -58,7 +58,7 @@ def test_the_example_with_redis_om_passes_without_a_compiler(tmp_path: Path) -> 
     wheel, python = build_wheel(tmp_path / "source"), str(tmp_path / "venv" / "bin" / "python")
     venv.create(tmp_path / "venv")
     pip = (sys.executable, "-m", "pip", "--python", python, "install", "--no-compile")
-    installed = run(*pip, str(wheel), "pytest", "redis-om==1.1.0", CC="/missing/cc")
+    installed = run(*pip, str(wheel), "pytest", "redis-om==1.1.0", CC="/missing/cc", PIP_CONSTRAINT="")
     assert installed.returncode == 0, installed.stdout + installed.stderr
     (tmp_path / "books").mkdir()
     for file in (WITH_REDIS_OM, "books/pytest.ini"):

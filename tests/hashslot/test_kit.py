@@ -335,7 +335,9 @@ def test_a_wrapper_raises(hashslot_session_node):
 @pytest.mark.parametrize("pins", ["pytest==6.2.5 pluggy==0.13.1", "pytest==7.3.1 pluggy==1.0.0"])
 def test_the_plugin_works_with_an_old_pytest(pins: str, python: str, tmp_path: Path) -> None:
     old = tmp_path / "old"
-    fetched = run(sys.executable, "-m", "pip", "install", "--no-compile", "--target", str(old), *pins.split())
+    fetched = run(
+        sys.executable, "-m", "pip", "install", "--no-compile", "--target", str(old), *pins.split(), PIP_CONSTRAINT=""
+    )
     assert fetched.returncode == 0, fetched.stderr
     add_program(tmp_path / "bin" / "redis-cluster-node")
     (tmp_path / "test_project.py").write_text(OLD_PROJECT + UNUSED + USED)

@@ -21,12 +21,13 @@ TIMEOUT_S = 1200
 
 
 def run(*command: str, cwd: str | Path = "/", **environment: str) -> subprocess.CompletedProcess[str]:
-    """Run a command outside the checkout, without environment variables that point into it."""
+    """Run a command outside the checkout, without variables that import from it. pip gets the pinned versions."""
     outside = {
         name: value
         for name, value in os.environ.items()
         if name not in ("PYTHONPATH", "VIRTUAL_ENV") and not name.startswith("PYTEST")
     }
+    outside["PIP_CONSTRAINT"] = outside["PIP_BUILD_CONSTRAINT"] = (REPOSITORY / "constraints.txt").as_uri()
     return subprocess.run(
         command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False, cwd=cwd, env={**outside, **environment}
     )
