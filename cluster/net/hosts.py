@@ -30,7 +30,6 @@ def is_announceable(text: str) -> bool:
     return _NAME.fullmatch(zone or "") is not None
 
 
-@functools.lru_cache(maxsize=1024)
 def as_server_name(host: str) -> str:
     """Return a host as TLS sends it in SNI (RFC 6066, 3), or "" for an IP address or a text that is no DNS name."""
     name = host.removesuffix(".")
@@ -39,6 +38,7 @@ def as_server_name(host: str) -> str:
     return name if is_name and not labels[-1].isdigit() else ""
 
 
+@functools.lru_cache(maxsize=1024)
 def is_loopback(host: str) -> bool:
     """Return whether an address, or ``localhost``, leads each machine to itself."""
     try:
