@@ -91,6 +91,7 @@ def reset(client: Session, argv: list[bytes]) -> bytes:
     if client.reply_mode != ReplyMode.SKIPPING:
         client.reply_mode = ReplyMode.ON
     client.user = server.acl.default
+    client.certificate_names = ()
     server.sessions.set_authenticated(client, authenticated=server.acl.default.needs_no_password)
     return simple(b"RESET")
 
@@ -111,6 +112,7 @@ def _authenticate(client: Session, argv: list[bytes], name: bytes, password: byt
             return False
         raise CommandError(errors.WRONGPASS)
     client.user = user
+    client.certificate_names = ()
     if server.access.are_shared:
         client.password_hash = hash_password(password)
     server.sessions.set_authenticated(client, authenticated=True)

@@ -151,6 +151,7 @@ class Session:
         "asking",
         "authenticated",
         "blocked",
+        "certificate_names",
         "close_after_reply",
         "commands_run",
         "created_ms",
@@ -228,6 +229,8 @@ class Session:
         self.authenticated = False
         self.password_hash = b""
         """The hash of the password of its login, if users are shared."""
+        self.certificate_names: tuple[bytes, ...] = ()
+        """The user names in the client's certificate, until AUTH or RESET overrides them."""
         self.asking = False
         self.readonly = False
         self.in_exec = False

@@ -226,6 +226,7 @@ class Sharing:
         def answer(now_ms: int) -> bytes | None:
             if users.is_secret_of_peer(secret):
                 client.user = users.node_user
+                client.certificate_names = ()
                 server.sessions.set_authenticated(client, authenticated=True)
                 return OK
             if now_ms < end_ms:

@@ -24,7 +24,7 @@ from cluster.errors import CommandError
 from cluster.machine import MACHINE
 from cluster.node.sharing import user_lines
 from cluster.node.sharing.kind import SharedKind
-from cluster.node.tls.login import certificate_names, named_user
+from cluster.node.tls.login import log_in, named_user
 from cluster.settings import decode_text, is_bus_protected
 from cluster.sharing.records import new_record
 
@@ -118,15 +118,24 @@ class SharedUsers(SharedKind):
             )
 
     def receive(self, node: Node, link: Link, message: SharingMessage) -> list[bytes]:
-        """Also disconnect the clients that have logged in with an outdated password before the first comparison."""
-        is_first = not self.engine.has_caught_up
+        """Also re-check the logins that were decided with outdated users.
+
+        AUTH waits while a node catches up, so only a node that joins can have accepted an outdated password. A login by
+        certificate never waits, because it is part of accepting the connection.
+        """
+        server, is_first = self._server, not self.engine.has_caught_up
+        was_behind = is_first or self.engine.away_ms
         names = super().receive(node, link, message)
-        for client in list(self._server.sessions.by_id.values()) if is_first and names else ():
-            user = client.user
-            if user is named_user(self._server, certificate_names(self._server, client.sock)):
-                continue
-            if client.authenticated and user.name in names and not user.accepts_hash(client.password_hash):
-                self._server.sessions.close(client)
+        for client in list(server.sessions.by_id.values()) if was_behind and names else ():
+            user, certified = client.user, named_user(server, client.certificate_names)
+            if not client.authenticated:
+                if certified is not None:
+                    log_in(server, client, client.certificate_names)
+            elif certified is not None or user.name in client.certificate_names:
+                if certified is not user:
+                    server.sessions.close(client)
+            elif is_first and user.name in names and not user.accepts_hash(client.password_hash):
+                server.sessions.close(client)
         return names
 
     def _parse(self, name: bytes, value: bytes) -> User:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cluster.acl.checks import Reason
@@ -30,13 +31,14 @@ def certificate_names(server: Server, sock: socket.socket) -> list[bytes]:
     return [name.encode() for name in names if name]
 
 
-def named_user(server: Server, names: list[bytes]) -> User | None:
+def named_user(server: Server, names: Sequence[bytes]) -> User | None:
     """Return the first enabled user among ``names``."""
     return next((user for user in map(server.acl.find, names) if user is not None and user.enabled), None)
 
 
-def log_in(server: Server, client: Client, names: list[bytes]) -> None:
+def log_in(server: Server, client: Client, names: Sequence[bytes]) -> None:
     """Log a new client in. Without a matching user it stays the default user, and ACL LOG gets the last name."""
+    client.certificate_names = tuple(names)
     user = named_user(server, names)
     if user is not None:
         client.user = user

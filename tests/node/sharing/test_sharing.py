@@ -11,6 +11,7 @@ import pytest
 
 from cluster.acl.passwords import hash_password
 from cluster.gossip.wire.messages import MessageType
+from cluster.node.tls.login import log_in
 from cluster.simulation.checkers.sharing import USERS_FILE
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node
@@ -206,6 +207,50 @@ def test_a_login_with_an_outdated_password_at_an_empty_node_ends_when_it_joins()
     join(new, master)
 
     assert (outdated.is_open, other.is_open) == (False, True)
+
+
+def connect_with_certificate(node: Node, name: bytes) -> Connection:
+    """Log a new client in as a TLS handshake or a proxying replica does. The simulated network has no TLS."""
+    link = Connection(node, PORT)
+    ask(node, ["PING"], link=link)
+    clients = node.server.sessions.by_id
+    node.inside(lambda: log_in(node.server, clients[max(clients)], [name]))
+    return link
+
+
+def test_a_login_by_certificate_survives_joining_unless_the_client_has_replaced_it() -> None:
+    world = start(replicas=0)
+    (master,) = world.nodes
+    do(master, "ACL", "SETUSER", "former", "resetpass")
+    new = world.add_node()
+    step_until(world, lambda: not new.is_starting)
+    kept, outdated, reset = (connect_with_certificate(new, b"former") for _ in range(3))
+    assert ask(new, FORMER, link=outdated) == b"OK"
+    assert ask(new, ["RESET"], link=reset) == b"RESET"
+
+    join(new, master)
+
+    assert not outdated.is_open
+    assert [ask(new, ["ACL", "WHOAMI"], link=link) for link in (kept, reset)] == [b"former", b"default"]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_logins_by_certificate_follow_the_changes_that_a_node_has_missed(restarts: bool) -> None:
+    world = start(requirepass="secret")
+    master, _, away = world.nodes
+    come_back = _partition(away)
+    changes = ["ACL", "SETUSER", "former", "off"], ["ACL", "SETUSER", "new", "on", "+acl"]
+    assert ask(master, ["AUTH", "secret"], *changes) == b"OK"
+    if restarts:
+        away.kill()
+        until_started(away)
+    disabled, created = connect_with_certificate(away, b"former"), connect_with_certificate(away, b"new")
+
+    come_back()
+    until_equal(world)
+
+    assert ask(away, ["ACL", "WHOAMI"], link=created) == b"new"
+    assert not disabled.is_open
 
 
 def test_a_lone_node_serves_soon_and_says_what_it_waits_for() -> None:

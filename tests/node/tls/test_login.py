@@ -126,3 +126,14 @@ def test_with_shared_users_a_replica_passes_a_login_on() -> None:
         master.call("ACL", "SETUSER", "app", "on", "+acl")
         master.call("ACL", "SETUSER", "default", "off", "-acl")
         assert whoami(shard.plain_ports[replica]) == "app"
+
+
+@pytest.mark.slow
+def test_a_proxied_client_does_not_inherit_the_login_of_the_replicas_certificate() -> None:
+    with PlainShard(1, tls=shared_certificates(), tls_auth_clients_user="CN") as shard:
+        master, replica = shard.nodes
+        master.call("ACL", "SETUSER", "redis", "on", "+@all")  # The common name of the nodes.
+        master.call("ACL", "SETUSER", "default", "off")
+        assert whoami(shard.plain_ports[replica]).startswith("NOAUTH")
+        master.call("ACL", "SETUSER", "app", "on", "+acl")
+        assert whoami(shard.plain_ports[replica]) == "app"

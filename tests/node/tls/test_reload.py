@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -150,6 +151,19 @@ def test_client_certificates_and_the_ca_directory_count(bench, check, secret, re
     assert f"tls_client_cert_serial:{serial(renewed.certificate)}" in bench.server.info({b"tls"}).decode()
     shutil.copy(renewed.ca, directory)
     assert RELOADED in check()
+
+
+def test_a_slow_disk_cannot_block_the_event_loop(check, secret, renewed, monkeypatch) -> None:
+    readers = set()
+
+    def read(path: str) -> bytes:
+        readers.add(threading.current_thread())
+        return Path(path).read_bytes()
+
+    monkeypatch.setattr("cluster.node.tls.files._content", read)
+    publish(secret, renewed)
+    assert RELOADED in check()
+    assert readers and threading.current_thread() not in readers
 
 
 def test_a_bundle_that_still_grows_is_not_loaded(check, secret, renewed) -> None:
