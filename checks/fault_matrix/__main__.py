@@ -25,9 +25,8 @@ def main(arguments: list[str]) -> int:
     count = failed = 0
     for family in FAMILIES:
         table = family.read(of_redis=options.redis)
-        rows = {**(family.variants if options.all else {}), **{case: case for case in family.cases}}
-        for case, listed in rows.items():
-            name, row = str(case), str(listed)
+        for case in family.all_cases if options.all else family.cases:
+            name = str(case)
             if not all(text in f"{family.name}: {name}" for text in options.texts):
                 continue
             outcome = family.run_on_redis(case) if options.redis else family.simulate(case, options.trace)
@@ -35,10 +34,10 @@ def main(arguments: list[str]) -> int:
                 print(f"      {family.name}: {name} (cannot run on Redis)")
                 continue
             problem = ""
-            if not options.redis and not family.is_acceptable(row, outcome):
+            if not options.redis and not family.is_acceptable(case, outcome):
                 problem = " (not known to fail on Redis)"
-            elif not options.update and outcome != table.get(row):
-                problem = f" (the table has {table.get(row, 'no row')})"
+            elif not options.update and outcome != table.get(name):
+                problem = f" (the table has {table.get(name, 'no row')})"
             print(f"{outcome:4}  {family.name}: {name}{problem}", flush=True)
             count, failed = count + 1, failed + bool(problem)
             if options.update:

@@ -24,7 +24,11 @@ class Family(NamedTuple, Generic[Case]):
     """Returns the outcome. The second argument receives the trace."""
     run_on_redis: Callable[[Case], str | None]
     variants: Mapping[Case, Case]
-    """The optional cases, each with the case whose rows in the tables apply to it."""
+    """The optional cases, each with the case whose outcome on Redis applies to it."""
+
+    @property
+    def all_cases(self) -> list[Case]:
+        return list(dict.fromkeys([*self.cases, *self.variants]))
 
     def read(self, *, of_redis: bool = False) -> dict[str, str]:
         """Return the committed outcome of each case, by its name."""
@@ -34,12 +38,14 @@ class Family(NamedTuple, Generic[Case]):
 
     def write(self, outcomes: dict[str, str], *, of_redis: bool = False) -> None:
         """Write a table in the order of the cases, without the rows of cases that no longer exist."""
-        names = [name for name in map(str, self.cases) if name in outcomes]
+        names = [name for name in map(str, self.all_cases) if name in outcomes]
         self._path(of_redis).write_text("".join(f"{outcomes[name]:4}  {name}\n" for name in names))
 
-    def is_acceptable(self, name: str, outcome: str) -> bool:
+    def is_acceptable(self, case: Case, outcome: str) -> bool:
         """Return whether a case has passed, or has failed as it does on Redis."""
-        return outcome != NEVER_ACCEPTED and outcome in (OK, self.read(of_redis=True).get(name))
+        redis = self.read(of_redis=True)
+        accepted = redis.get(str(case)) or redis.get(str(self.variants.get(case, case)))
+        return outcome != NEVER_ACCEPTED and outcome in (OK, accepted)
 
     def _path(self, of_redis: bool) -> Path:
         return Path(__file__).with_name(f"{self.name}.redis.txt" if of_redis else f"{self.name}.txt")

@@ -154,4 +154,4 @@ def _cases(cluster: str, files: Sequence[str], pasts: Sequence[str], ends: Seque
 _PLAIN_CASES: Final = _cases("cluster 2 1 1", FILES, PASTS, ENDS)
 CASES: Final = _PLAIN_CASES + _cases("form 6 1", ["aof"], PASTS[1:], DELAYED_ENDS)
 MEMBERS_CASES: Final = {case._replace(cluster="form 6 1"): case for case in _PLAIN_CASES}
-"""Every case with ``cluster-members``, and the case without it whose outcome it must have."""
+"""Every case with ``cluster-members``, and the case without it that stands in for it on Redis."""

@@ -59,5 +59,5 @@ def test_a_master_that_wipes_its_replica_is_reported(monkeypatch: pytest.MonkeyP
 def test_the_tables_have_every_case_and_no_failure_that_redis_lacks() -> None:
     for family in FAMILIES:
         outcomes = family.read()
-        assert list(outcomes) == [str(case) for case in family.cases]
-        assert [name for name, outcome in outcomes.items() if not family.is_acceptable(name, outcome)] == []
+        assert list(outcomes) == [str(case) for case in family.all_cases]
+        assert [case for case in family.all_cases if not family.is_acceptable(case, outcomes[str(case)])] == []
