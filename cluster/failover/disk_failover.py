@@ -9,7 +9,7 @@ after it has replaced A. A still reports its error then, so the role does not mo
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.failover.graceful_shutdown import GracefulShutdown
@@ -30,7 +30,7 @@ class DiskFailover:
         self._search: SuccessorSearch | None = None
         self._search_due_ms: int | None = None
 
-    def advance(self, failing_files: list[str], replicas: Iterable[Replica], now_ms: int) -> Node | None:
+    def advance(self, failing_files: list[str], replicas: Sequence[Replica], now_ms: int) -> Node | None:
         """Note which of ``aof``, ``rdb`` and ``nodes.conf`` fail. Return the replica to ask now, or None."""
         state = self._ctx.state
         state.failing_files = ",".join(failing_files)

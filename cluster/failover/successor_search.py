@@ -6,7 +6,7 @@ without a successor. Replicas that are shutting down too are skipped, so a clust
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.failover.graceful_shutdown import GracefulShutdown
@@ -17,6 +17,8 @@ from cluster.replication.replica import Replica, ReplicaState
 
 GRACE_MS: Final = 100
 """The master serves this long before its first request, so that replicas can report that they are stopping too."""
+CATCH_UP_MS: Final = 400
+"""It serves this long before it passes over a preferred replica, whose acknowledgement may come from another site."""
 ATTEMPT_MS: Final = 2000
 ATTEMPTS_MAX: Final = 2
 """The most requests to one replica. The first election can fail because the voters have voted for another."""
@@ -25,8 +27,10 @@ ATTEMPTS_MAX: Final = 2
 class SuccessorSearch:
     """The search during one shutdown."""
 
-    def __init__(self, graceful_shutdown: GracefulShutdown, now_ms: int) -> None:
+    def __init__(self, graceful_shutdown: GracefulShutdown, now_ms: int, required_offset: int = 0) -> None:
         self._graceful_shutdown = graceful_shutdown
+        self._required_offset = required_offset
+        """A replica's priority counts once it has acknowledged this offset."""
         self._began_ms = now_ms
         self._attempt_until_ms = 0
         self.tried: list[Node] = []
@@ -34,7 +38,7 @@ class SuccessorSearch:
         self.has_candidate = True
         """False if the last step found no replica to wait for."""
 
-    def advance(self, replicas: Iterable[Replica], now_ms: int) -> Node | None:
+    def advance(self, replicas: Sequence[Replica], now_ms: int) -> Node | None:
         """Return the node that must get a failover request now, or None.
 
         ``replicas`` are those that receive the stream.
@@ -45,7 +49,12 @@ class SuccessorSearch:
             return None
         chosen = self._choose([node for node in successors if self.tried.count(node) < ATTEMPTS_MAX], replicas, now_ms)
         self.has_candidate = chosen is not None
-        if chosen is None or now_ms - self._began_ms < GRACE_MS + self._graceful_shutdown.wait_for_turn_ms():
+        if chosen is None:
+            return None
+        is_preferred = chosen.replica_priority == min(node.replica_priority for node in successors)
+        has_answer = any(replica.acknowledged_offset >= self._required_offset for replica in replicas)
+        delay_ms = GRACE_MS if is_preferred and has_answer else CATCH_UP_MS
+        if now_ms - self._began_ms < delay_ms + self._graceful_shutdown.wait_for_turn_ms():
             return None
         self.tried.append(chosen)
         self._attempt_until_ms = now_ms + ATTEMPT_MS
@@ -56,11 +65,12 @@ class SuccessorSearch:
         self.tried += [node] * ATTEMPTS_MAX
         self._attempt_until_ms = 0
 
-    def _choose(self, nodes: list[Node], replicas: Iterable[Replica], now_ms: int) -> Node | None:
-        """Return the best node, or None: by enough memory, fewest attempts, a working disk, priority, and offset.
+    def _choose(self, nodes: list[Node], replicas: Sequence[Replica], now_ms: int) -> Node | None:
+        """Return the best node, or None: by enough memory, fewest attempts, a working disk, lag, priority, offset.
 
         The priority can go before the offset, because a manual failover promotes a replica only once it has caught up.
-        Under load, the offsets mostly show which replica was the last to send its acknowledgement.
+        Under load, the offsets mostly show which replica was the last to send its acknowledgement. But a
+        preferred replica that lags or is silent would waste an attempt, during which writes may be paused.
         """
         online = {
             (replica.host, replica.announced.listening_port): replica
@@ -78,8 +88,8 @@ class SuccessorSearch:
                 node.master is not None and has_memory(node, node.master),
                 -self.tried.count(node),
                 Condition.HAS_BAD_DISK not in node.condition,
-                # A preferred replica that has stopped acknowledging would waste an attempt.
                 has_priorities and replica is not None and now_ms - replica.ack_ms <= ACKNOWLEDGED_MS,
+                0 if replica is None else min(replica.acknowledged_offset, self._required_offset),
                 -node.replica_priority,
                 -1 if replica is None else replica.acknowledged_offset,
                 node.repl_offset,

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.failover.operations import FailoverMode
 from cluster.failover.shutdown_delay import ShutdownDelay
-from cluster.failover.successor_search import ATTEMPT_MS, GRACE_MS, SuccessorSearch
+from cluster.failover.successor_search import ATTEMPT_MS, CATCH_UP_MS, GRACE_MS, SuccessorSearch
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import PauseClients, Send
 from cluster.gossip.nodes import Link, Node, NodeFlags
@@ -148,19 +148,23 @@ def test_a_master_waits_for_a_successor_that_has_won_and_not_yet_claimed_the_slo
     assert search.advance([], bench.now_ms + ATTEMPT_MS) is None and not search.has_candidate
 
 
-@pytest.mark.parametrize(("silent_ms", "chosen"), [(1000, "p"), (2000, "q")])
-def test_the_preferred_replica_is_asked_despite_an_older_offset_unless_it_is_silent(
-    silent_ms: int, chosen: str
+@pytest.mark.parametrize(
+    ("silent_ms", "required_offset", "chosen", "delay_ms"),
+    [(1000, 100, "p", GRACE_MS), (2000, 100, "q", CATCH_UP_MS), (0, 101, "q", CATCH_UP_MS), (0, 300, "q", CATCH_UP_MS)],
+)
+def test_the_preferred_replica_is_asked_despite_an_older_offset_unless_it_is_silent_or_lags(
+    silent_ms: int, required_offset: int, chosen: str, delay_ms: int
 ) -> None:
     bench, _ = given_master()
     links = []
-    for letter, priority, offset, age_ms in (("p", 1, 100, silent_ms), ("q", 2, 200, 0)):
+    for letter, priority, offset, age_ms in (("p", 0, 100, silent_ms), ("q", 2, 200, 0)):
         node = bench.peer(letter, of=bench.myself)
         session, announced = Mock(address=f"{node.ip}:50000"), Announcement(listening_port=node.port)
         links.append(Replica(session, announced, ReplicaState.ONLINE, since_ms=0, ack_ms=bench.now_ms - age_ms))
         node.replica_priority, links[-1].acknowledged_offset = priority, offset
-    search = SuccessorSearch(bench.engine.graceful_shutdown, bench.now_ms - GRACE_MS)
+    search = SuccessorSearch(bench.engine.graceful_shutdown, bench.now_ms - delay_ms, required_offset)
 
+    assert search.advance(links, bench.now_ms - 1) is None and search.has_candidate
     assert search.advance(links, bench.now_ms) is bench.find(chosen)
 
 

@@ -32,7 +32,11 @@ class Handover:
         self._server = server
         assert server.engine is not None
         self._began_ms = clock.monotonic_ms()
-        self._search = SuccessorSearch(server.engine.graceful_shutdown, self._began_ms)
+        required_offset = 0
+        if len({node.replica_priority for node in server.engine.state.myself.replicas}) > 1:
+            required_offset = server.replication.state.master_repl_offset
+            server.replication.feed.waits.request_acks()
+        self._search = SuccessorSearch(server.engine.graceful_shutdown, self._began_ms, required_offset)
         self._replaced_ms = 0
         """The time at which this node noticed that a replica has taken over."""
         self._redirected_ms = 0
