@@ -438,6 +438,20 @@ def test_a_master_that_is_only_unresponsive_leaves_no_vacancy() -> None:
     assert not node.work.has_vacancy
 
 
+@pytest.mark.parametrize("letter", ["b", "w"])
+@pytest.mark.parametrize(("lead", "priority", "turns"), [(0, 0, 1), (0, 2, 0), (-1, 0, 0), (1, 2, 1)])
+def test_the_priority_orders_only_replicas_with_the_same_data(
+    letter: str, lead: int, priority: int, turns: int
+) -> None:
+    node = Orphan()
+    node.data.offset = 5
+    node.myself.replica_priority = node.settings.cluster_replica_priority = 1
+    rival = node.heard(letter, of=node.master)
+    rival.repl_offset, rival.replica_priority = 5 + lead, priority
+
+    assert [node.stands(), node.stands(HEARING_MS + turns * TURN_MS - 1), node.stands(1)] == [False, False, True]
+
+
 @pytest.mark.parametrize(("offset", "is_heard", "time_slices"), [(1, True, 1), (1, False, 0), (-1, True, 0)])
 def test_a_working_replica_with_more_data_goes_first(offset: int, is_heard: bool, time_slices: int) -> None:
     node = Orphan()

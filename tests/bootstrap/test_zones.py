@@ -98,6 +98,13 @@ def test_a_replica_acts_only_if_the_zones_gain(zones: str, onward: str, acts: bo
     assert bench.acts() == acts
 
 
+def test_a_replica_does_not_count_on_an_onward_move_that_the_priority_forbids() -> None:
+    bench = Harness("xyx")
+    bench.find("d").profile, bench.find("d").replica_priority = Profile(availability_zone="z"), 1
+
+    assert not bench.acts()
+
+
 @pytest.mark.parametrize(
     ("path", "value", "is_ready"),
     [

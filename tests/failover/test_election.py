@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink, SaveConfig, Send, StopReplication
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.state import FOREVER_MS, CantFailover
@@ -526,3 +527,26 @@ def test_a_working_disk_counts_more_than_the_priority() -> None:
 
 def test_the_priority_of_a_dead_replica_adds_no_delay() -> None:
     assert delay_beside_sibling(6) == delay_beside_sibling(5) < DELAY_MS_MAX
+
+
+@pytest.mark.parametrize(
+    ("changes", "failing_files", "rank"),
+    [
+        ({}, "", 1),
+        ({"refused_since_ms": 1}, "", 0),
+        ({"flags": NodeFlags.SLAVE | NodeFlags.PFAIL}, "", 0),
+        ({"replica_priority": 2}, "", 0),
+        ({"replica_priority": 2}, "aof", 1),
+    ],
+)
+def test_the_rank_beside_a_replica_with_another_priority(
+    changes: dict[str, int], failing_files: str, rank: int
+) -> None:
+    bench = Replica(cluster_replica_priority=1)
+    sibling = bench.peer("s", of=bench.master)
+    bench.master_fails()
+    sibling.repl_offset, sibling.repl_offset_ms, bench.state.failing_files = 100, bench.now_ms, failing_files
+    for name, value in changes.items():
+        setattr(sibling, name, value)
+
+    assert my_rank(bench.engine.context) == rank

@@ -405,6 +405,17 @@ def test_a_replica_that_may_be_elected_comes_before_one_with_more_data() -> None
     assert bench.ordered() == "s"
 
 
+@pytest.mark.parametrize(("standby", "lead", "chosen"), [("r", 0, "s"), ("s", 0, "r"), ("s", 1, "s")])
+def test_the_priority_decides_only_among_replicas_with_the_same_data(standby: str, lead: int, chosen: str) -> None:
+    bench = Harness("rs")
+    bench.start()
+    bench.reports("r", LOADED)
+    bench.reports("s", LOADED + lead)
+    bench.find(standby).replica_priority = 1
+
+    assert bench.ordered() == chosen
+
+
 def test_the_request_waits_until_the_votes_of_a_majority_can_arrive() -> None:
     bench = Harness()
     voter = bench.peer("x", slots=[2])

@@ -235,6 +235,7 @@ headers = st.builds(
     my_ip=addresses,
     mflags=st.integers(0, 3).map(MessageFlags),
     members=u64,
+    replica_priority=st.integers(0, 2**32 - 1),
 )
 
 
