@@ -18,6 +18,8 @@ from cluster.replication.history import ReplicationHistory
 
 NOTICE_WORDS: Final = [b"REPLCONF", b"STOPPED"]
 NOTICE: Final = b"*4\r\n$8\r\nREPLCONF\r\n$7\r\nSTOPPED\r\n$40\r\n%b\r\n"
+STOPS_MAX: Final = 20
+_SHORT_ID_LENGTH: Final = 8
 
 
 def stop_id(replid: str, node_id: str) -> str:
@@ -25,13 +27,21 @@ def stop_id(replid: str, node_id: str) -> str:
     return hashlib.blake2b(f"stop {replid} {node_id}".encode(), digest_size=20).hexdigest()
 
 
+def with_stop(latest_id: str, earlier: str = "") -> str:
+    """Add a stop id to the comma-separated short ids of a record.
+
+    Earlier ones stay, because a replica that was down for a whole run of its master still reports the stop before it.
+    """
+    return ",".join([latest_id[:_SHORT_ID_LENGTH], *earlier.split(",")][:STOPS_MAX])
+
+
 class LastRun(NamedTuple):
     """What a directory records about the last run of its master."""
 
     replid: str = ""
     """Empty outside cluster mode, where a later id can be that of a promoted replica that has restarted."""
-    stop_id: str = ""
-    """The id of the last shutdown that was announced to replicas."""
+    stops: str = ""
+    """The latest shutdowns that were announced to replicas, as :func:`with_stop` lists them."""
     node_id: str = ""
     """Empty outside cluster mode."""
 
@@ -44,7 +54,7 @@ def proves_restore(replica: ReplicationHistory, recorded: LastRun) -> bool:
     # Only the end of the replica's latest stream counts, so the evidence expires with its next sync.
     last_stop = stop_id(ids[0], recorded.node_id)
     if last_stop in ids:
-        return last_stop != recorded.stop_id
+        return last_stop[:_SHORT_ID_LENGTH] not in recorded.stops.split(",")
     return recorded.replid in ids and replica.position.replid in ids[: ids.index(recorded.replid)]
 
 

@@ -120,6 +120,14 @@ def test_an_announced_stop_without_a_save_is_no_restore(steps: str) -> None:
     assert outcome(world, steps) == ("node1", b"new")
 
 
+def test_a_replica_that_has_missed_a_later_stop_proves_no_restore() -> None:
+    world = World(1, cluster_node_timeout=15_000, **{**SNAPSHOTS, "shutdown_on_sigterm": "nosave now"})
+    perform(world, f"cluster 3; send node0 SET k old; wait 200; send node0 SAVE; stop node2 SAVE; wait 50; {NEW}")
+    assert outcome(world, "stop node0; wait 50; stop node1 SAVE; start node0 node2") == ("node0", b"old")
+
+    assert outcome(world, "stop node0; wait 50; stop node2; start node0 node1; wait 1000") == ("node1", b"new")
+
+
 def test_a_stop_that_cannot_be_recorded_is_not_announced() -> None:
     world = shard({**SNAPSHOTS, "shutdown_on_sigterm": "nosave now"}, f"send node0 SAVE; {NEW}")
     module = "cluster.node.persistence.own_files"

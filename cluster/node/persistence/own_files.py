@@ -33,7 +33,7 @@ from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import SAVE_FIELD
 from cluster.persistence.snapshot_head import read_head
 from cluster.replication.history import parse_span
-from cluster.replication.last_run import NOTICE, LastRun, stop_id
+from cluster.replication.last_run import NOTICE, LastRun, stop_id, with_stop
 from cluster.replication.replica import Replica, ReplicaState
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ class Record(NamedTuple):
     """A lower bound, as ``<base number>.<incr number>.<size of that incr file>``."""
     stream: str = _NONE
     """``<replication id>@<config epoch>``. The epoch exposes an entry that a power cut has left outdated."""
-    stop_id: str = _NONE
+    stops: str = _NONE
 
 
 class OwnFiles:
@@ -153,7 +153,7 @@ class OwnFiles:
         replid, _, epoch = self._record.stream.partition("@")
         cluster = self._server.cluster
         is_current = cluster is not None and epoch == str(cluster.myself.config_epoch)
-        return LastRun(replid if is_current else "", self._record.stop_id, self._node_id())
+        return LastRun(replid if is_current else "", self._record.stops, self._node_id())
 
     def _node_id(self) -> str:
         return "" if self._server.cluster is None else self._server.cluster.myself.node_id
@@ -171,7 +171,7 @@ class OwnFiles:
         if self._is_adopted or (server.cluster is not None and server.cluster.backup is Backup.SURE):
             return
         self._is_adopted, old = True, self._record
-        self._write(Record(server.run_id, snapshot=old.snapshot, branch=old.branch, stop_id=old.stop_id), fsync=True)
+        self._write(Record(server.run_id, snapshot=old.snapshot, branch=old.branch, stops=old.stops), fsync=True)
 
     def before_following(self) -> None:
         """Keep the loaded files if a replica's data has won against them, because they may be a backup."""
@@ -258,7 +258,7 @@ class OwnFiles:
         if server.settings.appendonly:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
         if witnesses := self._witnesses():
-            record = record._replace(stop_id=stop_id(server.replication.state.replid, self._node_id()))
+            record = record._replace(stops=with_stop(self._stop_id(), record.stops))
         if record != self._record:
             self._has_synced_stop_id = self._write(record, fsync=True) and bool(witnesses)
 
@@ -266,7 +266,10 @@ class OwnFiles:
         """Send the stop notice if the record is on disk. Nothing may follow it in the stream."""
         if self._has_synced_stop_id:
             for replica in self._witnesses():
-                self._server.replication.send(replica, NOTICE % self._record.stop_id.encode())
+                self._server.replication.send(replica, NOTICE % self._stop_id().encode())
+
+    def _stop_id(self) -> str:
+        return stop_id(self._server.replication.state.replid, self._node_id())
 
     def _witnesses(self) -> list[Replica]:
         """Return the replicas to which this master has sent its whole stream."""
@@ -334,7 +337,7 @@ class OwnFiles:
 def _parse(line: bytes) -> Record | None:
     checksum, _, text = line.partition(b" ")
     with contextlib.suppress(ValueError):
-        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream, stop = text.decode().split()
+        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream, stops = text.decode().split()
         if checksum == b"%08x" % zlib.crc32(text):
-            return Record(run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream, stop)
+            return Record(run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream, stops)
     return None
