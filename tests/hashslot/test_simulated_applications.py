@@ -233,6 +233,16 @@ def test_a_leak_is_told_from_random_values_and_faults(rows: list[str]) -> None:
     test()  # Now all runs find the customer.
 
 
+@simulate(seeds=12, faults=["lose_reply"])
+def test_requests_that_faults_always_cut_off_are_not_a_leak(world) -> None:
+    def main() -> None:
+        client = redis.Redis(retry=redis.retry.Retry(redis.backoff.NoBackoff(), 0), socket_timeout=1)
+        for number in range(40):
+            client.set("progress", number)
+
+    world.run(main, allow=redis.RedisError)
+
+
 def test_leaked_state_is_an_error_only_if_a_filter_names_it(rows: list[str]) -> None:
     test = simulate()(lambda world: pay_once(world, rows))
     with pytest.raises(hashslot.LeakedState):

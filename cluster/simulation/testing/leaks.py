@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from cluster.simulation.application.call_sites import CallSite, current_sites
+from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.testing.traffic import Request, Traffic
 
 ENOUGH_SEEDS: Final = 10
@@ -30,7 +31,9 @@ class LeakDetector:
         """The requests that only one seed has sent, by hash."""
         self._unrepeated: dict[int, str] = {}
         """The descriptions of those among them that belong to seed 0."""
-        self._is_conclusive = False
+        self._senders: set[AppInstance] = set()
+        """The instances that have sent a request in the current run."""
+        self._has_complete_run = self._is_conclusive = False
 
     def watch(self, seed: int, traffic: Traffic) -> None:
         """Record the requests of a run that is about to start."""
@@ -44,8 +47,11 @@ class LeakDetector:
         traffic.on_request = on_request
 
     def note_end(self, seed: int, *, had_faults: bool) -> None:
-        """Count a finished run as evidence."""
-        self._is_conclusive |= seed >= (ENOUGH_SEEDS if had_faults else 1)
+        """Count a finished run as evidence. If every fault makes the application raise, only seed 0 reaches its end."""
+        senders, self._senders = self._senders, set()
+        if seed:
+            self._has_complete_run |= all(sender.failure is None for sender in senders)
+            self._is_conclusive |= not had_faults or (self._has_complete_run and seed >= ENOUGH_SEEDS)
 
     def suspect(self) -> str:
         """Describe the first request that leftover state has probably suppressed or changed, if there is one."""
@@ -57,6 +63,7 @@ class LeakDetector:
         return ""
 
     def _record(self, seed: int, request: Request) -> None:
+        self._senders.add(request.instance)
         key = hash(tuple(request.words))
         if key not in self._seen:
             self._seen.add(key)
