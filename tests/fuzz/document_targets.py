@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 
-from cluster.documents import text
+from cluster.documents import cbor, stored, text
 from cluster.documents.paths import Path
 from cluster.errors import CommandError
 from tests.fuzz.target import MANY, Target
@@ -31,6 +31,29 @@ def json_target() -> Target:
 
 def _integer(digits: str) -> float:
     return int(digits) if -(2**63) <= int(digits) < 2**64 else float(digits)
+
+
+def cbor_target() -> Target:
+    def parse(data: bytes) -> object:
+        stored.from_cbor(data)
+        return data[0]
+
+    def compare(data: bytes) -> None:
+        try:
+            stored.from_cbor(data)
+        except ValueError:
+            return
+        tree = cbor.decode(data)
+        assert json.loads(json.dumps(tree, allow_nan=False)) == tree
+        assert cbor.decode(data + b"\xff") == tree  # An item does not depend on the bytes after it.
+
+    samples = (
+        "a2 6161 84 1903e8 3863 f6 fb3ff199999999999a 62c3bc a1 60 f5",
+        "bf 7f 6161 6162 ff 9f f93c00 c249010000000000000000 ff ff",
+        "83 d840 420102 d855 440000803f da00010000 42803f",
+    )
+    tokens = (b"\x81" * 64, b"\x9f", b"\x5f", b"\xff", b"\x9b" + b"\xff" * 8, b"\xd9\xd9\xf7", b"\xd8\x1c", b"\xc3")
+    return Target("cbor", tuple(map(bytes.fromhex, samples)), tokens, parse, (ValueError,), compare)
 
 
 def json_path_target() -> Target:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.fuzz.data_file_targets import aof_target, encodings_target, lzf_target, manifest_target, rdb_target
-from tests.fuzz.document_targets import json_path_target, json_target
+from tests.fuzz.document_targets import cbor_target, json_path_target, json_target
 from tests.fuzz.protocol_targets import bus_target, handshake_target, replies_target, resp_target
 from tests.fuzz.result_targets import expression_target, request_target
 from tests.fuzz.search_targets import queries_target
@@ -29,6 +29,7 @@ TARGETS: Final[dict[str, Callable[[], Target]]] = {
     "sentinel": sentinel_target,
     "acl": acl_target,
     "json": json_target,
+    "cbor": cbor_target,
     "jsonpath": json_path_target,
     "queries": queries_target,
     "expression": expression_target,
