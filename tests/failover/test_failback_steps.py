@@ -124,6 +124,7 @@ def test_a_stop_record_of_0_3_starts_no_failback_because_it_can_include_timestam
     bench.role.note_start(loaded)
 
     assert bench.state.backup is Backup.NONE
+    assert bench.role.may_drop_backup is (loaded is OTHER)
     assert bool(of_kind(bench.take(), SaveDroppedBackup)) is is_saved
 
 

@@ -12,6 +12,7 @@ from cluster.gossip.failure_detection.health import WRITABLE_DELAY_MS
 from cluster.gossip.nodes import NO_CONDITION, Condition, Node, NodeFlags
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import MessageType
+from cluster.replication.last_run import LastRun
 from tests.support.engines import MY_ID, logged, of_kind, receivers, sent
 from tests.support.histories import history
 from tests.support.rule_harness import RuleHarness
@@ -140,6 +141,50 @@ def test_only_a_master_that_could_serve_keys_gives_up_on_the_election(has_keys: 
     bench.reports("r")
 
     assert bench.waits(1) is not (has_keys and has_majority)
+
+
+def test_the_time_for_the_election_does_not_run_before_a_replica_has_reported() -> None:
+    bench = Harness()
+    bench.start_with_keys()
+    for _ in range(4):
+        bench.find("r").data_received_ms = bench.now_ms
+        assert bench.waits(NODE_TIMEOUT_MS)
+
+
+def behind_its_replica(loaded: Files, *, has_keys: bool) -> Harness:
+    bench = Harness()
+    bench.data.history, bench.data.offset = str(history(SAME)), LOADED
+    bench.data.slots_with_keys = {1} if has_keys else set()
+    bench.start(loaded)
+    bench.reports("r").history = str(history(AHEAD))
+    return bench
+
+
+@pytest.mark.parametrize(
+    ("loaded", "has_keys", "yields"),
+    [(Files(), True, False), (STALE, True, True), (Files(has_writes=True), False, True)],
+)
+def test_a_replica_that_would_evict_replaces_only_a_stale_or_empty_master(
+    loaded: Files, has_keys: bool, yields: bool
+) -> None:
+    bench = behind_its_replica(loaded, has_keys=has_keys)
+    bench.find("r").memory_limit_kb = bench.find("r").memory_needed_kb = 1
+
+    assert bench.waits() is yields
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_a_directory_from_an_earlier_run_is_a_restore_only_with_keys(has_keys: bool) -> None:
+    assert behind_its_replica(Files(last_run=LastRun("a" * 40)), has_keys=has_keys).waits() is not has_keys
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_a_master_that_yields_explains_how_to_restore_only_if_it_has_keys(has_keys: bool) -> None:
+    bench = behind_its_replica(Files(), has_keys=has_keys)
+    had_yielded = bench.rule.has_yielded
+
+    assert any("To restore" in line for line in logged(bench.step())) is has_keys
+    assert (had_yielded, bench.rule.has_yielded) == (False, True)
 
 
 def test_the_replica_with_the_newest_history_comes_before_one_with_a_greater_offset() -> None:
