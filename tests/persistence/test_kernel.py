@@ -8,7 +8,6 @@ from itertools import chain
 import pytest
 from hiredis import Reader
 
-from cluster.documents.value import JsonValue
 from cluster.keyspace import values
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.lists import ListValue
@@ -173,6 +172,8 @@ def test_it_writes_the_same_commands(keyspace: Keyspace, repl_history: str) -> N
 
 @pytest.mark.parametrize("usage", [None, Opcode.IDLE, Opcode.FREQ])
 def test_the_table_encodes_keys_itself_under_each_policy(usage: Opcode | None) -> None:
+    from cluster.documents.value import JsonValue
+
     def filled() -> Keyspace:
         edited = JsonValue(b'["%b"]' % (b"x" * 5000))
         edited.tree_changed(edited.tree(), 0)
