@@ -139,7 +139,7 @@ MUTATIONS = [
         "",
         "a restarted target takes hidden keys for a move key by key",
         "moves-stories",
-        19,
+        20,
     ),
     Mutation(
         "move-splits-shard",
@@ -183,7 +183,7 @@ MUTATIONS = [
         "missed = 0",
         "files from before a move bring the keys of its slots back",
         "moves-stories",
-        19,
+        20,
     ),
     Mutation(
         "move-trusts-old-snapshot",
