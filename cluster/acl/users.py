@@ -6,6 +6,7 @@ The object stays the same when the user's rules change, because sessions refer t
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -18,6 +19,9 @@ from cluster.resp.parser import split_inline
 
 _HASH_LENGTH: Final = 64
 _HEX: Final = frozenset(b"0123456789abcdef")
+_DESCRIBED_SELECTOR: Final = re.compile(
+    rb"\((?:[%~]\S* )*(?:&\*|resetchannels(?: &\S*)*)(?: db=\S+| resetdbs)? [+-]@all(?: [+-][^ )|]+(?:\|\S*)?)*\)"
+)
 
 
 class User:
@@ -188,11 +192,28 @@ def _check_hash(hashed: bytes) -> None:
         raise RuleError(errors.BAD_HASH)
 
 
+def _join_described_selectors(words: list[bytes]) -> list[bytes]:
+    """Join each selector that has exactly the form in which ACL SAVE writes it.
+
+    In ``(~f(*) resetchannels -@all +get)``, the first word seems to end the selector, so Redis refuses its own file.
+    """
+    groups: list[list[bytes]] = [[]]
+    for word in words:
+        if word.startswith(b"("):
+            groups.append([])
+        groups[-1].append(word)
+    joined: list[bytes] = []
+    for group in groups:
+        text = b" ".join(group)
+        joined += [text] if text.split(b" ") == group and _DESCRIBED_SELECTOR.fullmatch(text) else group
+    return joined
+
+
 def merge_selectors(words: Iterable[bytes]) -> list[bytes]:
     """Join the words of each selector into one rule. Raises DefinitionError for an unclosed parenthesis."""
     rules: list[bytes] = []
     opened: list[bytes] = []
-    for word in words:
+    for word in _join_described_selectors(list(words)):
         if word.startswith(b"(") and not word.endswith(b")") and not opened:
             opened = [word]
         elif opened:

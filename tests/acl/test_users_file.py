@@ -32,6 +32,13 @@ def test_what_is_written_is_read_again(acl: AccessControl) -> None:
     assert users_text(parse_users(acl, text, b"users.acl")) == text
 
 
+@pytest.mark.parametrize("selector", [b"(~))", b"(~f(*) %R~g() &c) +get)", b"(+select|0) +select|1 allchannels)"])
+def test_a_rule_in_a_selector_may_end_with_a_parenthesis(acl: AccessControl, selector: bytes) -> None:
+    user = acl.with_rules(b"alice", [b"on", selector, b"(~b +set)"])
+    (loaded,) = parse_users(acl, user_line(user), b"f")
+    assert user_line(loaded) == user_line(user)
+
+
 def test_blanks_and_empty_lines(acl: AccessControl) -> None:
     users = parse_users(acl, b"\n  user  on \r\n\t\nuser b (+get  ~a) on\n\nuser c \t+get\n", b"f")
     assert [user_line(user) for user in users] == [

@@ -220,7 +220,14 @@ def acl_target() -> Target:
             b"user a >b <b",
             b"user a reset",
         ),
-        *(b"user a (~c +set)", b"user a +@read -get", b"user a +config|get", b"user a +select|0", b"user a -@all"),
+        *(
+            b"user a (~c +set)",
+            b"user a (~))",
+            b"user a +@read -get",
+            b"user a +config|get",
+            b"user a +select|0",
+            b"user a -@all",
+        ),
         *(b"user a #" + b"0" * 64, b"user a on nopass\nuser b"),
         b"user default on nopass sanitize-payload ~* &* +@all\nuser alice on #"
         + b"0" * 64
