@@ -22,12 +22,28 @@ _REFUSED: Final = b"WARNING: ACL errors detected, no change to the previously ac
 
 def users_text(users: Iterable[User]) -> bytes:
     """Return the text that ACL SAVE writes."""
-    return b"".join(user_line(user) + b"\n" for user in users)
+    return b"".join(_saved_line(user) + b"\n" for user in users)
 
 
 def user_line(user: User) -> bytes:
-    """Return a user as a line of the ACL file and of ACL LIST."""
+    """Return a user as a line of ACL LIST."""
     return b"user %b %b" % (user.name, describe_user(user))
+
+
+def _saved_line(user: User) -> bytes:
+    """Return a user as a line of the ACL file."""
+    root, *selectors = describe_user(user).split(b" (")
+    return b" (".join([b"user %b %b" % (user.name, root), *[_quoted_selector(text) for text in selectors]])
+
+
+def _quoted_selector(text: bytes) -> bytes:
+    """Quote the rules of a selector that contains quotes. ``text`` follows the opening parenthesis.
+
+    Redis writes ``(~it's +get)``, and loads that as an empty selector. It loads ``("~it's" "+get")`` correctly.
+    """
+    if b"'" not in text and b'"' not in text:
+        return text
+    return b" ".join([quote(word) for word in text[:-1].split(b" ")]) + b")"
 
 
 def configuration_line(user: User) -> bytes:
@@ -35,7 +51,7 @@ def configuration_line(user: User) -> bytes:
 
     Redis writes ``~it's*`` without quotes and then refuses to start with that file.
     """
-    words = user_line(user).split(b" ")
+    words = _saved_line(user).split(b" ")
     return b" ".join([quote(word) if not word or b"'" in word or b'"' in word else word for word in words])
 
 

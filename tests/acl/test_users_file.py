@@ -8,8 +8,10 @@ from hypothesis import strategies as st
 
 from cluster.acl.access import AccessControl
 from cluster.acl.errors import DefinitionError
-from cluster.acl.file import parse_users, user_line, users_text
+from cluster.acl.file import configuration_line, parse_users, user_line, users_text
 from cluster.acl.selectors import READ_AND_WRITE
+from cluster.node.config.saved_users import configured_user
+from cluster.resp.parser import split_inline
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import read_records
 from cluster.settings import Settings
@@ -37,6 +39,15 @@ def test_a_rule_in_a_selector_may_end_with_a_parenthesis(acl: AccessControl, sel
     user = acl.with_rules(b"alice", [b"on", selector, b"(~b +set)"])
     (loaded,) = parse_users(acl, user_line(user), b"f")
     assert user_line(loaded) == user_line(user)
+
+
+@pytest.mark.parametrize("rules", [b""" "~it's" """, b"""'~a"b"' ~f() &\\\xff""", b""" "~a'" "~b'" "+select|'" """])
+def test_quotes_in_a_selector_survive_both_files(acl: AccessControl, rules: bytes) -> None:
+    user = acl.with_rules(b"alice", [b"~root's", b"(%b +get)" % rules, b"(~b) +set)"])
+    assert user.selectors[1].key_patterns
+    (loaded,) = parse_users(acl, users_text([user]), b"f")
+    configured = configured_user(acl, (split_inline(configuration_line(user)) or [])[1:])
+    assert user_line(loaded) == user_line(configured) == user_line(user)
 
 
 def test_blanks_and_empty_lines(acl: AccessControl) -> None:
