@@ -17,6 +17,7 @@ from random import Random
 from typing import Any
 
 import cluster.sessions
+from cluster.sessions.records import BORROWED_ARITIES
 from tests.support.differential.vocabulary import Request
 
 Arguments = list[dict[str, Any]]
@@ -175,6 +176,8 @@ class Writer:
             words = [b"-" if word == b"+" else word for word in words]  # Redis 7.0 refuses the id +.
         if self._random.random() < 0.1:
             self._damage(words, len(name))
+        if name[0] in BORROWED_ARITIES:
+            del words[abs(BORROWED_ARITIES[name[0]]) :]  # Further words pass the arity check here, as in Redis 8.0.
         if self._random.random() < 0.3:
             words[0] = words[0].upper()
         return tuple(
