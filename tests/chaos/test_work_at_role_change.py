@@ -277,7 +277,7 @@ def read_only_script(shard: Shard) -> Phases:
     client = shard.send("EVAL_RO", SPIN + "return 1", 0)
     shard.wait_for_log("Slow script detected", [shard.old])
     yield
-    if shard.change in (CHANGES["manual"], CHANGES["plain_manual"]):
+    if shard.change == CHANGES["manual"]:  # A durable master does not vote during a script.
         eventually(lambda: shard.cluster.is_master(shard.new))  # The failover need not wait for this script.
     brake.close()
     yield
