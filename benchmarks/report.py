@@ -217,8 +217,7 @@ Clients and servers share two cores. Each figure is the median of its repetition
 the individual repetitions, further measurements and the date.
 
 Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisation, so [pip's
-build](../docs/reference/builds.md) is a little slower. The parts `production` and `full-load` were measured with pip's
-build. `make bench` also prefers an optimised Python;
+build](../docs/reference/builds.md) is a little slower. `make bench` also prefers an optimised Python;
 [Machines](#machines) shows which one each part used.
 
 In the everyday and per-command cases, all servers receive the same requests and only the server's CPU time counts.
