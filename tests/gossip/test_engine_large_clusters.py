@@ -122,6 +122,20 @@ def test_nodes_that_have_answered_others_get_no_ping() -> None:
     assert bench.state.last_pong_ms(heard[0]) == bench.now_ms - 100
 
 
+def test_a_node_with_a_stale_fail_flag_gets_a_ping_although_it_answers_others() -> None:
+    bench, peers = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
+    returned = [bench.peer(name, of=peers[1]) for name in "rs"]
+    bench.now_ms += LONG_TIMEOUT_MS // 2
+    bench.engine.keep_alive(bench.now_ms)
+    bench.engine.declare_failed([node.node_id for node in returned], bench.now_ms)
+    body = Gossip(pong_times=pong_times_of(bench, returned))
+    bench.hear(peers[0], MessageType.PING, body, members=digest_of(bench))
+
+    assert set(returned) <= receivers(bench.tick(), MessageType.PING)
+    bench.answer(returned[0])
+    assert [node.is_fail for node in returned] == [False, True]
+
+
 def test_a_master_pings_all_unresponsive_masters_at_once_so_that_it_notices_a_partition_in_time() -> None:
     bench, peers = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
     for peer in peers:

@@ -225,8 +225,12 @@ class Heartbeats:
                 yield node
 
     def _last_pong_ms(self, node: Node) -> int:
-        """Return the time of the last PONG of ``node`` that counts: its own ones, if a peer reports it as failing."""
-        return node.pong_received_ms if node.fail_reports else self.ctx.state.last_pong_ms(node)
+        """Return the time of the last PONG of ``node`` that counts: its own ones, if it is said to be failing.
+
+        A FAIL message can arrive after the node's return, and only a PONG to this node clears the flag. If its PONGs to
+        other nodes counted, it would stay FAIL until the round robin happened to reach it.
+        """
+        return node.pong_received_ms if node.fail_reports or node.is_fail else self.ctx.state.last_pong_ms(node)
 
     def _maintain_links(self, node: Node) -> None:
         """Close links with too large a send buffer, end a handshake that timed out, and connect if there is no link."""
