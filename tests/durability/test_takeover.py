@@ -288,6 +288,9 @@ def test_a_master_that_restarts_empty_in_the_middle_of_yes_does_not_erase_its_re
     set_mode(master, "yes")
     shard.until(lambda: all(node.shard.is_active for node in replicas))
     restart(master)
+    with pytest.raises(CommandError, match="could erase replica"):
+        take_over_alone(shard, master)
+    shard.until(lambda: not master.shard.unjoined_replicas())
     take_over_alone(shard, master)
     shard.until(lambda: all(node.has_logged("with less data than I have") for node in replicas))
     take_over_alone(shard, replicas[0])
