@@ -49,8 +49,6 @@ class Failback:
         self._began_ms = 0
         self._was_down_briefly = False
         self._is_restored = False
-        self.may_drop_backup = False
-        """True if a stop record of Hashslot 0.3 does not tell whether the loaded files are a backup."""
         self._next_election_ms = 0
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.on_config.append(lambda _sender, _header: self._advance())
@@ -75,13 +73,11 @@ class Failback:
         if has_keys and myself.is_replica and digests and state.failback_master_id == myself.node_id:
             down_ms = state.to_unix_ms(state.health_clock.started_ms) - int(stopped)
             self._was_down_briefly = down_ms <= ctx.node_timeout_ms
-            is_replaced = loaded.content not in digests
-            if loaded.is_proven_backup or (BY_CONTENT in digests and (is_replaced or loaded.is_restored)):
+            is_replaced = loaded.content not in digests and loaded.legacy_digest not in digests
+            # After a downgrade, 0.3 saves without updating the record from which the provenance comes.
+            if is_replaced or (loaded.is_restored and BY_CONTENT in digests):
                 state.backup = Backup.SURE
                 return
-            self.may_drop_backup = is_replaced
-            if is_replaced and myself.persistence_level != persistence_levels.SAVES_NOTHING:
-                self._save_copy()
         if has_keys and myself.is_master and myself.slot_count and myself.replicas:
             state.backup = Backup.POSSIBLE
         self._forget_stop()

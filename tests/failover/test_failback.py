@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+
 import pytest
 
 from cluster.failover.data_files import Files, Provenance
@@ -10,6 +13,7 @@ from cluster.gossip.effects import SaveDroppedBackup, StartReplication, StopRepl
 from cluster.gossip.nodes import ClusterHealth, Condition
 from cluster.gossip.outgoing import short_id
 from cluster.gossip.wire.messages import Fail, MessageFlags, MessageType
+from cluster.node.persistence.file_digests import legacy_digest
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, logged, of_kind, sent
 
@@ -76,16 +80,31 @@ def test_the_files_of_the_stop_are_a_backup_only_if_an_operator_has_chosen_them(
     assert takes_role_back(stopped(), Files("aa", provenance)) is (provenance is Provenance.RESTORED)
 
 
-@pytest.mark.parametrize("is_proven", [True, False])
-def test_after_a_handover_under_0_3_a_backup_wins_if_proven_and_is_otherwise_kept(
-    is_proven: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("loaded", "is_backup"),
+    [
+        (BACKUP, True),
+        (LEFT, False),
+        (Files("bb", legacy_digest="aa"), False),
+        (Files("aa", Provenance.RESTORED), False),
+    ],
+)
+def test_after_a_handover_under_0_3_only_its_digests_decide(
+    loaded: Files, is_backup: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr("cluster.failover.failback.BY_CONTENT", "cc")
         bench = stopped()
 
-    assert takes_role_back(bench, Files("bb", Provenance.RESTORED, is_proven_backup=is_proven)) is is_proven
-    assert bench.engine.failback.may_drop_backup is not is_proven
+    assert takes_role_back(bench, loaded) is is_backup
+
+
+def test_the_legacy_digest_is_the_one_that_0_3_computes(tmp_path: Path) -> None:
+    path = tmp_path / "dump.rdb"
+    path.write_bytes(b"REDIS0010" * 1000)
+    os.utime(path, (2, 2))
+
+    assert legacy_digest([str(path)]) == "a5e3f77640a0bead"
 
 
 @pytest.mark.parametrize("slots", [set(), {1}])

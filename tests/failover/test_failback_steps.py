@@ -6,7 +6,6 @@ import pytest
 
 from cluster.failover.data_files import Files
 from cluster.failover.failback import BY_CONTENT, RETRY_MS, Failback
-from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication
 from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node
 from cluster.gossip.outgoing import short_id
@@ -109,23 +108,6 @@ def test_other_files_are_surely_a_backup_only_on_a_replaced_failback_master_that
     bench.role.note_start(OTHER)
 
     assert bench.state.backup is backup
-
-
-@pytest.mark.parametrize(
-    ("loaded", "level", "is_saved"),
-    [(OTHER, 1, True), (LEFT, 1, False), (OTHER, persistence_levels.SAVES_NOTHING, False)],
-)
-def test_a_stop_record_of_0_3_starts_no_failback_because_it_can_include_timestamps(
-    loaded: Files, level: int, is_saved: bool
-) -> None:
-    bench = Harness(failback_master_id=MY_ID, stop_record="1,aa")
-    bench.myself.persistence_level = level
-
-    bench.role.note_start(loaded)
-
-    assert bench.state.backup is Backup.NONE
-    assert bench.role.may_drop_backup is (loaded is OTHER)
-    assert bool(of_kind(bench.take(), SaveDroppedBackup)) is is_saved
 
 
 @pytest.mark.parametrize("lacks", ["nothing", "keys", "the role", "slots", "replicas"])

@@ -6,6 +6,7 @@ the beginning and its checksum at the end.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
@@ -15,9 +16,6 @@ from cluster.failover.failback import BY_CONTENT
 from cluster.machine import MACHINE
 from cluster.node.persistence.emptied_files import has_logged_writes, was_emptied
 from cluster.persistence import stop_flag
-from cluster.persistence.aof_adapter import AofState
-from cluster.persistence.snapshot import AOF_FIELD
-from cluster.persistence.snapshot_head import read_head
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -25,7 +23,6 @@ if TYPE_CHECKING:
 END_BYTES: Final = 4096
 DIGEST_BYTES: Final = 8
 NO_CONTENT: Final = hashlib.blake2b(digest_size=DIGEST_BYTES).hexdigest()
-_NO_FILE_IN_0_3: Final = hashlib.blake2b(b"[]", digest_size=DIGEST_BYTES).hexdigest()
 
 
 def left_files(server: Server, *, has_saved: bool) -> list[Files]:
@@ -46,39 +43,19 @@ def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
     adapter = server.aof_adapter
     is_never_renewed = adapter.has_loaded_snapshot and not server.settings.save
-    snapshot, aof = server.saving.path(), aof_paths(server) if adapter.has_loaded_aof else []
+    paths = aof_paths(server) if adapter.has_loaded_aof else [server.saving.path()]
     stop_record = "" if server.cluster is None else server.cluster.stop_record
+    is_legacy = bool(stop_record) and BY_CONTENT not in stop_record.split(",")
     return Files(
-        content_digest(aof if adapter.has_loaded_aof else [snapshot]),
+        content_digest(paths),
         server.own_files.provenance,
         is_current=server.own_files.has_loaded_final_snapshot,
         has_writes=has_logged_writes(server),
         was_emptied=was_emptied(server),
         lacks_later_writes=is_never_renewed or server.ignored_files.has_snapshot_lost_its_aof(),
-        is_proven_backup=server.own_files.is_declared_backup or was_replaced_after_0_3(stop_record, snapshot, aof),
+        legacy_digest=legacy_digest(paths) if is_legacy else "",
         last_run=server.own_files.last_run(),
     )
-
-
-def was_replaced_after_0_3(stop_record: str, snapshot: str, loaded_aof: list[str]) -> bool:
-    """Return whether a stop record of Hashslot 0.3 proves that the loaded files are not those that it left.
-
-    Its digest of a file that the shutdown has not written includes a timestamp, so a mismatch alone proves nothing.
-    Nor do the present settings: after SHUTDOWN NOSAVE or ``CONFIG SET save ""``, a node with save points loads its own
-    old snapshot, and a failback would roll the shard back.
-    """
-    digests = stop_record.split(",")[1:]
-    if len(digests) != 2 or BY_CONTENT in digests:
-        return False
-    left_snapshot, left_aof = digests
-    if not loaded_aof:
-        return left_snapshot == _NO_FILE_IN_0_3
-    try:
-        stamp = read_head(snapshot).aux.get(AOF_FIELD, b"").decode("latin-1")
-    except OSError:
-        return False
-    was_aof_on = content_digest([snapshot]) == left_snapshot and AofState.ON.value in stamp.split()[1:2]
-    return was_aof_on and content_digest(loaded_aof) != left_aof
 
 
 def aof_paths(server: Server) -> list[str]:
@@ -89,6 +66,22 @@ def aof_paths(server: Server) -> list[str]:
 
 def content_digest(paths: Iterable[str], *, with_stop_flag: bool = False) -> str:
     """Return a digest that a copy of the files has too. Missing and empty files add nothing."""
+    return _hash(paths, with_stop_flag).hexdigest()
+
+
+def legacy_digest(paths: list[str]) -> str:
+    """Return the digest that Hashslot 0.3 records at a handover for files that its shutdown has not written.
+
+    That format includes modification times, and the record does not say whether the shutdown has saved. Content alone
+    therefore cannot tell a node's own old snapshot from a backup. Only the first start after that handover needs this.
+    """
+    digest = _hash(paths, with_stop_flag=True)
+    with contextlib.suppress(OSError):
+        digest.update(repr([stat.st_mtime_ns for stat in map(MACHINE.files.stat, paths) if stat.st_size]).encode())
+    return digest.hexdigest()
+
+
+def _hash(paths: Iterable[str], with_stop_flag: bool) -> hashlib.blake2b:
     content = hashlib.blake2b(digest_size=DIGEST_BYTES)
     for path in paths:
         try:
@@ -103,4 +96,4 @@ def content_digest(paths: Iterable[str], *, with_stop_flag: bool = False) -> str
             continue
         if head:
             content.update(b"%d:%b%b" % (size, head, tail))
-    return content.hexdigest()
+    return content

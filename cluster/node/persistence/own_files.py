@@ -89,7 +89,7 @@ class OwnFiles:
         self.provenance = Provenance.UNKNOWN
         """The provenance of the loaded files."""
         self.has_loaded_final_snapshot = False
-        self.is_declared_backup = False
+        self._is_declared_backup = False
         self._may_keep_loaded_files = False
         self._has_synced_stop_id = False
         self._synced_end = self._pending_end = (0, 0, 0)
@@ -106,7 +106,7 @@ class OwnFiles:
         self._snapshot_path = server.saving.path()
         line, digest = self._read(), content_digest([self._snapshot_path])
         if line == RESTORE:
-            self.is_declared_backup = self._is_on_disk = True
+            self._is_declared_backup = self._is_on_disk = True
             self.of_snapshot = Provenance.RESTORED
         elif (found := _parse(line)) is not None:
             self._record, self._is_on_disk = found, True
@@ -134,7 +134,7 @@ class OwnFiles:
         adapter, record = self._server.aof_adapter, self._record
         if not self._is_on_disk:
             return Provenance.UNKNOWN
-        if self.is_declared_backup:
+        if self._is_declared_backup:
             return Provenance.RESTORED
         if adapter.has_loaded_aof:
             is_own = record.aof in (_NONE, content_digest(aof_paths(self._server))) and not self._lacks_synced_writes()
@@ -176,11 +176,8 @@ class OwnFiles:
     def before_following(self) -> None:
         """Keep the loaded files if a replica's data has won against them, because they may be a backup."""
         server, engine = self._server, self._server.engine
-        if engine is None:
-            is_overruled = server.replication.engine.guard.has_yielded
-        else:
-            is_overruled = engine.lost_data_wait.has_yielded or engine.failback.may_drop_backup
-        if is_overruled and self._may_keep_loaded_files:
+        guard = server.replication.engine.guard if engine is None else engine.lost_data_wait
+        if guard.has_yielded and self._may_keep_loaded_files:
             self._may_keep_loaded_files = False
             server.erase_guard.keep_loaded_files()
 
