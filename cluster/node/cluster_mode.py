@@ -281,10 +281,8 @@ def join_cluster(server: Server) -> None:
         if server.events is not None:
             server.events.note_start()
         if server.migrations is not None:
-            # An operator may be restoring a backup from before a migration.
-            is_own = server.own_files.provenance in (Provenance.OWN, Provenance.ROLLED_BACK)
             is_backup = _is_restored_master(server.engine)
-            server.migrations.engine.files_loaded(lambda: is_own or save_replaced_data(server), is_backup=is_backup)
+            server.migrations.engine.files_loaded(lambda: _keep_migrated_keys(server), is_backup=is_backup)
         server.bus.data_loaded()
         if server.bootstrap is not None:
             server.bootstrap.tick()  # An empty node must refuse replicas from its first request on.
@@ -294,6 +292,19 @@ def join_cluster(server: Server) -> None:
         if server.migrations is not None and server.migrations.engine.is_busy:
             server.migrations.advance()  # No request may see the keys of an unfinished migration.
             server.migrations.wake()
+
+
+def _keep_migrated_keys(server: Server) -> bool:
+    """Keep a copy of loaded keys whose slots have migrated away, and return whether they may be deleted.
+
+    An operator may be restoring a backup from before the migration, on its target too. Even the node's own snapshot can
+    be part of a restored directory, but it is more often the remains of a crash, so its copy raises no warning.
+    """
+    if server.own_files.provenance not in (Provenance.OWN, Provenance.ROLLED_BACK):
+        return save_replaced_data(server)
+    if not server.aof_adapter.has_loaded_aof and not server.loader.is_replica():
+        server.erase_guard.keep_old_snapshot(server.saving.path(), Reason.LOST_SLOTS)
+    return True
 
 
 def _is_restored_master(engine: ClusterEngine) -> bool:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.recovery.safety_snapshots import State
 from cluster.simulation.machines.node import DIR, PORT, Configuration, Node
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
+from tests.node.erase_guard.harness import kept_by, keys_in
 
 pytestmark = pytest.mark.slow
 
@@ -120,6 +122,19 @@ def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, 
     perform(story.world, "tool fix at:node0")
 
     assert (story.master if part == "folder" else story.target).command("GET", MOVED_KEY) == b"old"
+
+
+def test_moved_keys_that_a_restored_directory_loses_survive_in_a_quiet_safety_snapshot() -> None:
+    """The source's copy is from after the migration, with an older snapshot, and looks like the remains of a crash."""
+    story = Story("snapshot", "whole")
+    perform(story.world, "send node1 SAVE; copy-folder node1")
+    story.move_to(story.target)
+    perform(story.world, "send node1 SAVE; wait 1500; copy-folder node0; stop node3; stop nodes")
+
+    perform(story.world, "put-back node0 node1; start nodes; wait 8000")
+
+    (file,) = kept_by(story.master)
+    assert file.state is State.QUIET and MOVED_KEY in keys_in(story.master, file)
 
 
 @both_moves

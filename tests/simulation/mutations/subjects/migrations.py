@@ -188,7 +188,7 @@ MUTATIONS = [
     Mutation(
         "move-trusts-old-snapshot",
         "cluster/node/cluster_mode.py",
-        "lambda: is_own or save_replaced_data(server)",
+        "lambda: _keep_migrated_keys(server)",
         "lambda: False",
         "deleted keys return when the source starts from its old snapshot",
         "moves-stories",
