@@ -86,7 +86,10 @@ def test_redis_sentinel_replaces_a_master_that_has_restarted_from_an_old_snapsho
 
 
 @pytest.mark.real_redis
-def test_a_directory_that_is_put_back_after_a_clean_stop_is_restored(tmp_path: Path) -> None:
+@pytest.mark.parametrize("stops_replicas_first", [False, True])
+def test_a_directory_that_is_put_back_after_a_clean_stop_is_restored(
+    tmp_path: Path, stops_replicas_first: bool
+) -> None:
     nodes: list[Kind] = ["ours", "ours", "real"]
     with SentinelGroup(sentinels=["real"], nodes=nodes, quorum=1, sentinel_lines=[LONG_DOWN_AFTER]) as group:
         master, *replicas = group.nodes
@@ -96,9 +99,13 @@ def test_a_directory_that_is_put_back_after_a_clean_stop_is_restored(tmp_path: P
         master.call("SET", "key", "new")
         eventually(lambda: all(replica.call("GET", "key") == b"new" for replica in replicas))
 
-        master.stop()
+        stopped = group.nodes[::-1] if stops_replicas_first else [master]
+        for node in stopped:
+            node.call("SAVE")
+            node.stop()
         shutil.copytree(tmp_path / "copy", master.directory, dirs_exist_ok=True)
-        master.start()
+        for node in stopped:
+            node.start()
 
         eventually(lambda: all(replica.call("GET", "key") == b"old" for replica in replicas))
         assert "Refusing writes" not in master.log_text()

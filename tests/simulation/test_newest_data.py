@@ -6,6 +6,7 @@ from unittest import mock
 
 import pytest
 
+from cluster.node.persistence.own_files import OwnFiles
 from cluster.persistence.stop_flag import without_flag
 from cluster.recovery.safety_snapshots import State
 from cluster.simulation.clients.keys import tag_of
@@ -105,7 +106,18 @@ def test_a_whole_directory_from_an_earlier_run_is_restored(settings: Configurati
 
 
 @pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])
-@pytest.mark.parametrize("stop", ["stop node0", "stop node0 NOW", "stop node0 NOW; wait 50; stop node1"])
+@pytest.mark.parametrize(
+    "stop",
+    [
+        "stop node0",
+        "stop node0 NOW",
+        "stop node0 NOW; wait 50; stop node1",
+        "stop node1; stop node0",
+        "stop node1; kill node0",
+        "send node1 SAVE; stop node1 NOSAVE; stop node0 NOSAVE",
+        "send node1 SAVE; stop node0 NOW; wait 50; stop node1 NOSAVE",
+    ],
+)
 def test_a_whole_directory_from_the_last_run_is_restored_after_a_clean_stop(settings: Configuration, stop: str) -> None:
     world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; wait 50; put-back node0")
 
@@ -135,6 +147,38 @@ def test_a_stop_that_cannot_be_recorded_is_not_announced() -> None:
         perform(world, "stop node0; wait 50")
 
     assert outcome(world, "start node0") == ("node1", b"new")
+
+
+def test_a_copy_that_records_an_earlier_stop_of_the_replica_is_restored() -> None:
+    world = shard(SNAPSHOTS, "send node0 SAVE")
+    outcome(world, f"{NEW}; stop node1; start node1")
+
+    assert outcome(world, "copy-folder node0; stop node1; stop node0; put-back node0; start nodes") == ("node0", b"old")
+
+
+def test_a_power_cut_after_the_stop_of_the_replica_is_no_restore() -> None:
+    world = shard(SNAPSHOTS, f"send node0 SAVE; {NEW}; stop node1")
+
+    assert outcome(world, "lose-unsynced node0; start nodes; wait 2000") == ("node1", b"new")
+
+
+def test_a_stop_of_the_replica_that_cannot_be_fsynced_gets_no_receipt() -> None:
+    world = shard(SNAPSHOTS, f"send node0 SAVE; {NEW}")
+    disk = world.nodes[0].disk
+    record = disk.read(f"{NODES_CONF}.files")
+    with mock.patch.object(OwnFiles, "sync", return_value=False):
+        perform(world, "stop node1; kill node0")
+    disk.write(f"{NODES_CONF}.files", record)
+
+    assert outcome(world, "start nodes; wait 2000") == ("node1", b"new")
+
+
+def test_a_frozen_master_delays_the_stop_of_its_replica_only_briefly() -> None:
+    world = shard(SNAPSHOTS, "freeze node0")
+    began_ms = world.now_ms
+    perform(world, "stop node1")
+
+    assert not world.nodes[1].is_running and world.now_ms - began_ms < 700
 
 
 def test_the_stop_notice_leaves_a_partial_resync_possible() -> None:

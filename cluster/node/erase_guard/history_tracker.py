@@ -16,7 +16,7 @@ import contextlib
 import hashlib
 import os
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster.gossip.nodes import ClusterHealth
@@ -59,6 +59,8 @@ class HistoryTracker:
         self._recorded: tuple[object, ...] = ()
         self._base: tuple[str, str] = ("", "")
         """The name of the base of the append-only file, and its fingerprint."""
+        self.stop_receipts = ""
+        """The id of a stream and the latest receipts for it, separated by commas. Empty if this run has none."""
 
     @property
     def version(self) -> tuple[int, int]:
@@ -119,13 +121,28 @@ class HistoryTracker:
         stream.ancestors = with_ancestor(self._branch, stream.ancestors)
         return self._branch
 
-    def note_master_stop(self, announced_id: str) -> None:
-        """Add the id of the master's clean shutdown to the history (replication/last_run.py)."""
-        stream, ids = self._stream, [announced_id]
+    def note_stop_receipt(self, text: str) -> None:
+        """Add a stop receipt of the master to the history (replication/last_run.py)."""
+        stream = self._stream
+        if (receipt := parse_span(text)) is None:
+            return
+        receipts = [receipt]
         if self._server.cluster is None:
-            ids.append(stop_id(stream.replid, f"{stream.master_host}:{stream.master_port}"))
-        for span in filter(None, (parse_span(f"{each}:0:0") for each in ids)):
-            stream.ancestors, self._recorded = with_ancestor(span, stream.ancestors), ()
+            address = f"{stream.master_host}:{stream.master_port}"
+            receipts.append(receipt._replace(replid=stop_id(stream.replid, address)))
+        self.stop_receipts = ",".join([stream.replid, *map(str, receipts)])
+        self._add_receipts(receipts)
+
+    def restore_stop_receipts(self, recorded: str) -> None:
+        """Add the last run's :attr:`stop_receipts` to loaded data of that stream, which an old snapshot lacks."""
+        stream, (replid, *words) = self._stream, recorded.split(",")
+        if stream.ancestors and (latest := stream.ancestors[0]).replid == replid:
+            self._add_receipts(filter(None, map(parse_span, words)))
+            stream.ancestors = with_ancestor(latest, stream.ancestors)
+
+    def _add_receipts(self, receipts: Iterable[Span]) -> None:
+        for receipt in receipts:
+            self._stream.ancestors, self._recorded = with_ancestor(receipt, self._stream.ancestors), ()
 
     def leave_branch(self) -> None:
         """Return to the position of the files, because this node becomes a replica. It has no write to lose."""

@@ -9,7 +9,7 @@ and a serial number. If the record names save 7, then save 8 of the same process
 backup. So the record needs no fsync after a save.
 
 A running master also records how far its append-only file is fsynced, because no crash leaves a shorter one. And it
-records its replication id and its shutdown, by which replicas expose a copied directory (replication/last_run.py).
+records its replication id and a count of shutdowns, by which replicas expose a copy (replication/last_run.py).
 
 Other restores look exactly like a crash, such as the latest snapshot after a kill. Operators declare them by writing
 ``restore`` to the record. In case that was forgotten, a master that yields keeps its files as a safety snapshot.
@@ -32,8 +32,8 @@ from cluster.persistence import stop_flag
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import SAVE_FIELD
 from cluster.persistence.snapshot_head import read_head
-from cluster.replication.history import parse_span
-from cluster.replication.last_run import NOTICE, LastRun, stop_id, with_stop
+from cluster.replication.history import Span, parse_span
+from cluster.replication.last_run import LastRun, stop_id, stop_notice
 from cluster.replication.replica import Replica, ReplicaState
 
 if TYPE_CHECKING:
@@ -72,7 +72,10 @@ class Record(NamedTuple):
     """A lower bound, as ``<base number>.<incr number>.<size of that incr file>``."""
     stream: str = _NONE
     """``<replication id>@<config epoch>``. The epoch exposes an entry that a power cut has left outdated."""
-    stops: str = _NONE
+    stop_count: int = 0
+    """The number of stop receipts that this node has issued as a master."""
+    stop_receipts: str = _NONE
+    """Those that it has last received as a replica."""
 
 
 class OwnFiles:
@@ -91,7 +94,7 @@ class OwnFiles:
         self.has_loaded_final_snapshot = False
         self._is_declared_backup = False
         self._may_keep_loaded_files = False
-        self._has_synced_stop_id = False
+        self._has_synced_stop_count = False
         self._synced_end = self._pending_end = (0, 0, 0)
         self._pending_position = 0
         """The position of the append-only file that must be fsynced before ``_pending_end`` counts."""
@@ -126,6 +129,8 @@ class OwnFiles:
             self.has_loaded_final_snapshot = self._record.kind == Kind.FINAL
             if (position := parse_span(self._record.branch)) is not None:
                 tracker.branch(position)
+        if server.loader.is_replica():
+            tracker.restore_stop_receipts(self._record.stop_receipts)
         # Files without a position get one too, so that a replica can later prove that it descends from them.
         if not server.loader.is_replica() and (self.provenance.is_deliberate or tracker.present().position is None):
             self._branch()
@@ -153,7 +158,7 @@ class OwnFiles:
         replid, _, epoch = self._record.stream.partition("@")
         cluster = self._server.cluster
         is_current = cluster is not None and epoch == str(cluster.myself.config_epoch)
-        return LastRun(replid if is_current else "", self._record.stops, self._node_id())
+        return LastRun(replid if is_current else "", self._record.stop_count, self._node_id())
 
     def _node_id(self) -> str:
         return "" if self._server.cluster is None else self._server.cluster.myself.node_id
@@ -171,7 +176,8 @@ class OwnFiles:
         if self._is_adopted or (server.cluster is not None and server.cluster.backup is Backup.SURE):
             return
         self._is_adopted, old = True, self._record
-        self._write(Record(server.run_id, snapshot=old.snapshot, branch=old.branch, stops=old.stops), fsync=True)
+        new = Record(server.run_id, snapshot=old.snapshot, branch=old.branch)
+        self._write(new._replace(stop_count=old.stop_count, stop_receipts=old.stop_receipts), fsync=True)
 
     def before_following(self) -> None:
         """Keep the loaded files if a replica's data has won against them, because they may be a backup."""
@@ -254,19 +260,38 @@ class OwnFiles:
             record = record._replace(kind=Kind.FLAGGED)
         if server.settings.appendonly:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
+        if receipts := server.erase_guard.history_tracker.stop_receipts:
+            record = record._replace(stop_receipts=receipts)
         if witnesses := self._witnesses():
-            record = record._replace(stops=with_stop(self._stop_id(), record.stops))
+            record = record._replace(stop_count=record.stop_count + 1)
         if record != self._record:
-            self._has_synced_stop_id = self._write(record, fsync=True) and bool(witnesses)
+            self._has_synced_stop_count = self._write(record, fsync=True) and bool(witnesses)
 
     def announce_stop(self) -> None:
         """Send the stop notice if the record is on disk. Nothing may follow it in the stream."""
-        if self._has_synced_stop_id:
+        if self._has_synced_stop_count:
             for replica in self._witnesses():
-                self._server.replication.send(replica, NOTICE % self._stop_id().encode())
+                self._server.replication.send(replica, stop_notice(self._stop_receipt()))
 
-    def _stop_id(self) -> str:
-        return stop_id(self._server.replication.state.replid, self._node_id())
+    def count_replica_stop(self) -> Span | None:
+        """Record that a replica stops, and return its receipt, which may be sent only after :meth:`sync`."""
+        is_written = self._write(self._record._replace(stop_count=self._record.stop_count + 1), fsync=False)
+        return self._stop_receipt() if is_written else None
+
+    def sync(self) -> bool:
+        """Fsync the record, and return whether that has worked. A thread may call this."""
+        try:
+            descriptor = MACHINE.files.open(self._path, os.O_WRONLY | os.O_CLOEXEC, 0)
+            try:
+                MACHINE.files.fsync(descriptor)
+            finally:
+                MACHINE.files.close(descriptor)
+        except OSError:
+            return False
+        return True
+
+    def _stop_receipt(self) -> Span:
+        return Span.exactly(stop_id(self._server.replication.state.replid, self._node_id()), self._record.stop_count)
 
     def _witnesses(self) -> list[Replica]:
         """Return the replicas to which this master has sent its whole stream."""
@@ -334,7 +359,9 @@ class OwnFiles:
 def _parse(line: bytes) -> Record | None:
     checksum, _, text = line.partition(b" ")
     with contextlib.suppress(ValueError):
-        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream, stops = text.decode().split()
+        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream, stops, receipts = text.decode().split()
         if checksum == b"%08x" % zlib.crc32(text):
-            return Record(run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream, stops)
+            return Record(
+                run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream, int(stops), receipts
+            )
     return None

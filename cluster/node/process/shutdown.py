@@ -1,10 +1,10 @@
 """SHUTDOWN, and the signals that request it (prepareForShutdown, finishShutdown in server.c).
 
 Order: in a cluster, let a replica take over (handover.py). If there is none, pause writes and wait for lagging
-replicas. Both take at most shutdown-timeout. Then kill a running child, save if requested or if there are save points,
-remove the pid file, send the rest of the stream to replicas, exit with 0. A failed save cancels the shutdown unless it
-is forced. With cluster-members, SIGTERM can delay all this until the shard can do without the node
-(cluster/failover/shutdown_delay.py). Units: monotonic ms.
+replicas. A replica waits for its stop receipt. All that takes at most shutdown-timeout. Then kill a running child, save
+if requested or if there are save points, remove the pid file, send the rest of the stream to replicas, exit with 0. A
+failed save cancels the shutdown unless it is forced. With cluster-members, SIGTERM can delay all this until the shard
+can do without the node (cluster/failover/shutdown_delay.py). Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover
 from cluster.node.process.running_queries import RunningQueries
+from cluster.node.replication.stop_receipts import ReceiptRequest
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import remove_temp_file
 from cluster.replication.replica import ReplicaState
@@ -71,6 +72,7 @@ class Stopping:
         self._waits_for_replicas = False
         """True while writes are paused so that the replicas catch up."""
         self._queries: RunningQueries | None = None
+        self._receipt: ReceiptRequest | None = None
         self._waiting: list[Session] = []
         """Clients whose SHUTDOWN waits for replicas."""
         self.has_saved = False
@@ -138,6 +140,7 @@ class Stopping:
             if wait_ms and (self._wait is None or not self._wait.is_cluster_shutdown):
                 self._handover = Handover(server)
         self._deadline_ms = clock.monotonic_ms() + wait_ms
+        self._receipt = ReceiptRequest(server) if wait_ms else None
         if wait_ms and self._must_wait():
             if client is not None:
                 self._waiting.append(client)
@@ -229,6 +232,8 @@ class Stopping:
         """Return whether the shutdown has to wait for other nodes, queries, or the last replies to plain clients."""
         plain = self._server.plain
         if self._must_wait_for_nodes() or self._must_wait_for_queries():
+            return True
+        if self._receipt is not None and self._receipt.is_pending:
             return True
         return plain is not None and plain.closing.delays_shutdown()
 

@@ -23,6 +23,7 @@ from cluster.gossip.ownership import open_slots
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.node.replication.replica_types import ReplicaTypes
+from cluster.node.replication.stop_receipts import issue_receipt
 from cluster.replication import foreign_commands
 from cluster.replication.effects import (
     AnswerWait,
@@ -177,6 +178,10 @@ class ReplicationAdapter:
     def close_replica(self, replica: Replica) -> None:
         """Disconnect a replica and drop its unsent data."""
         self._server.sessions.close(replica.session)  # type: ignore[arg-type]
+
+    def note_stopping_replica(self, client: Session, replid: bytes) -> None:
+        """Block the client of REPLCONF STOPPING until its receipt is on disk. Raises CommandError."""
+        issue_receipt(self._server, client, replid)
 
     def note_command_for(self, family: Family, client: Session) -> None:
         """Note that only servers of this family can run the present request, in case it comes from the master."""

@@ -131,7 +131,7 @@ class MasterStream:
 
     def _check_stop_notice(self, words: list[bytes]) -> None:
         if len(words) == 3 and words[:2] == NOTICE_WORDS:
-            self._server.erase_guard.history_tracker.note_master_stop(words[2].decode("latin-1"))
+            self._server.erase_guard.history_tracker.note_stop_receipt(words[2].decode("latin-1"))
 
     def _run_batch(self, deadline_ns: int) -> bool:
         """Run the next writes of keys together, also whole transactions of them; return whether the time is over."""

@@ -112,10 +112,18 @@ MUTATIONS = [
     Mutation(
         "stop-announced-without-record",
         "cluster/node/persistence/own_files.py",
-        "if self._has_synced_stop_id:",
+        "if self._has_synced_stop_count:",
         "if True:",
         "a master whose disk has failed at the shutdown takes its old snapshot for a backup",
         test="tests/simulation/test_newest_data.py::test_a_stop_that_cannot_be_recorded_is_not_announced",
+    ),
+    Mutation(
+        "receipt-before-disk",
+        "cluster/node/replication/stop_receipts.py",
+        "start_in_thread(server, server.own_files.sync, answer)",
+        "start_in_thread(server, lambda: True, answer)",
+        "after a power cut, a master takes its old snapshot for a backup because its replica had stopped",
+        test="tests/simulation/test_newest_data.py::test_a_power_cut_after_the_stop_of_the_replica_is_no_restore",
     ),
     Mutation(
         "stop-saves-nothing",
