@@ -42,6 +42,8 @@ class Files:
     """At a start: files whose keys were deleted or have expired. They show that only up to their offset."""
     lacks_later_writes: bool = False
     """At a start: a snapshot that stands in for a missing append-only file."""
+    is_declared_backup: bool = False
+    """At a start: an operator has written ``restore`` to the node's record."""
     legacy_digest: str = ""
     """At the first start after a handover by Hashslot 0.3: the digest which that release records for unsaved files."""
     last_run: LastRun = attrs.field(factory=LastRun)

@@ -73,7 +73,7 @@ class Failback:
         if has_keys and myself.is_replica and digests and state.failback_master_id == myself.node_id:
             down_ms = state.to_unix_ms(state.health_clock.started_ms) - int(stopped)
             self._was_down_briefly = down_ms <= ctx.node_timeout_ms
-            is_replaced = loaded.content not in digests and loaded.legacy_digest not in digests
+            is_replaced = loaded.is_declared_backup or {loaded.content, loaded.legacy_digest}.isdisjoint(digests)
             # After a downgrade, 0.3 saves without updating the record from which the provenance comes.
             if is_replaced or (loaded.is_restored and BY_CONTENT in digests):
                 state.backup = Backup.SURE

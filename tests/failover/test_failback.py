@@ -87,9 +87,10 @@ def test_the_files_of_the_stop_are_a_backup_only_if_an_operator_has_chosen_them(
         (LEFT, False),
         (Files("bb", legacy_digest="aa"), False),
         (Files("aa", Provenance.RESTORED), False),
+        (Files("bb", Provenance.RESTORED, is_declared_backup=True, legacy_digest="aa"), True),
     ],
 )
-def test_after_a_handover_under_0_3_only_its_digests_decide(
+def test_after_a_handover_under_0_3_its_digests_decide_unless_a_restore_is_declared(
     loaded: Files, is_backup: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:

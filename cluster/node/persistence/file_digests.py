@@ -53,6 +53,7 @@ def loaded_files(server: Server) -> Files:
         has_writes=has_logged_writes(server),
         was_emptied=was_emptied(server),
         lacks_later_writes=is_never_renewed or server.ignored_files.has_snapshot_lost_its_aof(),
+        is_declared_backup=server.own_files.is_declared_backup,
         legacy_digest=legacy_digest(paths) if is_legacy else "",
         last_run=server.own_files.last_run(),
     )

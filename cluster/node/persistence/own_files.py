@@ -92,7 +92,7 @@ class OwnFiles:
         self.provenance = Provenance.UNKNOWN
         """The provenance of the loaded files."""
         self.has_loaded_final_snapshot = False
-        self._is_declared_backup = False
+        self.is_declared_backup = False
         self._may_keep_loaded_files = False
         self._has_synced_stop_count = False
         self._synced_end = self._pending_end = (0, 0, 0)
@@ -109,7 +109,7 @@ class OwnFiles:
         self._snapshot_path = server.saving.path()
         line, digest = self._read(), content_digest([self._snapshot_path])
         if line == RESTORE:
-            self._is_declared_backup = self._is_on_disk = True
+            self.is_declared_backup = self._is_on_disk = True
             self.of_snapshot = Provenance.RESTORED
         elif (found := _parse(line)) is not None:
             self._record, self._is_on_disk = found, True
@@ -139,7 +139,7 @@ class OwnFiles:
         adapter, record = self._server.aof_adapter, self._record
         if not self._is_on_disk:
             return Provenance.UNKNOWN
-        if self._is_declared_backup:
+        if self.is_declared_backup:
             return Provenance.RESTORED
         if adapter.has_loaded_aof:
             is_own = record.aof in (_NONE, content_digest(aof_paths(self._server))) and not self._lacks_synced_writes()
