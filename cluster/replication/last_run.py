@@ -50,8 +50,10 @@ def proves_restore(replica: ReplicationHistory, recorded: LastRun) -> bool:
     if not ids or replica.position is None:
         return False
     # Only the receipt for the replica's latest stream counts, so the evidence expires with its next sync.
-    if (receipt := replica.span_of(stop_id(ids[0], recorded.node_id))) is not None:
-        return receipt.offset > recorded.stop_count
+    receipt = replica.span_of(stop_id(ids[0], recorded.node_id))
+    if receipt is not None and receipt.offset > recorded.stop_count:
+        return True
+    # A lower receipt disproves nothing, because a declared restore overwrites the record and so resets the count.
     return recorded.replid in ids and replica.position.replid in ids[: ids.index(recorded.replid)]
 
 

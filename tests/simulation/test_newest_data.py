@@ -156,6 +156,16 @@ def test_a_copy_that_records_an_earlier_stop_of_the_replica_is_restored() -> Non
     assert outcome(world, "copy-folder node0; stop node1; stop node0; put-back node0; start nodes") == ("node0", b"old")
 
 
+def test_a_directory_is_restored_again_after_a_declared_restore_has_reset_the_count() -> None:
+    world = shard(SNAPSHOTS, "send node0 SAVE")
+    outcome(world, "stop node1; start node1")
+    perform(world, f"copy-folder node0; {NEW}; stop node1; stop node0; put-back node0")
+    world.nodes[0].disk.write(f"{NODES_CONF}.files", b"restore\n")
+    assert outcome(world, "start nodes") == ("node0", b"old")
+
+    assert outcome(world, f"{NEW}; stop node1; stop node0; put-back node0; start nodes") == ("node0", b"old")
+
+
 def test_a_power_cut_after_the_stop_of_the_replica_is_no_restore() -> None:
     world = shard(SNAPSHOTS, f"send node0 SAVE; {NEW}; stop node1")
 
