@@ -1,11 +1,11 @@
 """Detects a restored directory: a replica has seen more of its master's last run than the directory records.
 
 A copy of a running master's directory looks like the remains of a crash, so the evidence must come from outside it. The
-master therefore counts clean shutdowns, its own and those of its replicas. It fsyncs the count to its record, and only
-then gives it to the replicas as a *stop receipt*, which they add to their replication histories.
+master therefore numbers clean shutdowns, its own and those of its replicas. It fsyncs the serial number to its record,
+and only then gives it to the replicas as a *stop receipt*, which they add to their replication histories.
 
-Suppose that master A's directory is copied at count 2. Later replica B stops and gets receipt 3, and then A stops. If A
-returns with count 2, it has been restored. A kill, a power cut or a failed write can leave the record ahead of the
+Suppose that master A's directory is copied at serial 2. Later replica B stops and gets receipt 3, and then A stops. If
+A returns with serial 2, it has been restored. A kill, a power cut or a failed write can leave the record ahead of the
 replicas, but never behind them, so none of these looks like a restore.
 
 A stopping replica asks for its receipt (node/replication/stop_receipts.py). A stopping master sends it as a notice,
@@ -39,7 +39,7 @@ class LastRun(NamedTuple):
 
     replid: str = ""
     """Empty outside cluster mode, where a later id can be that of a promoted replica that has restarted."""
-    stop_count: int = 0
+    stop_serial: int = 0
     node_id: str = ""
     """Empty outside cluster mode."""
 
@@ -51,9 +51,8 @@ def proves_restore(replica: ReplicationHistory, recorded: LastRun) -> bool:
         return False
     # Only the receipt for the replica's latest stream counts, so the evidence expires with its next sync.
     receipt = replica.span_of(stop_id(ids[0], recorded.node_id))
-    if receipt is not None and receipt.offset > recorded.stop_count:
+    if receipt is not None and receipt.offset > recorded.stop_serial:
         return True
-    # A lower receipt disproves nothing, because a declared restore overwrites the record and so resets the count.
     return recorded.replid in ids and replica.position.replid in ids[: ids.index(recorded.replid)]
 
 

@@ -30,7 +30,7 @@ def with_stops(text: str, *masters: str) -> ReplicationHistory:
         pytest.param(with_stops("a:9", "m"), LastRun(B, 0, "successor"), False, id="stop of another master"),
         pytest.param(with_stops("b:9 a:9", "m"), LastRun(B, 0, "m"), False, id="synced since"),
         pytest.param(history("b:9 a:9"), LastRun(A, 0, "m"), True, id="writes of a later run"),
-        pytest.param(with_stops("a:9 b:9", "m"), LastRun(B, 5, "m"), True, id="later run with a reset count"),
+        pytest.param(with_stops("a:9 b:9", "m"), LastRun(B, 5, "m"), True, id="later run with a lower receipt"),
         pytest.param(history(""), LastRun(), False, id="no history"),
     ],
 )

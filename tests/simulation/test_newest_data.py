@@ -6,6 +6,7 @@ from unittest import mock
 
 import pytest
 
+from cluster.errors import CommandError
 from cluster.node.persistence.own_files import OwnFiles
 from cluster.persistence.stop_flag import without_flag
 from cluster.recovery.safety_snapshots import State
@@ -114,6 +115,9 @@ def test_a_whole_directory_from_an_earlier_run_is_restored(settings: Configurati
         "stop node0 NOW; wait 50; stop node1",
         "stop node1; stop node0",
         "stop node1; kill node0",
+        "stop node1 NOW; kill node0",
+        "stop nodes SAVE NOW",
+        "tool shutdown at:node0 --yes",
         "send node1 SAVE; stop node1 NOSAVE; stop node0 NOSAVE",
         "send node1 SAVE; stop node0 NOW; wait 50; stop node1 NOSAVE",
     ],
@@ -156,7 +160,7 @@ def test_a_copy_that_records_an_earlier_stop_of_the_replica_is_restored() -> Non
     assert outcome(world, "copy-folder node0; stop node1; stop node0; put-back node0; start nodes") == ("node0", b"old")
 
 
-def test_a_directory_is_restored_again_after_a_declared_restore_has_reset_the_count() -> None:
+def test_a_directory_is_restored_again_after_a_declared_restore() -> None:
     world = shard(SNAPSHOTS, "send node0 SAVE")
     outcome(world, "stop node1; start node1")
     perform(world, f"copy-folder node0; {NEW}; stop node1; stop node0; put-back node0")
@@ -181,6 +185,39 @@ def test_a_stop_of_the_replica_that_cannot_be_fsynced_gets_no_receipt() -> None:
     disk.write(f"{NODES_CONF}.files", record)
 
     assert outcome(world, "start nodes; wait 2000") == ("node1", b"new")
+
+
+def test_a_replica_that_stops_during_the_final_save_has_a_receipt() -> None:
+    world = shard(SNAPSHOTS, f"send node0 SAVE; copy-folder node0; {NEW}; slow-disk node0 2000")
+    master, replica = world.nodes
+    master.try_command("SHUTDOWN", "NOW")
+    world.run_until(lambda: master.has_logged("Saving the final RDB snapshot"), 10_000)
+    perform(world, "wait 2100; stop node1")
+    assert master.is_running and not replica.is_running
+
+    assert outcome(world, "stop node0; slow-disk node0 0; put-back node0; start nodes") == ("node0", b"old")
+
+
+def test_a_notified_replica_resyncs_if_the_final_save_fails() -> None:
+    world = shard({**SNAPSHOTS, "stop_writes_on_bgsave_error": False}, "send node0 SAVE; fill-disk node0")
+    master, replica = world.nodes
+    with pytest.raises(CommandError, match="Errors trying to SHUTDOWN"):
+        master.command("SHUTDOWN", "NOW")
+    perform(world, f"{NEW}; wait 1500")
+
+    assert b"sync_partial_ok:1" in master.command("INFO", "stats")
+    assert outcome(world, f"repair-disk node0; {CRASH}") == (str(replica), b"new")
+
+
+def test_the_serial_of_receipts_grows_across_a_declared_restore() -> None:
+    world = shard(SNAPSHOTS, "stop node1; start node1; wait 1500; stop node1")
+    earlier = world.nodes[0].server.own_files.last_run().stop_serial
+    perform(world, "stop node0")
+    world.nodes[0].disk.write(f"{NODES_CONF}.files", b"restore\n")
+    outcome(world, "start nodes")
+    perform(world, "stop node1")
+
+    assert world.nodes[0].server.own_files.last_run().stop_serial > earlier
 
 
 def test_a_frozen_master_delays_the_stop_of_its_replica_only_briefly() -> None:

@@ -9,7 +9,7 @@ and a serial number. If the record names save 7, then save 8 of the same process
 backup. So the record needs no fsync after a save.
 
 A running master also records how far its append-only file is fsynced, because no crash leaves a shorter one. And it
-records its replication id and a count of shutdowns, by which replicas expose a copy (replication/last_run.py).
+records its replication id and its last stop receipt, by which replicas expose a copy (replication/last_run.py).
 
 Other restores look exactly like a crash, such as the latest snapshot after a kill. Operators declare them by writing
 ``restore`` to the record. In case that was forgotten, a master that yields keeps its files as a safety snapshot.
@@ -23,6 +23,7 @@ import os
 import zlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from cluster import clock
 from cluster.failover.data_files import Provenance
 from cluster.files.atomic_files import remove_quietly, write_all
 from cluster.gossip.state import Backup
@@ -33,8 +34,7 @@ from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import SAVE_FIELD
 from cluster.persistence.snapshot_head import read_head
 from cluster.replication.history import Span, parse_span
-from cluster.replication.last_run import LastRun, stop_id, stop_notice
-from cluster.replication.replica import Replica, ReplicaState
+from cluster.replication.last_run import LastRun, stop_id
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -72,8 +72,8 @@ class Record(NamedTuple):
     """A lower bound, as ``<base number>.<incr number>.<size of that incr file>``."""
     stream: str = _NONE
     """``<replication id>@<config epoch>``. The epoch exposes an entry that a power cut has left outdated."""
-    stop_count: int = 0
-    """The number of stop receipts that this node has issued as a master."""
+    stop_serial: int = 0
+    """The serial number of the last stop receipt that this node has issued as a master."""
     stop_receipts: str = _NONE
     """Those that it has last received as a replica."""
 
@@ -94,7 +94,6 @@ class OwnFiles:
         self.has_loaded_final_snapshot = False
         self.is_declared_backup = False
         self._may_keep_loaded_files = False
-        self._has_synced_stop_count = False
         self._synced_end = self._pending_end = (0, 0, 0)
         self._pending_position = 0
         """The position of the append-only file that must be fsynced before ``_pending_end`` counts."""
@@ -158,7 +157,7 @@ class OwnFiles:
         replid, _, epoch = self._record.stream.partition("@")
         cluster = self._server.cluster
         is_current = cluster is not None and epoch == str(cluster.myself.config_epoch)
-        return LastRun(replid if is_current else "", self._record.stop_count, self._node_id())
+        return LastRun(replid if is_current else "", self._record.stop_serial, self._node_id())
 
     def _node_id(self) -> str:
         return "" if self._server.cluster is None else self._server.cluster.myself.node_id
@@ -177,7 +176,7 @@ class OwnFiles:
             return
         self._is_adopted, old = True, self._record
         new = Record(server.run_id, snapshot=old.snapshot, branch=old.branch)
-        self._write(new._replace(stop_count=old.stop_count, stop_receipts=old.stop_receipts), fsync=True)
+        self._write(new._replace(stop_serial=old.stop_serial, stop_receipts=old.stop_receipts), fsync=True)
 
     def before_following(self) -> None:
         """Keep the loaded files if a replica's data has won against them, because they may be a backup."""
@@ -262,21 +261,18 @@ class OwnFiles:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
         if receipts := server.erase_guard.history_tracker.stop_receipts:
             record = record._replace(stop_receipts=receipts)
-        if witnesses := self._witnesses():
-            record = record._replace(stop_count=record.stop_count + 1)
         if record != self._record:
-            self._has_synced_stop_count = self._write(record, fsync=True) and bool(witnesses)
+            self._write(record, fsync=True)
 
-    def announce_stop(self) -> None:
-        """Send the stop notice if the record is on disk. Nothing may follow it in the stream."""
-        if self._has_synced_stop_count:
-            for replica in self._witnesses():
-                self._server.replication.send(replica, stop_notice(self._stop_receipt()))
-
-    def count_replica_stop(self) -> Span | None:
-        """Record that a replica stops, and return its receipt, which may be sent only after :meth:`sync`."""
-        is_written = self._write(self._record._replace(stop_count=self._record.stop_count + 1), fsync=False)
-        return self._stop_receipt() if is_written else None
+    def record_stop(self) -> Span | None:
+        """Record that this master or a replica stops. Return the receipt, which may be sent only after :meth:`sync`."""
+        server = self._server
+        # With the time, the serial keeps growing after a restore has set the record back.
+        serial = max(self._record.stop_serial + 1, clock.system_unix_ms())
+        is_covered = server.saving.path() == self._snapshot_path
+        if not is_covered or not self._write(self._record._replace(stop_serial=serial), fsync=False):
+            return None
+        return Span.exactly(stop_id(server.replication.state.replid, self._node_id()), serial)
 
     def sync(self) -> bool:
         """Fsync the record, and return whether that has worked. A thread may call this."""
@@ -289,17 +285,6 @@ class OwnFiles:
         except OSError:
             return False
         return True
-
-    def _stop_receipt(self) -> Span:
-        return Span.exactly(stop_id(self._server.replication.state.replid, self._node_id()), self._record.stop_count)
-
-    def _witnesses(self) -> list[Replica]:
-        """Return the replicas to which this master has sent its whole stream."""
-        state, feed = self._server.replication.state, self._server.replication.feed
-        if state.is_replica or not state.rules.can_lose_data:
-            return []
-        online = [each for each in feed.replicas if each.state is ReplicaState.ONLINE and not each.start_stream_on_ack]
-        return [replica for replica in online if replica.cursor == state.master_repl_offset + 1]
 
     def flag_snapshot(self) -> bool:
         """Set the stop flag if a restore needs it, and return whether it is set."""
@@ -359,9 +344,9 @@ class OwnFiles:
 def _parse(line: bytes) -> Record | None:
     checksum, _, text = line.partition(b" ")
     with contextlib.suppress(ValueError):
-        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream, stops, receipts = text.decode().split()
+        run_id, number, snapshot, kind, branch, aof, synced_aof_end, stream, serial, receipts = text.decode().split()
         if checksum == b"%08x" % zlib.crc32(text):
             return Record(
-                run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream, int(stops), receipts
+                run_id, int(number), snapshot, kind, branch, aof, synced_aof_end, stream, int(serial), receipts
             )
     return None

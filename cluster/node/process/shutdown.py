@@ -1,7 +1,7 @@
 """SHUTDOWN, and the signals that request it (prepareForShutdown, finishShutdown in server.c).
 
 Order: in a cluster, let a replica take over (handover.py). If there is none, pause writes and wait for lagging
-replicas. A replica waits for its stop receipt. All that takes at most shutdown-timeout. Then kill a running child, save
+replicas. Both take at most shutdown-timeout. A replica waits for its stop receipt. Then kill a running child, save
 if requested or if there are save points, remove the pid file, send the rest of the stream to replicas, exit with 0. A
 failed save cancels the shutdown unless it is forced. With cluster-members, SIGTERM can delay all this until the shard
 can do without the node (cluster/failover/shutdown_delay.py). Units: monotonic ms.
@@ -24,11 +24,12 @@ from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover
 from cluster.node.process.running_queries import RunningQueries
-from cluster.node.replication.stop_receipts import ReceiptRequest
+from cluster.node.replication.stop_receipts import ReceiptRequest, announce_stop
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import remove_temp_file
 from cluster.replication.replica import ReplicaState
 from cluster.resp.encode import error
+from cluster.sessions.blocking import may_block
 from cluster.sessions.session import Session
 
 if TYPE_CHECKING:
@@ -53,7 +54,7 @@ class ShutdownOptions:
     with_cluster: bool = False
     """True: the request comes from a client that stops all nodes."""
     rolls_back: bool = False
-    """True: a client has sent NOSAVE NOW. The same options in ``shutdown-on-sigterm`` are no deliberate rollback."""
+    """True: a master was sent NOSAVE NOW. The same options in ``shutdown-on-sigterm`` are no deliberate rollback."""
 
 
 class Stopping:
@@ -140,8 +141,9 @@ class Stopping:
             if wait_ms and (self._wait is None or not self._wait.is_cluster_shutdown):
                 self._handover = Handover(server)
         self._deadline_ms = clock.monotonic_ms() + wait_ms
-        self._receipt = ReceiptRequest(server) if wait_ms else None
-        if wait_ms and self._must_wait():
+        can_block = not server.scripting.is_busy and (client is None or may_block(client))
+        self._receipt = ReceiptRequest(server) if can_block else None
+        if self._awaits_receipt() or (wait_ms and self._must_wait()):
             if client is not None:
                 self._waiting.append(client)
             self._poll_until_done()
@@ -155,7 +157,7 @@ class Stopping:
     ) -> bool:
         """Run SHUTDOWN; return True if the process ends, False if the client has to wait. Raises CommandError."""
         with_cluster = client.name == CLUSTER_STOPPER.encode()
-        rolls_back = save is False and now
+        rolls_back = save is False and now and not self._server.loader.is_replica()
         return self.begin(ShutdownOptions(save, now, force, failover, safe, with_cluster, rolls_back), client)
 
     def abort(self) -> bool:
@@ -181,8 +183,14 @@ class Stopping:
         if self._signal is not None and not self.in_progress:
             if not self._delays_shutdown():
                 self._obey_signal(self._signal)
-        elif self.in_progress and (clock.monotonic_ms() >= self._deadline_ms or not self._must_wait()):
-            self._finish()
+        elif self.in_progress:
+            is_due = clock.monotonic_ms() >= self._deadline_ms or not self._must_wait()
+            if is_due and not self._awaits_receipt():
+                self._finish()
+
+    def _awaits_receipt(self) -> bool:
+        """Return whether this replica waits for its stop receipt. That wait has its own limit, even with NOW."""
+        return self._receipt is not None and self._receipt.is_pending
 
     def _delays_shutdown(self) -> bool:
         """Return whether the node delays its shutdown after SIGTERM, because its shard cannot do without it."""
@@ -232,8 +240,6 @@ class Stopping:
         """Return whether the shutdown has to wait for other nodes, queries, or the last replies to plain clients."""
         plain = self._server.plain
         if self._must_wait_for_nodes() or self._must_wait_for_queries():
-            return True
-        if self._receipt is not None and self._receipt.is_pending:
             return True
         return plain is not None and plain.closing.delays_shutdown()
 
@@ -357,11 +363,14 @@ class Stopping:
         if save or (save is None and server.settings.save):
             server.log.notice("Saving the final RDB snapshot before exiting.")
             server.supervisor.tell("STATUS=Saving the final RDB snapshot\n")
+            notified = announce_stop(server)  # A replica that stops during the save gets no answer.
             self.has_saved = server.saving.save()
             if not self.has_saved:
                 if not self._options.force:
                     server.log.warning("Error trying to save the DB, can't exit.")
                     server.supervisor.tell("STATUS=Error trying to save the DB, can't exit.\n")
+                    for replica in notified:
+                        server.replication.close_replica(replica)
                     self._fail()
                     return False
                 server.log.warning("Error trying to save the DB. Exit anyway.")

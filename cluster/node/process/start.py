@@ -43,6 +43,7 @@ from cluster.node.process.system_checks import (
     warn_of_backlog,
     warn_of_small_maxmemory,
 )
+from cluster.node.replication.stop_receipts import announce_stop
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.node.sentinel.start import run_sentinel
 from cluster.node.server import Server
@@ -191,7 +192,7 @@ async def _serve(server: Server, in_background: bool) -> int:
     server.own_files.process_ends()
     leave_cluster(server)
     server.reactor.output.flush()
-    server.own_files.announce_stop()
+    announce_stop(server)
     server.replication.feed.replicas.clear()  # No replica is lost, so none is logged as lost.
     server.reactor.close()
     remove_unix_socket(server.settings, server.log)

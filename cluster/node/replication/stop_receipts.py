@@ -1,23 +1,27 @@
-"""``REPLCONF STOPPING <replication id>``, by which a stopping replica gets a stop receipt (replication/last_run.py).
+"""Delivers stop receipts (replication/last_run.py), whichever of master and replica stops first.
 
-The request has a connection of its own, so it does not wait behind a lagging stream. Redis and Hashslot 0.3 refuse it.
-Without a receipt the replica stops all the same, and then cannot prove that its master's directory was restored.
+A stopping master sends a notice. A stopping replica asks with ``REPLCONF STOPPING <replication id>``, on a connection
+of its own, so that it does not wait behind a lagging stream. Redis and Hashslot 0.3 refuse that. Without a receipt the
+replica stops all the same, and then cannot prove that its master's directory was restored.
 """
 
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
 from cluster.errors import CommandError
 from cluster.node.execution.threads import start_in_thread
 from cluster.node.replication.peer_commands import PeerConnection
+from cluster.replication.last_run import stop_notice
+from cluster.replication.replica import Replica, ReplicaState
 from cluster.resp.encode import bulk, error
 from cluster.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
+    from cluster.node.clients.connection import Client
     from cluster.node.server import Server
 
 ANSWER_S: Final = 0.5
@@ -25,12 +29,34 @@ ANSWER_S: Final = 0.5
 _NOT_RECORDED: Final = b"ERR the shutdown of the replica cannot be recorded"
 
 
+def announce_stop(server: Server) -> list[Replica]:
+    """Send the notice to the replicas that have the whole stream, and return them.
+
+    Nothing may follow the notice on a link, so the caller disconnects them if the process does not end.
+    """
+    state = server.replication.state
+    if state.is_replica or not state.rules.can_lose_data:
+        return []
+    witnesses = [each for each in server.replication.feed.replicas if _has_whole_stream(each, state.master_repl_offset)]
+    if not witnesses or (receipt := server.own_files.record_stop()) is None or not server.own_files.sync():
+        return []
+    for replica in witnesses:
+        replica.leaving = True
+        server.reactor.output.send_at_once(cast("Client", replica.session), stop_notice(receipt))
+    return witnesses
+
+
+def _has_whole_stream(replica: Replica, offset: int) -> bool:
+    is_online = replica.state is ReplicaState.ONLINE and not replica.start_stream_on_ack and not replica.leaving
+    return is_online and replica.cursor == offset + 1
+
+
 def issue_receipt(server: Server, client: Session, replid: bytes) -> None:
     """Block the client until its receipt is on disk. Raises CommandError."""
     state = server.replication.state
     if state.is_replica or not state.rules.can_lose_data or replid != state.replid.encode():
         raise CommandError(b"ERR this node issues no receipts for that replication id")
-    if (receipt := server.own_files.count_replica_stop()) is None:
+    if (receipt := server.own_files.record_stop()) is None:
         raise CommandError(_NOT_RECORDED)
     blocked = BlockedState("receipt", None, lambda: None)
 

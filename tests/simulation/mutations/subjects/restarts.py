@@ -112,8 +112,8 @@ MUTATIONS = [
     Mutation(
         "stop-announced-without-record",
         "cluster/node/persistence/own_files.py",
-        "if self._has_synced_stop_count:",
-        "if True:",
+        "or not self._write(self._record._replace(stop_serial=serial), fsync=False):",
+        "or self._write(self._record._replace(stop_serial=serial), fsync=False) is None:",
         "a master whose disk has failed at the shutdown takes its old snapshot for a backup",
         test="tests/simulation/test_newest_data.py::test_a_stop_that_cannot_be_recorded_is_not_announced",
     ),
@@ -124,6 +124,22 @@ MUTATIONS = [
         "start_in_thread(server, lambda: True, answer)",
         "after a power cut, a master takes its old snapshot for a backup because its replica had stopped",
         test="tests/simulation/test_newest_data.py::test_a_power_cut_after_the_stop_of_the_replica_is_no_restore",
+    ),
+    Mutation(
+        "notice-after-final-save",
+        "cluster/node/process/shutdown.py",
+        "notified = announce_stop(server)",
+        "notified = []",
+        "a replica that stops during its master's final save undoes a restore",
+        test="tests/simulation/test_newest_data.py::test_a_replica_that_stops_during_the_final_save_has_a_receipt",
+    ),
+    Mutation(
+        "stream-after-notice",
+        "cluster/node/process/shutdown.py",
+        "server.replication.close_replica(replica)",
+        "pass",
+        "after a failed final save, the master's replicas get no more writes",
+        test="tests/simulation/test_newest_data.py::test_a_notified_replica_resyncs_if_the_final_save_fails",
     ),
     Mutation(
         "stop-saves-nothing",
