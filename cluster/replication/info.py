@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
+from cluster.replication.server_view import ServerView
 from cluster.replication.state import LinkState, ReplicationState
 from cluster.settings import Settings
 
@@ -88,6 +89,13 @@ def _as_replica(state: ReplicationState, settings: Settings, now_ms: int) -> lis
     if state.failed_snapshot and not state.link_up:
         fields.append(("replica_failed_snapshot", _in_one_line(state.failed_snapshot)))
     return fields
+
+
+def info_for_sentinels(state: ReplicationState, server_view: ServerView) -> list[Field]:
+    """Return the replication history by which Sentinels rank a replica. Servers that none monitors spare its cost."""
+    if state.is_replica and server_view.is_monitored() and (history := str(server_view.history())):
+        return [("replica_history", history)]
+    return []
 
 
 def _in_one_line(text: str) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.replication.history import Order, compare, contains
 from cluster.sentinel import election, health, instances, links
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Crash, Level, LogDelay, RequestKind
@@ -163,7 +164,7 @@ def select_replica(ctx: Context, master: Master, *, is_manual: bool) -> Replica 
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):
         good = [replica for replica in good if not replica.is_without_data]
-    return min(good, key=_preference, default=None)
+    return min(good, key=lambda replica: _preference(replica, good), default=None)
 
 
 def _successors_among(replicas: list[Replica]) -> list[Replica]:
@@ -173,13 +174,18 @@ def _successors_among(replicas: list[Replica]) -> list[Replica]:
     those, or a partitioned replica with a better priority would undo even the writes that the master has loaded.
     """
     waiting = [replica for replica in replicas if not replica.source_link_is_up]
-    offsets = [replica.offset for replica in waiting if replica.is_successor]
-    if not offsets:
+    successors = [replica for replica in waiting if replica.is_successor]
+    if not successors:
         return waiting
+    return [one for one in waiting if one.is_successor or (_has_reached(one, successors) and not one.exceeds_maxmemory)]
+
+
+def _has_reached(replica: Replica, others: list[Replica]) -> bool:
+    """Return whether a replica has all writes of the others. Offsets decide where the histories do not tell."""
+    proofs = [contains(replica.history, other.history) for other in others]
+    offsets = [other.offset for other, proof in zip(others, proofs, strict=True) if proof is None]
     # A replica that has restarted from an append-only file reports no usable offset.
-    return [
-        one for one in waiting if one.is_successor or (1 < max(offsets) <= one.offset and not one.exceeds_maxmemory)
-    ]
+    return False not in proofs and (not offsets or 1 < max(offsets) <= replica.offset)
 
 
 def _is_data_lost(master: Master) -> bool:
@@ -197,9 +203,20 @@ def _is_master_gone(ctx: Context, master: Master, *, is_manual: bool) -> bool:
     return bool(master.flags & Flag.S_DOWN) and ctx.age_ms(master.s_down_since_ms) >= master.failover_timeout_ms
 
 
-def _preference(replica: Replica) -> tuple[bool, int, int, bool, str]:
-    run_id = replica.run_id
-    return replica.has_missed_command, replica.priority, -replica.offset, run_id is None, (run_id or "").lower()
+def _preference(replica: Replica, candidates: list[Replica]) -> tuple[tuple[bool, int], bool, int, bool, str]:
+    """Return a replica's sort key. A replica of equal rank that is provably ahead precedes it, whatever the offsets.
+
+    Suppose that B stops at offset 900, its master restarts under a new replication id, and C follows that to offset 50.
+    Redis promotes B.
+    """
+    rank, run_id = _rank(replica), replica.run_id
+    rivals = [each for each in candidates if _rank(each) == rank]
+    is_behind = any(compare(replica.history, rival.history) is Order.BEHIND for rival in rivals)
+    return rank, is_behind, -replica.offset, run_id is None, (run_id or "").lower()
+
+
+def _rank(replica: Replica) -> tuple[bool, int]:
+    return replica.has_missed_command, replica.priority
 
 
 def _is_good(ctx: Context, master: Master, replica: Replica) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.replication.history import parse_history
 from cluster.sentinel import failover, identities, instances, links
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.effects import Level
@@ -117,6 +118,7 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
     if isinstance(instance, Replica):
         down_s = leading_integer(fields.get("master_link_down_since_seconds", "0"))
         instance.source_down_ms = max(down_s, 0) * 1000
+        instance.history = parse_history(fields.get("replica_history", ""))
         has_keys = any(name.startswith("db") and value.startswith("keys=") for name, value in fields.items())
         has_no_source = down_s < 0 or fields.get("role") == "master"  # A former master can have restarted empty.
         # A master that has run since an operator replaced it has lost nothing, even if its data set is empty.

@@ -17,6 +17,8 @@ from typing import Final
 
 import attrs
 
+from cluster.replication.history import ReplicationHistory
+
 ID_LENGTH: Final = 40
 DEFAULT_PRIORITY: Final = 100
 
@@ -251,6 +253,8 @@ class Replica(DataInstance):
 
     master: Master = attrs.field(kw_only=True)
     priority: int = DEFAULT_PRIORITY
+    history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
+    """The replication history in the last INFO. It is empty for Redis and for earlier releases."""
     has_missed_command: bool = False
     """True if the replica's INFO names a command of its master that failed."""
     is_successor: bool = False

@@ -23,7 +23,7 @@ from cluster.machine import MACHINE
 from cluster.node.execution import dispatch
 from cluster.node.memory.overview import overview
 from cluster.persistence.child import ChildKind
-from cluster.replication.info import info_replication
+from cluster.replication.info import info_for_sentinels, info_replication
 from cluster.sessions.channels import Kind
 from cluster.sessions.modules import MODULE_VERSION, listed_modules
 from cluster.sessions.statistics import percentile_us
@@ -463,6 +463,8 @@ def _replication(server: Server, text: list[str]) -> None:
     server.replication.notice_end_of_link()
     replication = server.replication
     text.append(_lines(info_replication(replication.state, replication.feed, server.settings, clock.monotonic_ms())))
+    if for_sentinels := info_for_sentinels(replication.state, replication):
+        text.append(_lines(for_sentinels))
 
 
 def _cpu(server: Server, text: list[str]) -> None:

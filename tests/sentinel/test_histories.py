@@ -1,0 +1,88 @@
+"""The choice between replicas whose offsets belong to different replication histories."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.sentinel import failover, info
+from cluster.simulation.machines.sentinel import MASTER
+from cluster.simulation.story import perform
+from tests.sentinel.scenarios import KEY, alone, break_link, started, write
+
+OLD, NEW = "a" * 40, "b" * 40
+STALE = f"slave_repl_offset:900,replica_history:{OLD}:900:900 {OLD}:900:900"
+CURRENT = f"slave_repl_offset:50,replica_history:{NEW}:50:50 {NEW}:50:50 {OLD}:950:950"
+DIVERGED = f"slave_repl_offset:50,replica_history:{NEW}:50:50 {NEW}:50:50 {OLD}:800:800"
+SUCCESSOR, PREFERRED = ",replica_is_successor:1", ",slave_priority:1"
+
+
+def chosen(*answers: str, is_yielding: bool = False) -> int:
+    """Return the index of the replica that is promoted. Each answer has the fields of a replica's INFO."""
+    ctx = alone(*(f"known-replica {MASTER} 10.0.1.{index} 6379" for index in range(len(answers)))).ctx
+    master = ctx.state.masters[MASTER]
+    master.is_yielding, replicas = is_yielding, list(master.replicas.values())
+    for replica, answer in zip(replicas, answers, strict=True):
+        info.receive(ctx, replica, f"role:slave,master_link_status:down,{answer}".replace(",", "\r\n").encode())
+    best = failover.select_replica(ctx, master, is_manual=True)
+    assert best is not None
+    return replicas.index(best)
+
+
+@pytest.mark.parametrize(
+    ("answers", "winner"),
+    [
+        pytest.param([STALE, CURRENT], 1, id="proof"),
+        pytest.param([CURRENT, STALE + PREFERRED], 1, id="priority"),
+        pytest.param([CURRENT, STALE + PREFERRED, "slave_repl_offset:800" + PREFERRED], 1, id="proof of another rank"),
+        pytest.param([CURRENT + ",replica_failed_command:x", STALE], 1, id="missed command"),
+        pytest.param([DIVERGED, STALE], 1, id="diverged"),
+        pytest.param([CURRENT, "slave_repl_offset:900"], 1, id="Redis"),
+        pytest.param([CURRENT + " damaged", STALE], 1, id="invalid"),
+    ],
+)
+def test_proof_ranks_between_priority_and_offset(answers: list[str], winner: int) -> None:
+    assert chosen(*answers) == winner
+
+
+@pytest.mark.parametrize(
+    ("successor", "other", "winner"),
+    [
+        pytest.param(CURRENT, STALE, 0, id="behind"),
+        pytest.param(DIVERGED, STALE, 0, id="diverged"),
+        pytest.param(STALE, CURRENT, 1, id="ahead"),
+        pytest.param(STALE, "slave_repl_offset:900", 1, id="equal offset"),
+        pytest.param(STALE, "slave_repl_offset:899", 0, id="lower offset"),
+    ],
+)
+def test_a_preferred_replica_needs_the_writes_of_the_successor(successor: str, other: str, winner: int) -> None:
+    assert chosen(successor + SUCCESSOR, other + PREFERRED, is_yielding=True) == winner
+
+
+@pytest.mark.slow
+def test_a_replica_that_missed_a_restart_of_the_master_is_not_promoted() -> None:
+    world = started(1, sentinels=1, appendonly=True, down_after_milliseconds=2000)
+    master, stale, current = world.nodes
+    perform(world, f"send node0 SET long {'x' * 50_000}; wait 50")
+    break_link(world, 1)
+    write(master)
+    perform(world, "wait 1200; kill node0; wait 300; start node0")
+    world.run_until(lambda: current.replication.state.link_up, 15_000)
+    write(master)
+    world.run(50)
+    assert stale.replication.state.master_repl_offset > current.replication.state.master_repl_offset
+
+    perform(world, "kill node0; expect node2 master 8000")
+
+    assert current.command("GET", KEY) == b"xxx"
+
+
+@pytest.mark.slow
+def test_only_a_monitored_replica_reports_its_history() -> None:
+    world = started(1, nodes=2, sentinels=1)
+
+    def reports() -> list[bool]:
+        return ["replica_history:" in str(node.command("INFO")) for node in world.nodes]
+
+    assert reports() == [False, True]
+    perform(world, "kill sentinels; wait 100")
+    assert reports() == [False, False]
