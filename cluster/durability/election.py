@@ -49,6 +49,10 @@ TOO_FEW_MEMBERS: Final = (
     "too many members are away or have lost their data. Start them, unless another master serves the slots. If they "
     "cannot return, send CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position."
 )
+BUSY_MASTER: Final = (
+    "my master {} answers pings, but does not vote. If it runs a script, do not take over: wait for the script, or end "
+    "it with SCRIPT KILL. Otherwise"
+)
 GO_ON_WITH_THE_REST: Final = (
     "Otherwise start its other members. If they elect no master, send CLUSTER FAILOVER TAKEOVER to the member with the "
     "greatest durable_position, which goes on with the other slots."
@@ -341,6 +345,10 @@ class Election:
             return OTHER_SHARD.format(self._declined[0].node_id)
         if objection := self.later_owners.objection():
             return f"{objection} {GO_ON_WITH_THE_REST}"
+        master = self._ctx.state.myself.master
+        if master is not None and is_answering(self._ctx, master) and not self._has_master_stepped_down:
+            if master.node_id not in self._answers:
+                return f"{BUSY_MASTER.format(master.node_id)} {TOO_FEW_MEMBERS}"
         return TOO_FEW_MEMBERS
 
     def _describe_loss(self) -> str:

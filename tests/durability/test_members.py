@@ -144,6 +144,22 @@ def test_a_member_follows_its_master_to_another_id_only_if_it_has_stored_the_end
 
 
 @pytest.mark.slow
+def test_a_replica_advises_waiting_while_its_master_runs_a_script() -> None:
+    shard = ShardHarness(2, cluster_manual_failover_timeout=2 * COMPLAIN_MS)
+    master, replica = shard.nodes
+    master.shard.ctx.state.is_in_command = True  # It answers pings, and ignores the messages of its shard.
+    replica.command("CLUSTER", "FAILOVER")
+    shard.run(COMPLAIN_MS + TIMEOUT_MS)
+
+    shard.cut_all()
+    shard.run(COMPLAIN_MS)
+
+    busy, away = [line for line in replica.log if "no master can be elected" in line]
+    assert "SCRIPT KILL" in busy and master.shard.my_id in busy
+    assert "SCRIPT KILL" not in away and "TAKEOVER" in away
+
+
+@pytest.mark.slow
 def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_master_calls() -> None:
     shard = ShardHarness(3)
     master, replica, _ = shard.nodes
