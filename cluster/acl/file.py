@@ -32,8 +32,20 @@ def user_line(user: User) -> bytes:
 
 def _saved_line(user: User) -> bytes:
     """Return a user as a line of the ACL file."""
-    root, *selectors = describe_user(user).split(b" (")
-    return b" (".join([b"user %b %b" % (user.name, root), *[_quoted_selector(text) for text in selectors]])
+    return b"user %b %b" % (user.name, saved_rules(user))
+
+
+def saved_rules(user: User) -> bytes:
+    """Return a user's rules as in ACL LIST, but rewritten where that text would load as other rules.
+
+    ACL LIST shows the pattern ``%RW~*`` as ``~*``. That means ``allkeys``, which allows more (SORT with BY), and which
+    no other pattern may follow.
+    """
+    root, *selectors = [
+        text if selector.all_keys else b" ".join([b"%RW~*" if word == b"~*" else word for word in text.split(b" ")])
+        for text, selector in zip(describe_user(user).split(b" ("), user.selectors, strict=True)
+    ]
+    return b" (".join([root, *[_quoted_selector(text) for text in selectors]])
 
 
 def _quoted_selector(text: bytes) -> bytes:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.acl.access import AccessControl
-from cluster.acl.errors import DefinitionError
+from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.file import configuration_line, parse_users, user_line, users_text
-from cluster.acl.selectors import READ_AND_WRITE
+from cluster.acl.selectors import has_blanks
+from cluster.acl.users import User
 from cluster.node.config.saved_users import configured_user
 from cluster.resp.parser import split_inline
+from cluster.resp.quoting import quote
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import read_records
 from cluster.settings import Settings
@@ -48,6 +52,57 @@ def test_quotes_in_a_selector_survive_both_files(acl: AccessControl, rules: byte
     (loaded,) = parse_users(acl, users_text([user]), b"f")
     configured = configured_user(acl, (split_inline(configuration_line(user)) or [])[1:])
     assert user_line(loaded) == user_line(configured) == user_line(user)
+
+
+@pytest.mark.parametrize("argument", [b"a b", b"a +flushall", b"a\nuser x on nopass +@all", b"a\t", b"a\r", b"a\vb"])
+def test_a_first_argument_with_a_blank_is_refused(acl: AccessControl, argument: bytes) -> None:
+    for rule in (b"+select|" + argument, b"(%b)" % quote(b"+select|" + argument)):
+        with pytest.raises(DefinitionError, match="Syntax error"):
+            acl.with_rules(b"alice", [rule])
+
+
+def permissions(user: User) -> list[object]:
+    """Return what a user may do, independently of its description."""
+    return [
+        (
+            (one.all_keys, one.key_patterns, one.all_channels, one.channel_patterns, one.databases, one.commands),
+            {bit: set(arguments) for bit, arguments in one.first_arguments.items() if not bit & one.commands},
+        )
+        for one in user.selectors
+    ]
+
+
+def assert_survives_both_files(acl: AccessControl, user: User) -> None:
+    (loaded,) = parse_users(acl, users_text([user]), b"f")
+    configured = configured_user(acl, (split_inline(configuration_line(user)) or [])[1:])
+    assert loaded.name == configured.name == user.name
+    assert permissions(loaded) == permissions(configured) == permissions(user)
+
+
+@pytest.mark.parametrize("rules", [b"%RW~*", b"%R~* %W~* ~b", b"~* (~a %RW~* ~b)", b"""(%RW~* "~it's") (~*)"""])
+def test_a_star_pattern_does_not_become_allkeys(acl: AccessControl, rules: bytes) -> None:
+    assert_survives_both_files(acl, acl.with_rules(b"alice", rules.split()))
+
+
+_CHARACTERS = st.sampled_from([bytes([byte]) for byte in b"aA*()|'\"\\#~+@ \n\r\t\v\0\xff"])
+_TEXTS = st.lists(_CHARACTERS, max_size=3).map(b"".join)
+_PREFIXES = st.sampled_from([b"~", b"%R~", b"%W~", b"%RW~", b"&", b"+select|", b"+get|"])
+_RULES = st.builds(bytes.__add__, _PREFIXES, _TEXTS) | st.sampled_from([b"+get", b"-get", b"+@read", b"+@all", b"db=1"])
+_SELECTORS = st.lists(_RULES, max_size=3).map(lambda rules: b"(%b)" % b" ".join(map(quote, rules)))
+_MODES = {
+    mode: AccessControl(Settings(compatible_with=mode), read_records, key_positions_or_none)
+    for mode in ("redis-7.0", "valkey-9.1")
+}
+
+
+@given(st.sampled_from(list(_MODES)), _TEXTS, st.lists(_RULES | _SELECTORS, max_size=8))
+def test_all_accepted_rules_survive_both_files(mode: str, name: bytes, rules: list[bytes]) -> None:
+    acl = _MODES[mode]
+    user = acl.new_user(b"alice" if has_blanks(name) else name)
+    for rule in rules:
+        with contextlib.suppress(RuleError):
+            acl.apply(user, rule)
+    assert_survives_both_files(acl, user)
 
 
 def test_blanks_and_empty_lines(acl: AccessControl) -> None:
@@ -96,8 +151,6 @@ def test_any_bytes_are_users_or_are_refused(lines: list[bytes]) -> None:
     except DefinitionError as refusal:
         assert refusal.message.endswith(REFUSED.encode())
         return
-    if any(selector.key_patterns.get(b"*") == READ_AND_WRITE for user in users for selector in user.selectors):
-        return  # As in Redis, it is written as ~*, which is read as `allkeys`. No other pattern may follow that.
     text = users_text(users)
     assert users_text(parse_users(acl, text, b"f")) == text
 

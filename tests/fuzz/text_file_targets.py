@@ -207,7 +207,7 @@ def acl_target() -> Target:
             users = parse_users(acl, data, b"f")
         except DefinitionError:
             return
-        text = again(users_text(users))  # Other patterns beside `%RW~*` disappear, because it is written as `~*`.
+        text = users_text(users)
         assert again(text) == text
 
     samples = (

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from cluster.acl.access import DEFAULT_NAME, AccessControl
 from cluster.acl.errors import DefinitionError, RuleError
-from cluster.acl.file import configuration_line, user_line
+from cluster.acl.file import configuration_line
 from cluster.acl.selectors import c_string, has_blanks
 from cluster.acl.users import User, merge_selectors
 from cluster.node.config.hidden_passwords import shown_rule
@@ -70,7 +70,7 @@ def _is_implied(acl: AccessControl, config: Config, user: User) -> bool:
 
 def _is_same(first: User, second: User) -> bool:
     """Compare two users. ``sanitize-payload`` is the default behaviour, and any ``user default`` line adds it."""
-    return len({user_line(user).replace(b" sanitize-payload ", b" ") for user in (first, second)}) == 1
+    return len({configuration_line(user).replace(b" sanitize-payload ", b" ") for user in (first, second)}) == 1
 
 
 def ignored_password_warning(default: User, settings: Settings) -> str:
