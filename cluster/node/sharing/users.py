@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from cluster.acl.access import DEFAULT_NAME
-from cluster.acl.describe import describe_user
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
+from cluster.acl.file import saved_rules
 from cluster.acl.passwords import SALT_BYTES, hash_password, matches, salted
 from cluster.acl.users import User, merge_selectors
 from cluster.errors import CommandError
@@ -55,7 +55,7 @@ class SharedUsers(SharedKind):
         self._salted_revision = 0
         """The last revision that had no bare hash."""
         self._has_warned = False
-        self._configured = {user.name: describe_user(user) for user in self._acl.users() if is_shared(user.name)}
+        self._configured = {user.name: saved_rules(user) for user in self._acl.users() if is_shared(user.name)}
         """The configured users that no record has replaced in this process."""
         if self._is_open():  # No operator has configured this user, so it must not win against a password.
             del self._configured[DEFAULT_NAME]
@@ -92,9 +92,9 @@ class SharedUsers(SharedKind):
         self.apply(changes)
 
     def _value_of(self, user: User) -> bytes:
-        value = describe_user(user)
-        if describe_user(self._parse(user.name, value)) != value:
-            raise CommandError(b"ERR These rules cannot be shared, because their line in ACL LIST means other rules")
+        value = saved_rules(user)
+        if saved_rules(self._parse(user.name, value)) != value:
+            raise CommandError(b"ERR These rules cannot be shared, because their saved form means other rules")
         return value if is_bus_protected(self._server.settings) else _salted(value)
 
     def apply(self, names: Iterable[bytes]) -> None:
@@ -106,7 +106,7 @@ class SharedUsers(SharedKind):
                 outdated.append(name)
             if value is None and name != DEFAULT_NAME:
                 self._acl.remove(name)
-            elif value is not None and (present is None or describe_user(present) != value):
+            elif value is not None and (present is None or saved_rules(present) != value):
                 self._acl.add(self._parse(name, value))
         if outdated:
             shown = _listed(outdated)

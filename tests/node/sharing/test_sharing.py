@@ -422,6 +422,19 @@ def test_the_hash_of_a_password_crosses_only_a_protected_bus(token: str) -> None
     assert ask(world.nodes[1], ["AUTH", "app", listed]) == "WRONGPASS"
 
 
+@pytest.mark.parametrize("rules", [[b"%RW~*"], [b"%RW~*", b"~b"], [b"""("~it's" +get)"""]])
+def test_rules_that_acl_list_misstates_are_shared_exactly(rules: list[bytes]) -> None:
+    world = start(replicas=1)
+    expected = world.nodes[0].server.acl.with_rules(b"alice", rules)
+
+    assert do(world.nodes[0], "ACL", "SETUSER", "alice", *rules) == b"OK"
+
+    for node in world.nodes:
+        user = node.server.acl.find(b"alice")
+        assert user is not None
+        assert [one.key_patterns for one in user.selectors] == [one.key_patterns for one in expected.selectors]
+
+
 def test_a_local_user_lets_an_operator_in_who_has_lost_all_passwords() -> None:
     world = start()
     master, replica, _ = world.nodes

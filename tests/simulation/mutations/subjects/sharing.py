@@ -7,7 +7,7 @@ MUTATIONS = [
         "configured-user-wins",
         "cluster/node/sharing/users.py",
         "self.apply(records.by_name)",
-        "records.put(records.changed({user.name: describe_user(user) for user in self._acl.users()}, ''))",
+        "records.put(records.changed({user.name: saved_rules(user) for user in self._acl.users()}, ''))",
         "the configuration of a node that starts brings a deleted user back",
         "shared-users",
     ),
