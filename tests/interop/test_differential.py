@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tests.support.differential import keyspace, strings, transactions
 from tests.support.differential.pair import CONNECTIONS, Pair
 from tests.support.differential.steps import Described, Step, ask
-from tests.support.differential.vocabulary import KEYS, Request, Requests, keys, words
+from tests.support.differential.vocabulary import KEYS, Request, Requests, keys, without_tie, words
 
 pytestmark = pytest.mark.real_redis
 
@@ -28,7 +28,7 @@ def _mangled(requests: Requests) -> Requests:
 
     def mangle(request: Request, cut: int, stray_word: bytes | None) -> Request:
         kept = request[: max(1, len(request) - cut)]
-        return kept if stray_word is None else (*kept, stray_word)
+        return without_tie(kept if stray_word is None else (*kept, stray_word))
 
     return st.builds(mangle, requests, st.integers(0, 3), st.none() | stray)
 

@@ -33,7 +33,6 @@ _LEFT_OUT = re.compile(
     script\ help | module\ list | client\ setname\ \0 | z.*\ (0x1p3|\ 1)
     | (sadd\ \S* | smove\ \S*\ \S*) \ .*[^-\d\ ]    # A union of such sets has a random order.
     | lset\ \S*\ -?\d{19}                            # The real servers cut the index to 32 bits.
-    | x(auto)?claim (\ \S*){3} \ [1-9]\b              # The result depends on milliseconds.
     | b[lrz].*\ 0\b(?!\.) | xread.*\ block\ 0\b        # These could wait for ever.
     """,
     re.VERBOSE,

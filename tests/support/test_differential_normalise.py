@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tests.support.differential.normalise import hide_relative_times
-from tests.support.differential.vocabulary import FAR_MS, FAR_S
+from tests.support.differential.vocabulary import FAR_MS, FAR_S, without_tie
 
 
 def _now_ms() -> int:
@@ -26,3 +26,17 @@ def test_times_that_are_left_are_hidden() -> None:
 @pytest.mark.parametrize("text", [FAR_S, FAR_MS, b"9223372036854775807", b"-9223372036854775808", b"12345", b"-1"])
 def test_other_numbers_stay(text: bytes) -> None:
     assert hide_relative_times(b":" + text) == b":" + text
+
+
+@pytest.mark.parametrize(
+    ("drawn", "sent"),
+    [
+        (b"EXPIRE a 100000 XX gt", b"EXPIRE a 50000 XX gt"),
+        (b"pexpire a 100000000 GT", b"pexpire a 50000000 GT"),
+        (b"EXPIRE a 50000", b"EXPIRE a 100000"),  # Damage has removed GT.
+        (b"EXPIRE a 100000 LT", b"EXPIRE a 100000 LT"),
+        (b"EXPIREAT a 100000 GT", b"EXPIREAT a 100000 GT"),
+    ],
+)
+def test_gt_never_has_the_duration_of_a_stored_expiry(drawn: bytes, sent: bytes) -> None:
+    assert without_tie(tuple(drawn.split())) == tuple(sent.split())

@@ -18,7 +18,7 @@ from typing import Any
 
 import cluster.sessions
 from cluster.sessions.records import BORROWED_ARITIES
-from tests.support.differential.vocabulary import Request
+from tests.support.differential.vocabulary import Request, without_tie
 
 Arguments = list[dict[str, Any]]
 
@@ -162,7 +162,7 @@ class Writer:
 
     def request(self) -> Request:
         """Return a request that may be sent to the servers."""
-        return self._written(self._random.choice(_TO_ASK))
+        return without_tie(self._written(self._random.choice(_TO_ASK)))
 
     def any_request(self) -> Request:
         """Return a request for COMMAND GETKEYS or ACL DRYRUN. It must not be sent itself."""

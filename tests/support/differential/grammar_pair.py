@@ -12,6 +12,8 @@ from tests.support.differential.vocabulary import Request
 
 _USER = b"limited"
 _RULES = b"on +@all -@dangerous -eval +sort +config|get %R~{t}s* %W~{t}l* ~{t}x* %RW~{t}z1 (+@read ~{t}h*)".split()
+_CLAIM_AFTER_MILLISECONDS = re.compile(rb"(?i)x(auto)?claim( \S*){3} [1-9] ")
+"""A damaged claim, with a short id in the place of the idle time. Its result depends on each server's clock."""
 
 
 class GrammarPair(Pair):
@@ -47,7 +49,8 @@ class GrammarPair(Pair):
         See docs/reference/differences.md.
         So is SADD of a text, after which the members of the set have a random order.
         """
-        if re.search(rb"(?i)sadd \S* .*[^-\d ]", b" ".join(request)):
+        text = b" ".join(request)
+        if re.search(rb"(?i)sadd \S* .*[^-\d ]", text) or _CLAIM_AFTER_MILLISECONDS.match(text):
             return False
         if (
             self.compat_mode == REDIS_7_0

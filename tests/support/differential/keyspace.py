@@ -16,6 +16,7 @@ from tests.support.differential.vocabulary import (
     times_ms,
     times_s,
     with_options,
+    without_tie,
     words,
 )
 
@@ -31,8 +32,8 @@ _restore_options = st.one_of(
 requests: Requests = st.one_of(
     many("DEL UNLINK EXISTS TOUCH", keys),
     request("TYPE PERSIST TTL PTTL EXPIRETIME PEXPIRETIME", keys),
-    with_options("EXPIRE", keys, durations_s, options=_conditions, most=2),
-    with_options("PEXPIRE", keys, durations_ms, options=_conditions, most=2),
+    with_options("EXPIRE", keys, durations_s, options=_conditions, most=2).map(without_tie),
+    with_options("PEXPIRE", keys, durations_ms, options=_conditions, most=2).map(without_tie),
     with_options("EXPIREAT", keys, times_s, options=_conditions, most=2),
     with_options("PEXPIREAT", keys, times_ms, options=_conditions, most=2),
     with_options("PEXPIREAT", keys, times_ms, options=_conditions, most=2),

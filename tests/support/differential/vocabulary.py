@@ -56,6 +56,20 @@ expiry_options = st.one_of(
 )
 
 
+_EXPIRE_DURATIONS = {b"expire": (b"100000", b"50000"), b"pexpire": (b"100000000", b"50000000")}
+
+
+def without_tie(request: Request) -> Request:
+    """Give EXPIRE with GT a shorter duration than any that is stored, and other forms of EXPIRE the usual one.
+
+    With an equal duration, GT succeeds only on a server whose clock has ticked since the key got its expiry.
+    """
+    durations = _EXPIRE_DURATIONS.get(request[0].lower(), ())
+    if len(request) < 3 or request[2] not in durations:
+        return request
+    return (*request[:2], durations[b"gt" in map(bytes.lower, request[3:])], *request[3:])
+
+
 def words(text: str) -> st.SearchStrategy[bytes]:
     """Draw one of the space-separated words, in upper or lower case."""
     return st.sampled_from([spelling for word in text.encode().split() for spelling in (word, word.lower())])
