@@ -14,7 +14,7 @@ OpenSSL never shrinks its buffers. So they are filled with at most one record, o
 from __future__ import annotations
 
 import ssl
-from typing import Any, Final
+from typing import Final
 
 RECORD_BYTES: Final = 16 * 1024
 """The maximum amount of data in one TLS record."""
@@ -36,10 +36,6 @@ class TlsStream:
         self.tls: ssl.SSLObject = context.wrap_bio(
             self.incoming, self.outgoing, server_side=is_server, server_hostname=server_name.encode() or None
         )
-        # Calls of the object inside save two calls of Python functions for each request.
-        engine: Any = getattr(self.tls, "_sslobj", self.tls)
-        self._read: Any = engine.read
-        self._write: Any = engine.write
         self.has_ended = False
         """True after the peer has ended its stream, although ``decrypt`` has returned data before that end."""
         self.unsent: memoryview | None = None
@@ -59,7 +55,7 @@ class TlsStream:
             return self._decrypt_long(received)
         self.incoming.write(received)
         try:
-            data: bytes = self._read(limit)
+            data = self.tls.read(limit)
         except ssl.SSLWantReadError:
             return None
         if len(data) == limit or self.incoming.pending:
@@ -89,7 +85,7 @@ class TlsStream:
         chunks = [data]
         try:
             while data:
-                data = self._read(RECORD_BYTES)
+                data = self.tls.read(RECORD_BYTES)
                 chunks.append(data)
         except ssl.SSLWantReadError:
             return b"".join(chunks)
@@ -104,9 +100,9 @@ class TlsStream:
         if size > RECORD_BYTES:
             view = memoryview(data)
             return b"".join([self.encrypt(view[at : at + RECORD_BYTES]) for at in range(0, size, RECORD_BYTES)])
-        done: int = self._write(data) if size else 0
+        done = self.tls.write(data) if size else 0
         while done < size:  # The peer may have asked for shorter records.
-            done += self._write(memoryview(data)[done:])
+            done += self.tls.write(memoryview(data)[done:])
         return self.outgoing.read()
 
     def keep_unsent(self, encrypted: bytes, sent: int, size: int) -> None:
