@@ -164,7 +164,7 @@ def select_replica(ctx: Context, master: Master, *, is_manual: bool) -> Replica 
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):
         good = [replica for replica in good if not replica.is_without_data]
-    return min(good, key=lambda replica: _preference(replica, good), default=None)
+    return _best_of(good) if good else None
 
 
 def _successors_among(replicas: list[Replica]) -> list[Replica]:
@@ -203,16 +203,23 @@ def _is_master_gone(ctx: Context, master: Master, *, is_manual: bool) -> bool:
     return bool(master.flags & Flag.S_DOWN) and ctx.age_ms(master.s_down_since_ms) >= master.failover_timeout_ms
 
 
-def _preference(replica: Replica, candidates: list[Replica]) -> tuple[tuple[bool, int], bool, int, bool, str]:
-    """Return a replica's sort key. A replica of equal rank that is provably ahead precedes it, whatever the offsets.
+def _best_of(replicas: list[Replica]) -> Replica:
+    """Return the replica that Redis would promote, or one of equal rank that is provably ahead of it.
 
     Suppose that B stops at offset 900, its master restarts under a new replication id, and C follows that to offset 50.
-    Redis promotes B.
+    Redis promotes B, and here C replaces B. Merely excluding B could promote a third replica that stopped at offset 800
+    and reports no history.
     """
-    rank, run_id = _rank(replica), replica.run_id
-    rivals = [each for each in candidates if _rank(each) == rank]
-    is_behind = any(compare(replica.history, rival.history) is Order.BEHIND for rival in rivals)
-    return rank, is_behind, -replica.offset, run_id is None, (run_id or "").lower()
+    best, *others = sorted(replicas, key=_preference)
+    rivals = [each for each in others if _rank(each) == _rank(best)]
+    while ahead := [each for each in rivals if compare(each.history, best.history) is Order.AHEAD]:
+        best, *rivals = ahead
+    return best
+
+
+def _preference(replica: Replica) -> tuple[tuple[bool, int], int, bool, str]:
+    run_id = replica.run_id
+    return _rank(replica), -replica.offset, run_id is None, (run_id or "").lower()
 
 
 def _rank(replica: Replica) -> tuple[bool, int]:

@@ -9,9 +9,10 @@ from cluster.simulation.machines.sentinel import MASTER
 from cluster.simulation.story import perform
 from tests.sentinel.scenarios import KEY, alone, break_link, started, write
 
-OLD, NEW = "a" * 40, "b" * 40
+OLD, NEW, NEWEST = "a" * 40, "b" * 40, "c" * 40
 STALE = f"slave_repl_offset:900,replica_history:{OLD}:900:900 {OLD}:900:900"
 CURRENT = f"slave_repl_offset:50,replica_history:{NEW}:50:50 {NEW}:50:50 {OLD}:950:950"
+LATEST = f"slave_repl_offset:9,replica_history:{NEWEST}:9:9 {NEWEST}:9:9 {NEW}:60:60 {OLD}:950:950"
 DIVERGED = f"slave_repl_offset:50,replica_history:{NEW}:50:50 {NEW}:50:50 {OLD}:800:800"
 SUCCESSOR, PREFERRED = ",replica_is_successor:1", ",slave_priority:1"
 
@@ -37,6 +38,8 @@ def chosen(*answers: str, is_yielding: bool = False) -> int:
         pytest.param([CURRENT + ",replica_failed_command:x", STALE], 1, id="missed command"),
         pytest.param([DIVERGED, STALE], 1, id="diverged"),
         pytest.param([CURRENT, "slave_repl_offset:900"], 1, id="Redis"),
+        pytest.param([STALE, CURRENT, "slave_repl_offset:800"], 1, id="older replica without history"),
+        pytest.param([STALE, CURRENT, LATEST], 2, id="two restarts"),
         pytest.param([CURRENT + " damaged", STALE], 1, id="invalid"),
     ],
 )
