@@ -17,12 +17,17 @@ _PREFIXES = {READ_AND_WRITE: b"~", READ: b"%R~", WRITE: b"%W~"}
 
 
 def describe_user(user: User) -> bytes:
-    """Describe a user in one line, without its name; the text is cached until the rules change."""
+    """Describe a user in one line, without its name."""
+    root, *selectors = [b" ".join(rules) for rules in rules_by_selector(user)]
+    return b" ".join([root, *(b"(%b)" % text for text in selectors)])
+
+
+def rules_by_selector(user: User) -> list[list[bytes]]:
+    """Return the rules of each selector, cached until they change. The first list begins with flags and passwords."""
     if user.description is None:
-        words = [*user_flags(user), *(b"#" + password for password in user.passwords)]
-        words.append(_describe_selector(user.root))
-        words += [b"(" + _describe_selector(selector) + b")" for selector in user.selectors[1:]]
-        user.description = b" ".join(words)
+        root, *selectors = map(_selector_rules, user.selectors)
+        passwords = [b"#" + password for password in user.passwords]
+        user.description = [user_flags(user) + passwords + root, *selectors]
     return user.description
 
 
@@ -57,19 +62,22 @@ def describe_databases(selector: Selector) -> bytes:
     return b"db=" + b",".join(b"%d" % index for index in sorted(selector.databases)) if selector.databases else b""
 
 
-def _describe_selector(selector: Selector) -> bytes:
-    words = [describe_keys(selector)]
+def _selector_rules(selector: Selector) -> list[bytes]:
+    words = describe_keys(selector).split()
     if not selector.all_channels:
         words.append(b"resetchannels")
-    words.append(describe_channels(selector))
+    words += describe_channels(selector).split()
     if selector.databases is not None:
         words.append(describe_databases(selector) or b"resetdbs")
-    words.append(describe_commands(selector))
-    return b" ".join(word for word in words if word)
+    return words + _command_rules(selector)
 
 
 def describe_commands(selector: Selector) -> bytes:
     """Return the rules that give a new selector the commands of this one."""
+    return b" ".join(_command_rules(selector))
+
+
+def _command_rules(selector: Selector) -> list[bytes]:
     wanted = selector.commands
     is_additive = not wanted & FUTURE
     reached = NO_COMMANDS if is_additive else ALL_COMMANDS
@@ -82,7 +90,7 @@ def describe_commands(selector: Selector) -> bytes:
             words.append(sign + category.name)
             reached = reached | category.reach if is_additive else reached & ~category.reach
         words += _single_commands(selector, reached)
-    return b" ".join(words + _module_rules(selector) if selector.module_rules else words)
+    return words + _module_rules(selector) if selector.module_rules else words
 
 
 def _module_rules(selector: Selector) -> list[bytes]:

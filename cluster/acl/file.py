@@ -6,11 +6,12 @@ problems of a file. One problem is enough to refuse the whole file (ACLLoadFromF
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
 from cluster.acl.access import AccessControl
-from cluster.acl.describe import describe_user
+from cluster.acl.describe import describe_user, rules_by_selector
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.selectors import c_string, has_blanks
 from cluster.acl.users import User, merge_selectors
@@ -18,10 +19,13 @@ from cluster.files.text_files import normalized_text
 from cluster.resp.quoting import quote
 
 _REFUSED: Final = b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
+_NEEDS_QUOTES: Final = re.compile(rb"""['"\s]""")
+_SPLIT_OR_TRIMMED: Final = re.compile(rb"[ \r\n]|\t\Z")
+"""What ``parse_users`` does not read as part of a rule. Only a first argument can contain it."""
 
 
 def users_text(users: Iterable[User]) -> bytes:
-    """Return the text that ACL SAVE writes."""
+    """Return the text that ACL SAVE writes, if the users pass ``check_saveable``."""
     return b"".join(_saved_line(user) + b"\n" for user in users)
 
 
@@ -35,36 +39,58 @@ def _saved_line(user: User) -> bytes:
     return b"user %b %b" % (user.name, saved_rules(user))
 
 
+def check_saveable(user: User) -> None:
+    """Raise DefinitionError if the ACL file and shared records, which quote only in selectors, cannot hold a user."""
+    if rule := next(filter(_SPLIT_OR_TRIMMED.search, rules_by_selector(user)[0]), None):
+        raise DefinitionError(
+            b"The user '%b' cannot be saved or shared, because its rule %b contains whitespace. Remove the rule, or "
+            b"move it in quotes into a selector" % (user.name, quote(rule))
+        )
+
+
 def saved_rules(user: User) -> bytes:
     """Return a user's rules as in ACL LIST, but rewritten where that text would load as other rules.
+
+    A rule that ``check_saveable`` refuses is quoted, so that a reader refuses it instead of splitting it.
+    """
+    return b" ".join([_escaped(word) if _SPLIT_OR_TRIMMED.search(word) else word for word in _saved_words(user)])
+
+
+def _saved_words(user: User) -> list[bytes]:
+    """Return the words from which ``merge_selectors`` restores a user's rules.
 
     ACL LIST shows the pattern ``%RW~*`` as ``~*``. That means ``allkeys``, which allows more (SORT with BY), and which
     no other pattern may follow.
     """
     root, *selectors = [
-        text if selector.all_keys else b" ".join([b"%RW~*" if word == b"~*" else word for word in text.split(b" ")])
-        for text, selector in zip(describe_user(user).split(b" ("), user.selectors, strict=True)
+        [b"%RW~*" if rule == b"~*" and not selector.all_keys else rule for rule in rules]
+        for rules, selector in zip(rules_by_selector(user), user.selectors, strict=True)
     ]
-    return b" (".join([root, *[_quoted_selector(text) for text in selectors]])
+    return root + [word for rules in selectors for word in selector_text(rules).split(b" ")]
 
 
-def _quoted_selector(text: bytes) -> bytes:
-    """Quote the rules of a selector that contains quotes. ``text`` follows the opening parenthesis.
+def selector_text(rules: list[bytes]) -> bytes:
+    """Return a selector in parentheses, with its rules quoted if one would be misread.
 
     Redis writes ``(~it's +get)``, and loads that as an empty selector. It loads ``("~it's" "+get")`` correctly.
     """
-    if b"'" not in text and b'"' not in text:
-        return text
-    return b" ".join([quote(word) for word in text[:-1].split(b" ")]) + b")"
+    if any(_NEEDS_QUOTES.search(rule) or rule.endswith(b")") for rule in rules):
+        rules = [_escaped(rule) for rule in rules]
+    return b"(%b)" % b" ".join(rules)
+
+
+def _escaped(rule: bytes) -> bytes:
+    """Quote a rule as one word, because readers split a line at spaces before they look at quotes."""
+    return quote(rule).replace(b" ", b"\\x20")
 
 
 def configuration_line(user: User) -> bytes:
-    """Return a user as a line of redis.conf, where words with quotes must be quoted.
+    """Return a user as a line of redis.conf, where words with quotes or whitespace must be quoted.
 
     Redis writes ``~it's*`` without quotes and then refuses to start with that file.
     """
-    words = _saved_line(user).split(b" ")
-    return b" ".join([quote(word) if not word or b"'" in word or b'"' in word else word for word in words])
+    words = [b"user", user.name, *_saved_words(user)]
+    return b" ".join([quote(word) if not word or _NEEDS_QUOTES.search(word) else word for word in words])
 
 
 def parse_users(acl: AccessControl, text: bytes, path: bytes) -> list[User]:

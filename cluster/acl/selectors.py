@@ -208,7 +208,7 @@ class Selector:
         command = self._find(container)
         if command.is_subcommand:
             raise RuleError(errors.ARGUMENT_OF_SUBCOMMAND)
-        if not part or (has_blanks(part) and not command.subcommands):
+        if not part:
             raise RuleError(errors.SYNTAX)
         if command.subcommands:
             self._change_commands(self._find(name).reach, allow=True)
@@ -327,6 +327,6 @@ def c_string(word: bytes) -> bytes:
 def has_blanks(name: bytes) -> bool:
     """Return whether the name contains a blank or NUL byte.
 
-    A name, pattern or first argument with such a byte could not be written to a file and read back.
+    A name or pattern with such a byte could not be written to a file and read back.
     """
     return any(byte in _BLANKS for byte in name)

@@ -41,8 +41,8 @@ class User:
         """True when one selector allows everything, so that no request needs a check."""
         self._has_unrestricted_addition = False
         """True when a selector other than the root does so. Such a selector never changes."""
-        self.description: bytes | None = None
-        """The text that cluster.acl.describe made of the rules; None after they changed."""
+        self.description: list[list[bytes]] | None = None
+        """The rules as cluster.acl.describe lists them; None after they changed."""
 
     @staticmethod
     def create(name: bytes, catalog: Catalog, *, all_channels: bool = False) -> User:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from cluster.acl.access import AccessControl
 from cluster.acl.errors import DefinitionError, RuleError
-from cluster.acl.file import configuration_line, parse_users, user_line, users_text
+from cluster.acl.file import check_saveable, configuration_line, parse_users, user_line, users_text
 from cluster.acl.selectors import has_blanks
 from cluster.acl.users import User
 from cluster.node.config.saved_users import configured_user
@@ -54,13 +54,6 @@ def test_quotes_in_a_selector_survive_both_files(acl: AccessControl, rules: byte
     assert user_line(loaded) == user_line(configured) == user_line(user)
 
 
-@pytest.mark.parametrize("argument", [b"a b", b"a +flushall", b"a\nuser x on nopass +@all", b"a\t", b"a\r", b"a\vb"])
-def test_a_first_argument_with_a_blank_is_refused(acl: AccessControl, argument: bytes) -> None:
-    for rule in (b"+select|" + argument, b"(%b)" % quote(b"+select|" + argument)):
-        with pytest.raises(DefinitionError, match="Syntax error"):
-            acl.with_rules(b"alice", [rule])
-
-
 def permissions(user: User) -> list[object]:
     """Return what a user may do, independently of its description."""
     return [
@@ -72,11 +65,33 @@ def permissions(user: User) -> list[object]:
     ]
 
 
-def assert_survives_both_files(acl: AccessControl, user: User) -> None:
-    (loaded,) = parse_users(acl, users_text([user]), b"f")
+def assert_survives_the_configuration(acl: AccessControl, user: User) -> None:
     configured = configured_user(acl, (split_inline(configuration_line(user)) or [])[1:])
-    assert loaded.name == configured.name == user.name
-    assert permissions(loaded) == permissions(configured) == permissions(user)
+    assert (configured.name, permissions(configured)) == (user.name, permissions(user))
+
+
+def assert_survives_both_files(acl: AccessControl, user: User) -> None:
+    check_saveable(user)
+    (loaded,) = parse_users(acl, users_text([user]), b"f")
+    assert (loaded.name, permissions(loaded)) == (user.name, permissions(user))
+    assert_survives_the_configuration(acl, user)
+
+
+@pytest.mark.parametrize("argument", [b"a b", b"a +flushall", b"a) (b", b"a\nuser x on nopass +@all", b"a\t", b"a\rb"])
+def test_the_acl_file_holds_a_first_argument_with_a_separator_only_in_a_selector(
+    acl: AccessControl, argument: bytes
+) -> None:
+    rule = b"+eval|" + argument
+    assert_survives_both_files(acl, acl.with_rules(b"alice", [b"(%b)" % quote(rule)]))
+
+    user = acl.with_rules(b"alice", [rule])
+    assert_survives_the_configuration(acl, user)
+    with pytest.raises(DefinitionError, match="alice"):
+        check_saveable(user)
+
+
+def test_other_whitespace_in_a_first_argument_needs_no_quotes(acl: AccessControl) -> None:
+    assert_survives_both_files(acl, acl.with_rules(b"alice", [b"+eval|a\tb\v"]))
 
 
 @pytest.mark.parametrize("rules", [b"%RW~*", b"%R~* %W~* ~b", b"~* (~a %RW~* ~b)", b"""(%RW~* "~it's") (~*)"""])
@@ -96,13 +111,19 @@ _MODES = {
 
 
 @given(st.sampled_from(list(_MODES)), _TEXTS, st.lists(_RULES | _SELECTORS, max_size=8))
-def test_all_accepted_rules_survive_both_files(mode: str, name: bytes, rules: list[bytes]) -> None:
+def test_all_accepted_rules_are_restored_or_not_saved(mode: str, name: bytes, rules: list[bytes]) -> None:
     acl = _MODES[mode]
     user = acl.new_user(b"alice" if has_blanks(name) else name)
     for rule in rules:
         with contextlib.suppress(RuleError):
             acl.apply(user, rule)
-    assert_survives_both_files(acl, user)
+    try:
+        check_saveable(user)
+    except DefinitionError:
+        assert any(has_blanks(rule) for rule in rules if rule.startswith(b"+"))
+        assert_survives_the_configuration(acl, user)
+    else:
+        assert_survives_both_files(acl, user)
 
 
 def test_blanks_and_empty_lines(acl: AccessControl) -> None:

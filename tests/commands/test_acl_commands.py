@@ -462,6 +462,15 @@ def test_a_file_with_mistakes_changes_nothing(with_file: tuple[ServerHarness, Pa
     assert admin.ask("ACL", "LIST") == before
 
 
+def test_a_rule_that_the_file_cannot_hold_keeps_the_old_file(with_file: tuple[ServerHarness, Path]) -> None:
+    bench, path = with_file
+    path.write_bytes(b"user alice on\n")
+    admin = bench.connect()
+    assert admin.ask("ACL", "SETUSER", "bob", "+eval|return 1") == OK
+    assert admin.ask("ACL", "SAVE").startswith(b"-ERR The user 'bob' cannot be saved")
+    assert path.read_bytes() == b"user alice on\n"
+
+
 def test_a_file_that_cannot_be_written(with_file: tuple[ServerHarness, Path]) -> None:
     bench, path = with_file
     path.mkdir()

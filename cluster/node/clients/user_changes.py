@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.acl.checks import Reason
 from cluster.acl.errors import DefinitionError
-from cluster.acl.file import parse_users, users_text
+from cluster.acl.file import check_saveable, parse_users, users_text
 from cluster.acl.log import LogEntry
 from cluster.acl.users import User
 from cluster.errors import CommandError, ConfigError
@@ -231,6 +231,12 @@ class UserChanges:
     def save(self) -> None:
         """Replace the ACL file in one step (ACL SAVE). Raises CommandError; the reason is logged."""
         self._require_file()
+        try:
+            for user in self._acl.users():
+                check_saveable(user)
+        except DefinitionError as refusal:
+            self._server.log.warning(f"ACL SAVE has failed. {_text(refusal.message)}")
+            raise CommandError(b"ERR " + refusal.message) from None
         path = self._server.settings.aclfile
         text = users_text(self._acl.users())
         temporary = f"{path}.tmp-{MACHINE.process.pid()}-{clock.system_unix_ms()}"

@@ -1,6 +1,6 @@
 """The ACL users as shared records, and authentication between nodes.
 
-The value of a record is the user's line of ACL LIST, without its name.
+The value of a record is the user's line of the ACL file, without its name.
 
 On a bus without token and TLS, the records have only salted passwords (cluster/acl/passwords.py).
 
@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from cluster.acl.access import DEFAULT_NAME
+from cluster.acl.describe import describe_user
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
-from cluster.acl.file import saved_rules
+from cluster.acl.file import check_saveable, saved_rules
 from cluster.acl.passwords import SALT_BYTES, hash_password, matches, salted
 from cluster.acl.users import User, merge_selectors
 from cluster.errors import CommandError
@@ -26,7 +27,7 @@ from cluster.node.sharing import user_lines
 from cluster.node.sharing.kind import SharedKind
 from cluster.node.tls.login import log_in, named_user
 from cluster.settings import decode_text, is_bus_protected
-from cluster.sharing.records import new_record
+from cluster.sharing.records import ADOPTED, new_record
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node
@@ -61,6 +62,8 @@ class SharedUsers(SharedKind):
             del self._configured[DEFAULT_NAME]
         self._lines = dict(self._configured)
         """The users of the configuration at the start."""
+        self._as_listed = {user.name: describe_user(user) for user in self._acl.users()}
+        """The values that release 0.3 gives the records of these users, until something changes them."""
         self._compared: dict[bytes, tuple[str, bool]] = {}
         """For each of them: the checksum of a record, and whether the line equals it. Salts make that costly."""
         self._compared_revision = 0
@@ -85,6 +88,7 @@ class SharedUsers(SharedKind):
         changes |= {user.name: self._value_of(user) for user in users if is_shared(user.name)}
         self.commit(changes)
         for user in users:
+            self._as_listed.pop(user.name, None)
             if not is_shared(user.name):
                 self._acl.add(user)
         for name in removed:
@@ -92,6 +96,10 @@ class SharedUsers(SharedKind):
         self.apply(changes)
 
     def _value_of(self, user: User) -> bytes:
+        try:
+            check_saveable(user)
+        except DefinitionError as refusal:
+            raise CommandError(b"ERR " + refusal.message) from None
         value = saved_rules(user)
         if saved_rules(self._parse(user.name, value)) != value:
             raise CommandError(b"ERR These rules cannot be shared, because their saved form means other rules")
@@ -100,7 +108,10 @@ class SharedUsers(SharedKind):
     def apply(self, names: Iterable[bytes]) -> None:
         outdated = []
         for name in filter(is_shared, names):
-            value, present = self.engine.records.by_name[name].value, self._acl.find(name)
+            (version, value), present = self.engine.records.by_name[name], self._acl.find(name)
+            if version.counter <= ADOPTED and name in self._as_listed and value == self._as_listed[name]:
+                continue  # The record stands for this node's own line, but may parse as other rules.
+            self._as_listed.pop(name, None)
             if name in self._configured and not _is_same(value or b"", self._configured[name]):
                 del self._configured[name]
                 outdated.append(name)

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.acl.describe import describe_user
 from cluster.acl.passwords import hash_password
 from cluster.gossip.wire.messages import MessageType
 from cluster.node.tls.login import log_in
@@ -422,7 +423,7 @@ def test_the_hash_of_a_password_crosses_only_a_protected_bus(token: str) -> None
     assert ask(world.nodes[1], ["AUTH", "app", listed]) == "WRONGPASS"
 
 
-@pytest.mark.parametrize("rules", [[b"%RW~*"], [b"%RW~*", b"~b"], [b"""("~it's" +get)"""]])
+@pytest.mark.parametrize("rules", [[b"%RW~*"], [b"%RW~*", b"~b"], [b"""("~it's" "+eval|return 1")"""]])
 def test_rules_that_acl_list_misstates_are_shared_exactly(rules: list[bytes]) -> None:
     world = start(replicas=1)
     expected = world.nodes[0].server.acl.with_rules(b"alice", rules)
@@ -433,6 +434,30 @@ def test_rules_that_acl_list_misstates_are_shared_exactly(rules: list[bytes]) ->
         user = node.server.acl.find(b"alice")
         assert user is not None
         assert [one.key_patterns for one in user.selectors] == [one.key_patterns for one in expected.selectors]
+
+
+def test_a_rule_that_a_record_cannot_hold_is_refused() -> None:
+    world = start(replicas=1)
+    replies = send(world.nodes[0], ["ACL", "SETUSER", "alice", "+eval|a +flushall"])
+    step_until(world, lambda: bool(replies))
+
+    assert "'alice' cannot be saved or shared" in str(replies[0])
+    assert not any(has_user(node, b"alice") for node in world.nodes)
+
+
+@pytest.mark.parametrize("rules", ['"+eval|return 1"', "%RW~* ~b"])
+def test_a_configured_user_survives_its_record_of_release_0_3(rules: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("cluster.node.sharing.users.saved_rules", describe_user)
+        world = start(replicas=1, user=f"app on nopass {rules}")
+    before = do(world.nodes[0], "ACL", "LIST")
+
+    for node in world.nodes:
+        node.kill()
+        until_started(node)
+        assert do(node, "ACL", "LIST") == before
+    world.run(3000)
+    assert [do(node, "ACL", "LIST") for node in world.nodes] == [before] * 2
 
 
 def test_a_local_user_lets_an_operator_in_who_has_lost_all_passwords() -> None:
