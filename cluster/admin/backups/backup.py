@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, cast
 
@@ -177,6 +178,11 @@ def _users_of_masters(context: Context, links: Sequence[Link]) -> dict[bytes, by
         others = {name: line for name, line in table.items() if not is_same_user(line, users[name])}
         for name in differing_users(link, _rules(others), links[0], _rules(users)):
             context.console.left_out("user", name, f"{link.address} has other rules for it than {USERS_NAME}")
+    # A restore would drop the rules after a line break, including those that forbid commands.
+    for user in [name for name, line in users.items() if re.search(rb"[^\S ]", line)]:
+        reason = "One of its first-argument rules contains a line break or tab, which ACL LIST does not quote"
+        context.console.left_out("user", user.decode("utf-8", "replace"), reason)
+        del users[user]
     return users
 
 

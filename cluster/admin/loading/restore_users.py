@@ -19,6 +19,7 @@ from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import save_changes
 from cluster.admin.passwords import without_hashes
 from cluster.admin.printable import printable_name
+from cluster.resp.quoting import quote
 
 
 @attrs.define
@@ -86,7 +87,7 @@ def create_users(loader: KeyLoader, plan: UserPlan) -> None:
             link = router.link(address)
             for name in names:
                 try:
-                    call(link, "ACL", "SETUSER", name, *plan.rules[name])
+                    call(link, "ACL", "SETUSER", name, *_arguments(plan.rules[name]))
                     created.add(name)
                 except ReplyError as error:
                     failed.add(name)
@@ -116,6 +117,15 @@ def _rules_by_user(lines: Sequence[bytes]) -> dict[bytes, list[bytes]]:
     """Parse lines of ACL LIST. Only Valkey knows ``alldbs``, which is the default there."""
     rows = (line.replace(b"(alldbs ", b"(").replace(b" alldbs ", b" ").split() for line in lines)
     return {words[1]: words[2:] for words in rows if len(words) > 1 and words[0] == b"user"}
+
+
+def _arguments(words: Sequence[bytes]) -> list[bytes]:
+    """Return the arguments of ACL SETUSER for the words of ACL LIST, with each selector as one argument.
+
+    ACL SETUSER interprets quotes in a selector, but ACL LIST does not escape them: ``(~'*')`` would allow all keys.
+    """
+    root, *selectors = b" ".join(words).split(b" (")
+    return root.split() + [b"(%b)" % b" ".join(map(quote, text.removesuffix(b")").split())) for text in selectors]
 
 
 def _normalized(rules: Sequence[bytes]) -> set[bytes]:

@@ -31,3 +31,8 @@ def test_users_that_the_backup_lacks_are_named(tmp_path: Path, capsys: pytest.Ca
         assert left_out("different") == ["app", "reader"]
         assert left_out("refused", "--user", "saver", "-a", "secret") == ["*"]
         assert left_out("asked", "--no-users") == []
+
+        for master in (first, second):
+            master.call("ACL", "SETUSER", "lua", "+@all", "-eval", "+eval|local a\nreturn a", "-flushall")
+        assert left_out("line break") == ["app", "lua", "reader"]
+        assert b"lua" not in (tmp_path / "line break" / "users.acl").read_bytes()

@@ -233,6 +233,14 @@ def test_a_new_server_with_the_old_address_and_login_gets_the_users(singles: lis
         server.call("ACL", "DELUSER", "operator")
 
 
+def test_quotes_in_a_selector_are_restored_literally(singles: list[Server], tmp_path: Path) -> None:
+    source, target, _ = singles
+    source.call("ACL", "SETUSER", "app", """("~'*'" +get)""", """("~it's" +set)""", "(~b +get)")
+    tool("backup", source.address, tmp_path / "backup", "--pause", 20_000)
+    tool("restore", target.address, tmp_path / "backup")
+    assert target.call("ACL", "GETUSER", "app") == source.call("ACL", "GETUSER", "app")
+
+
 def test_a_replica_that_is_down_is_named(backup: Path) -> None:
     with ClusterFixture(masters=1, replicas=1, repl_diskless_sync_delay=0) as cluster:
         master, replica = cluster.prevent_failovers().nodes
