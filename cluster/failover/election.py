@@ -227,13 +227,14 @@ def register(ctx: Context) -> None:
 def _has_reason(ctx: Context, master: Node, is_manual: bool) -> bool:
     """Return whether this replica should replace its master: the master is down, or an operator requests it.
 
-    A master without slots is replaced only during a migration. A durable shard has elections of its own.
+    A master without slots is replaced only during a migration. A durable shard has elections of its own. A replica that
+    is shutting down leaves the election to its siblings, which would otherwise have to replace it in turn.
     """
     if ctx.state.rules.is_durable or master.rules.is_durable:
         return False
     if ctx.state.myself.is_master or not ctx.state.needs_master:
         return False
-    if not is_manual and _stops_with_older_data(ctx, master):
+    if not is_manual and (ctx.state.myself.is_stopping or _stops_with_older_data(ctx, master)):
         return False
     return is_manual or (is_down(ctx, master) and not ctx.settings.cluster_replica_no_failover)
 

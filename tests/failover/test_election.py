@@ -467,6 +467,16 @@ def test_replica_no_failover_is_obeyed() -> None:
     assert sent(bench.wait(5 * TIMEOUT_MS), MessageType.FAILOVER_AUTH_REQUEST) == []
 
 
+def test_a_replica_that_is_shutting_down_stands_only_if_the_shutdown_is_aborted() -> None:
+    bench = Replica()
+    bench.state.myself.is_stopping = True
+    bench.master_fails()
+    assert sent(bench.wait(2 * DELAY_MS_MAX), MessageType.FAILOVER_AUTH_REQUEST) == []
+
+    bench.state.myself.is_stopping = False
+    assert sent(bench.wait(2 * DELAY_MS_MAX), MessageType.FAILOVER_AUTH_REQUEST) != []
+
+
 # -- the log ----------------------------------------------------------------------------------------
 
 
