@@ -187,10 +187,11 @@ def test_a_stop_of_the_replica_that_cannot_be_fsynced_gets_no_receipt() -> None:
     assert outcome(world, "start nodes; wait 2000") == ("node1", b"new")
 
 
-def test_a_replica_that_stops_during_the_final_save_has_a_receipt() -> None:
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_replica_that_stops_during_the_final_save_has_a_receipt(is_busy: bool) -> None:
     world = shard(SNAPSHOTS, f"send node0 SAVE; copy-folder node0; {NEW}; slow-disk node0 2000")
     master, replica = world.nodes
-    master.try_command("SHUTDOWN", "NOW")
+    master.request([["SET", "k", "last"] if is_busy else ["PING"], ["SHUTDOWN", "NOW"]], lambda _replies: None)
     world.run_until(lambda: master.has_logged("Saving the final RDB snapshot"), 10_000)
     perform(world, "wait 2100; stop node1")
     assert master.is_running and not replica.is_running

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
+from cluster import clock
 from cluster.errors import CommandError
 from cluster.node.execution.threads import start_in_thread
 from cluster.node.replication.peer_commands import PeerConnection
@@ -30,13 +31,15 @@ _NOT_RECORDED: Final = b"ERR the shutdown of the replica cannot be recorded"
 
 
 def announce_stop(server: Server) -> list[Replica]:
-    """Send the notice to the replicas that have the whole stream, and return them.
+    """Send the latest writes, and then the notice to the replicas that have the whole stream. Return those replicas.
 
     Nothing may follow the notice on a link, so the caller disconnects them if the process does not end.
     """
     state = server.replication.state
     if state.is_replica or not state.rules.can_lose_data:
         return []
+    server.replication.feed.before_sleep(clock.monotonic_ms())
+    server.replication.perform(server.replication.engine.take())
     witnesses = [each for each in server.replication.feed.replicas if _has_whole_stream(each, state.master_repl_offset)]
     if not witnesses or (receipt := server.own_files.record_stop()) is None or not server.own_files.sync():
         return []
