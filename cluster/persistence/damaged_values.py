@@ -16,17 +16,14 @@ from itertools import pairwise
 from operator import itemgetter
 from typing import Any, Final
 
-from cluster.errors import DeepDamage, RdbError
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue
-from cluster.persistence import intset, listpack, stream_layout, ziplist
+from cluster.persistence import intset, stream_layout, ziplist
 from cluster.persistence.rdb_cursor import Cursor, parse_double
 from cluster.persistence.rdb_format import RdbType
-from cluster.persistence.rdb_values import DECODERS, PLAIN_NODE, EmptyValue, ValueKind
+from cluster.persistence.rdb_values import DECODERS, EmptyValue, ValueKind, read_list_nodes, readable_entries
 
-LOST_ENTRIES: Final = "damaged listpack; the entries behind the damage are lost"
-WRONG_LENGTHS: Final = "listpack with wrong lengths or a wrong count"
 DUPLICATES: Final = "listpack with dup elements; the first one is kept"
 ODD: Final = "listpack that ends with a name without a value; the name is dropped"
 NO_NUMBER: Final = "sorted set with an invalid score, which is now 0"
@@ -47,31 +44,11 @@ def read_damaged(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
     return kind, _READERS[code](cursor)
 
 
-def _entries(cursor: Cursor, blob: bytes, complaint: str) -> list[bytes]:
-    """Return the readable entries of a listpack."""
-    try:
-        return listpack.decode(blob)
-    except DeepDamage:
-        repaired, is_cut = listpack.repair(blob)
-        cursor.forgive(complaint, LOST_ENTRIES if is_cut else WRONG_LENGTHS)
-        return listpack.decode(repaired)
-    except RdbError as damage:
-        raise cursor.error(complaint) from damage
-
-
 # Lists and sets -------------------------------------------------------------------------------------------------
 
 
 def _read_list(cursor: Cursor) -> ListValue:
-    elements = ListValue()
-    for _ in range(cursor.length()):
-        if cursor.length() == PLAIN_NODE:
-            elements.push_right([cursor.string()])
-        else:
-            elements.push_right(_entries(cursor, cursor.string(), "Listpack integrity check failed."))
-    if not len(elements):
-        raise EmptyValue
-    return elements
+    return read_list_nodes(ListValue(), cursor.length(), cursor)
 
 
 def _read_intset(cursor: Cursor) -> array[int]:
@@ -82,7 +59,7 @@ def _read_intset(cursor: Cursor) -> array[int]:
 
 def _read_set(cursor: Cursor) -> list[bytes]:
     blob = cursor.string()
-    members = _entries(cursor, blob, "Set listpack integrity check failed.")
+    members = readable_entries(cursor, blob, "Set listpack integrity check failed.")
     if not members or blob[4:6] == bytes(2):  # Redis believes a header that counts no entries.
         raise EmptyValue
     distinct = list(dict.fromkeys(members))
@@ -120,12 +97,12 @@ def _first_pairs(cursor: Cursor, entries: list[bytes], complaint: str) -> dict[b
 
 def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes]:
     complaint = "Hash listpack integrity check failed."
-    return _first_pairs(cursor, _entries(cursor, cursor.string(), complaint), complaint)
+    return _first_pairs(cursor, readable_entries(cursor, cursor.string(), complaint), complaint)
 
 
 def _read_zset_listpack(cursor: Cursor) -> dict[bytes, float]:
     complaint = "Zset listpack integrity check failed."
-    return _scores(cursor, _first_pairs(cursor, _entries(cursor, cursor.string(), complaint), complaint))
+    return _scores(cursor, _first_pairs(cursor, readable_entries(cursor, cursor.string(), complaint), complaint))
 
 
 def _read_zset_ziplist(cursor: Cursor) -> dict[bytes, float]:
@@ -162,7 +139,7 @@ def _read_nodes(cursor: Cursor, stream: StreamValue) -> StreamId:
     """
     entries: list[tuple[StreamId, list[bytes]]] = []
     for master_id, blob in stream_layout.stored_nodes(cursor):
-        items = _entries(cursor, blob, stream_layout.DAMAGED_NODE)
+        items = readable_entries(cursor, blob, stream_layout.DAMAGED_NODE)
         if not items:
             raise cursor.error("Empty listpack inside stream")
         _read_node(cursor, master_id, items, entries)

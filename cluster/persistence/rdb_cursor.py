@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from cluster.errors import RdbError
 from cluster.native import lzf
@@ -44,6 +44,9 @@ class ShortRead(Exception):
     def __init__(self, missing_bytes: int) -> None:
         super().__init__(missing_bytes)
         self.missing_bytes = missing_bytes
+        self.read_rest: Callable[[Cursor], Any] | None = None
+        """Set if the buffer ends inside a collection that need not be read again: a function that continues at the
+        cursor's position and returns the decoded collection. It may raise another ShortRead of this kind."""
 
 
 class Cursor:
@@ -141,11 +144,6 @@ class Cursor:
         if encoding == _LZF:
             return self._compressed_string()
         raise self.error(f"Unknown RDB string encoding type {encoding}")
-
-    def read_members(self, put: Callable[[bytes, bytes | None], object], count: int, has_texts: bool) -> None:
-        """Give ``count`` strings to ``put``, each with the string after it or with None."""
-        for _ in range(count):
-            put(self.string(), self.string() if has_texts else None)
 
     def _integer(self, width: int) -> int:
         """Return a signed little-endian integer of ``width`` bytes."""

@@ -7,9 +7,9 @@ Any input leads to keys, a request for more bytes, or an RdbError with the offse
 sink keeps, the parser needs memory only for twice the current entry, or 32 MiB. Keys are passed on before the checksum
 at the end is known. A caller that cannot use partial data must discard it after an RdbError.
 
-Entries are decoded directly from the buffer. If the buffer ends inside an entry, the parser waits for more bytes and
-decodes it again. It waits for at least twice as many, and for as many as the entry is known to need. The total time
-therefore stays linear.
+Entries are decoded directly from the buffer. If it ends inside a list or a large set, hash or sorted set, the parser
+keeps the elements so far and continues with the next bytes. Any other entry is decoded again from its start, once there
+are at least twice as many bytes, and as many as the entry is known to need. The total time therefore stays linear.
 
 See rdbLoadRioWithLoadingCtx in rdb.c.
 
@@ -42,7 +42,7 @@ from cluster.persistence.rdb_format import (
     module_type_name,
     rdb_error,
 )
-from cluster.persistence.rdb_values import DEFAULTS, EmptyValue
+from cluster.persistence.rdb_values import DEFAULTS, EmptyValue, Reader, read_rest_of_value
 from cluster.persistence.value_reader import is_value_type, read_value
 from cluster.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT
@@ -170,6 +170,8 @@ class RdbParser:
         self._expire_ms: int | None = None
         self._idle_s: int | None = None
         self._frequency: int | None = None
+        self._unfinished: tuple[int, bytes, Reader] | None = None
+        """The type code and the key of a partly read collection, and the function that reads the rest."""
 
     # Input ------------------------------------------------------------------------------------------------------
 
@@ -202,6 +204,7 @@ class RdbParser:
         rest = cursor.data[cursor.position :]
         data = b"".join((rest, *self._pending)) if rest or len(self._pending) != 1 else self._pending[0]
         self._cursor = Cursor(data, 0, cursor.offset, self.policy.accepts_damage)
+        self._cursor.repairs = cursor.repairs
         self._crc_position = 0
         self._pending = []
         self._pending_bytes = 0
@@ -255,10 +258,14 @@ class RdbParser:
                 if self.version == 0:
                     self._header()
                     continue
-                remaining -= self._entry()
+                if self._unfinished is None:
+                    remaining -= self._entry()
+                else:
+                    self._value(*self._unfinished)
+                    remaining -= 1
                 remaining -= self._run_of_keys(remaining)
             except ShortRead as short:
-                if not self._fell_short(start, short):
+                if not self._fell_short(start if self._unfinished is None else self._cursor.position, short):
                     self._starved = True
                     return Progress.NEED_DATA
         return Progress.DONE if self.done else Progress.PAUSED
@@ -291,11 +298,22 @@ class RdbParser:
         return False
 
     def _key(self, code: int) -> None:
+        self._value(code, self._cursor.string(), None)
+
+    def _value(self, code: int, key: bytes, read_rest: Reader | None) -> None:
+        """Read a key's value, or the rest of it, and pass the key on."""
         cursor = self._cursor
-        key = cursor.string()
         expire_ms = self._expire_ms
+        self._unfinished = None
         try:
-            value = read_value(code, cursor, self.sink.settings, self._templates)
+            if read_rest is None:
+                value = read_value(code, cursor, self.sink.settings, self._templates)
+            else:
+                value = read_rest_of_value(code, read_rest, cursor, self.sink.settings)
+        except ShortRead as short:
+            if short.read_rest is not None:
+                self._unfinished = code, key, short.read_rest
+            raise
         except EmptyValue:
             self._skip_empty(key)
         else:

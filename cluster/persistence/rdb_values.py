@@ -17,6 +17,9 @@ The decoded forms are:
 Every layout is checked as by Redis's ``sanitize-dump-payload yes``, so no loaded value is inconsistent. Damage raises
 RdbError with Redis's text, and an incomplete buffer raises ShortRead. There are no other exceptions. Memory is
 allocated for bytes that were read, never for a stated count.
+
+Lists and tables can continue after a ShortRead (``ShortRead.read_rest``). Their earlier bytes are gone by then, so the
+nodes of a list are repaired here, one at a time, and not by reading the value again as in damaged_values.py.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ import enum
 import math
 from array import array
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
@@ -64,6 +68,10 @@ class EmptyValue(Exception):
 
 PACKED_NODE: Final = 2
 PLAIN_NODE: Final = 1
+
+LOST_ENTRIES: Final = "damaged listpack; the entries behind the damage are lost"
+WRONG_LENGTHS: Final = "listpack with wrong lengths or a wrong count"
+_DAMAGED_LIST_NODE: Final = "Listpack integrity check failed."
 
 _Portions = Callable[[bytes], Iterator[list[bytes]]]
 _LIST_PORTION: Final = 256
@@ -115,6 +123,18 @@ def _entries(cursor: Cursor, portions: Iterator[list[bytes]], complaint: str) ->
         raise cursor.error(complaint) from damage
 
 
+def readable_entries(cursor: Cursor, blob: bytes, complaint: str) -> list[bytes]:
+    """Return the entries of a listpack, and repair it if the cursor accepts damage."""
+    try:
+        return listpack.decode(blob)
+    except DeepDamage:
+        repaired, is_cut = listpack.repair(blob)
+        cursor.forgive(complaint, LOST_ENTRIES if is_cut else WRONG_LENGTHS)
+        return listpack.decode(repaired)
+    except RdbError as damage:
+        raise cursor.error(complaint) from damage
+
+
 def _append(elements: ListValue, cursor: Cursor, portions: _Portions, complaint: str) -> None:
     """Append the entries of a structure that is stored as a string."""
     _append_blob(elements, cursor.string(), cursor, portions, complaint)
@@ -153,15 +173,14 @@ def _read_quicklist(cursor: Cursor) -> ListValue:
 def _read_one_node(cursor: Cursor) -> ListValue | list[bytes]:
     """Read the only node of a list, as most lists have. A short one stays a Python list, which is faster to pack."""
     blob = cursor.string()
-    complaint = "Listpack integrity check failed."
     if len(blob) > _SHORT_BYTES:
         elements = ListValue()
-        _append_blob(elements, blob, cursor, listpack.portions, complaint)
+        _append_blob(elements, blob, cursor, listpack.portions, _DAMAGED_LIST_NODE)
         return elements
     try:
         few = listpack.decode(blob)
     except RdbError as damage:
-        raise cursor.error(complaint) from damage
+        raise cursor.error(_DAMAGED_LIST_NODE) from damage
     if not few:
         raise EmptyValue
     return few
@@ -172,19 +191,37 @@ def _read_quicklist_2(cursor: Cursor) -> ListValue | list[bytes]:
     if count == 1 and cursor.data.startswith(_PACKED, cursor.position):
         cursor.position += len(_PACKED)
         return _read_one_node(cursor)
-    elements = ListValue()
-    for _ in range(count):
-        container = cursor.length()
-        if container == PLAIN_NODE:
-            entry = cursor.string()
-            if not entry:
-                raise cursor.error(UNREADABLE)
-            elements.push_right([entry])
-        elif container == PACKED_NODE:
-            _append(elements, cursor, listpack.portions, "Listpack integrity check failed.")
-        else:
-            raise cursor.error("Quicklist integrity check failed.")
+    return read_list_nodes(ListValue(), count, cursor)
+
+
+def read_list_nodes(elements: ListValue, count: int, cursor: Cursor) -> ListValue:
+    """Append the next ``count`` nodes of a quicklist to ``elements``, and return that list."""
+    for done in range(count):
+        start = cursor.position
+        try:
+            _append_node(elements, cursor)
+        except ShortRead as short:
+            cursor.position, short.read_rest = start, partial(read_list_nodes, elements, count - done)
+            raise
     return _not_empty(elements)
+
+
+def _append_node(elements: ListValue, cursor: Cursor) -> None:
+    container = cursor.length()
+    if container not in (PLAIN_NODE, PACKED_NODE):
+        raise cursor.error("Quicklist integrity check failed.")
+    blob = cursor.string()
+    if container == PLAIN_NODE:
+        if not blob:
+            raise cursor.error(UNREADABLE)
+        elements.push_right([blob])
+        return
+    size = len(elements)
+    try:
+        _append_blob(elements, blob, cursor, listpack.portions, _DAMAGED_LIST_NODE)
+    except RdbError:
+        elements.drop_right(len(elements) - size)
+        elements.push_right(readable_entries(cursor, blob, _DAMAGED_LIST_NODE))
 
 
 # Sets ---------------------------------------------------------------------------------------------------------
@@ -207,11 +244,21 @@ def _table(count: int, cursor: Cursor, *, has_texts: bool) -> MemberTable[Any]:
     """Read ``count`` members or fields directly into a table, without another copy of them."""
     if count > MANY:
         _check_claim(count, cursor)
-    table = MEMBER_TABLE(has_texts)
-    cursor.position = table.load_rdb(cursor.data, cursor.position, count)
-    cursor.read_members(table.set, count - len(table), has_texts)
-    if len(table) != count:
-        raise cursor.error("Duplicate hash fields detected" if has_texts else "Duplicate set members detected")
+    return _fill_table(MEMBER_TABLE(has_texts), count, has_texts, cursor)
+
+
+def _fill_table(table: MemberTable[Any], count: int, has_texts: bool, cursor: Cursor) -> MemberTable[Any]:
+    """Read members or fields until the table has ``count``."""
+    cursor.position = table.load_rdb(cursor.data, cursor.position, count - len(table))
+    for _ in range(len(table), count):
+        start = cursor.position
+        try:
+            member, text = cursor.string(), cursor.string() if has_texts else None
+        except ShortRead as short:
+            cursor.position, short.read_rest = start, partial(_fill_table, table, count, has_texts)
+            raise
+        if not table.set(member, text):
+            raise cursor.error("Duplicate hash fields detected" if has_texts else "Duplicate set members detected")
     return table
 
 
@@ -329,12 +376,21 @@ def _read_scored(cursor: Cursor, *, is_binary: bool) -> RankedTable:
     count = _count(cursor)
     if count > MANY:
         _check_claim(count, cursor)
-    scores = ranked(())
+    return _fill_scores(ranked(()), count, is_binary, cursor)
+
+
+def _fill_scores(scores: RankedTable, count: int, is_binary: bool, cursor: Cursor) -> RankedTable:
+    """Read members with their scores until the table has ``count``."""
     if is_binary:
-        cursor.position = scores.load_rdb(cursor.data, cursor.position, count)
+        cursor.position = scores.load_rdb(cursor.data, cursor.position, count - len(scores))
     read_score = cursor.double if is_binary else cursor.text_double
     for number in range(len(scores), count):
-        member, score = cursor.string(), read_score()
+        start = cursor.position
+        try:
+            member, score = cursor.string(), read_score()
+        except ShortRead as short:
+            cursor.position, short.read_rest = start, partial(_fill_scores, scores, count, is_binary)
+            raise
         if math.isnan(score):
             raise cursor.error("Zset with NAN score detected")
         scores.set(member, score)
@@ -457,6 +513,13 @@ def read_decoded(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
     decoded = read(cursor)
     assert kind is not None  # Only the old format of modules has no kind, and its reader always raises an error.
     return kind, decoded
+
+
+def read_rest_of_value(code: int, read_rest: Reader, cursor: Cursor, settings: Settings) -> Any:
+    """Finish a value of type ``code`` with the function from a ShortRead, and return it as the keyspace stores it."""
+    kind = DECODERS[code][0]
+    assert kind is not None
+    return value_of(code, kind, read_rest(cursor), settings)
 
 
 def value_of(code: int, kind: ValueKind, decoded: Any, settings: Settings) -> Any:

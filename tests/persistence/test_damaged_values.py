@@ -16,7 +16,7 @@ from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length
-from cluster.persistence import damaged_values, stream_layout
+from cluster.persistence import damaged_values, rdb_values, stream_layout
 from cluster.persistence.dump_payload import dump, restore
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
@@ -33,13 +33,16 @@ def entry(code: int, body: bytes, key: bytes = b"k") -> bytes:
     return bytes((code,)) + stored(key) + body
 
 
-def load(*entries: bytes, accepts_damage: bool = True) -> tuple[Keyspace, list[str]]:
+def load(*entries: bytes, accepts_damage: bool = True, piece_bytes: int = 1 << 30) -> tuple[Keyspace, list[str]]:
     """Load a file with these keys. Return its data and the warnings."""
     keyspace = Keyspace(1)
     lines: list[str] = []
     sink = KeyspaceSink(keyspace, lambda level, text: lines.append(text) if level == "warning" else None)
     parser = RdbParser(sink, LoadPolicy(accepts_damage=accepts_damage))
-    parser.feed(rdb(*entries))
+    data = rdb(*entries)
+    for position in range(0, len(data), piece_bytes):
+        parser.feed(data[position : position + piece_bytes])
+        parser.parse()
     parser.feed_end()
     parser.parse()
     return keyspace, lines
@@ -157,19 +160,19 @@ DAMAGED = {
     "list count": (
         RdbType.LIST_QUICKLIST_2,
         b"\x01\x02" + stored(with_count(LIST, 9)),
-        damaged_values.WRONG_LENGTHS,
+        rdb_values.WRONG_LENGTHS,
         [b"aa", b"bb", b"cc"],
     ),
     "list back length": (
         RdbType.LIST_QUICKLIST_2,
         b"\x01\x02" + stored(LIST.replace(b"bb\x03", b"bb\x07")),
-        damaged_values.WRONG_LENGTHS,
+        rdb_values.WRONG_LENGTHS,
         [b"aa", b"bb", b"cc"],
     ),
     "list entry too long": (
         RdbType.LIST_QUICKLIST_2,
         b"\x02\x02" + stored(LIST.replace(b"\x82bb", b"\xbfbb")) + b"\x01" + stored(b"big"),
-        damaged_values.LOST_ENTRIES,
+        rdb_values.LOST_ENTRIES,
         [b"aa", b"big"],
     ),
 }
@@ -182,6 +185,19 @@ def test_damage_inside_is_repaired_and_logged(name: str) -> None:
     assert plain(value(keyspace)) == expected
     assert value(keyspace, b"next") == b"v"
     assert warnings == [f"RDB: repaired {what}. Keys: 1 ('k')"]
+
+
+@pytest.mark.parametrize("piece_bytes", [1, 50, 1 << 30])
+@pytest.mark.parametrize("place", [0, 10, 19])
+def test_a_damaged_node_is_repaired_wherever_the_pieces_of_its_list_end(place: int, piece_bytes: int) -> None:
+    """The damage is at the end of a long node, so the strict reader has appended elements before it fails."""
+    long = [b"e%d" % number for number in range(3000)]
+    nodes = [LIST] * 20
+    nodes[place] = encode_listpack([*long, b"zz"]).replace(b"\x82zz", b"\xbfzz")
+    body = encode_length(len(nodes)) + b"".join(b"\x02" + stored(node) for node in nodes)
+    keyspace, warnings = load(entry(RdbType.LIST_QUICKLIST_2, body), entry(0, b"\x01v", b"n"), piece_bytes=piece_bytes)
+    assert plain(value(keyspace)) == [b"aa", b"bb", b"cc"] * place + long + [b"aa", b"bb", b"cc"] * (19 - place)
+    assert warnings == [f"RDB: repaired {rdb_values.LOST_ENTRIES}. Keys: 1 ('k')"]
 
 
 FOUND_BY_NO_CHECK = {"stream length", "stream last id", "stream order", "zset score", "zset ziplist score"}
@@ -203,7 +219,7 @@ def test_a_value_of_which_nothing_can_be_read_is_named_twice() -> None:
     assert len(keyspace.databases[0]) == 1
     assert warnings[:2] == [
         "rdbLoadObject skipping empty key: k",
-        f"RDB: repaired {damaged_values.LOST_ENTRIES}. Keys: 1 ('k')",
+        f"RDB: repaired {rdb_values.LOST_ENTRIES}. Keys: 1 ('k')",
     ]
 
 

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import struct
 import tracemalloc
 
 import pytest
 from hypothesis import strategies as st
 
 from cluster.errors import RdbError
+from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.persistence import rdb_reader
 from cluster.persistence.collection_types import ENCODERS
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
-from cluster.persistence.rdb_format import module_type_name
+from cluster.persistence.rdb_format import RdbType, module_type_name
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, describe_aux
 from cluster.persistence.rdb_writer import CHUNK_BYTES, RdbWriter
 from cluster.persistence.value_reader import read_value
 from cluster.settings import Settings
+from tests.persistence.compact_samples import stored
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import (
     Collector,
@@ -175,8 +178,67 @@ def test_one_byte_at_a_time_stays_linear() -> None:
     assert sink.entries == [(0, b"k", b"x" * 200_000, None, None, None)]
 
 
-def test_a_collection_that_arrives_in_pieces_is_decoded_a_few_times_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The length of a set is unknown before its end. So each attempt waits for twice as many bytes as the last one."""
+def in_pieces(data: bytes, piece_bytes: int) -> tuple[Collector, int]:
+    """Parse a file piece by piece. Return its content, and the most bytes that the parser had not consumed."""
+    sink, backlog = Collector(), 0
+    parser = RdbParser(sink)
+    with every_kind_loadable():
+        for position in range(0, len(data), piece_bytes):
+            parser.feed(data[position : position + piece_bytes])
+            while parser.parse(1) is Progress.PAUSED:
+                pass
+            backlog = max(backlog, min(position + piece_bytes, len(data)) - parser.offset)
+        parser.feed_end()
+        assert parser.parse() is Progress.DONE
+    return sink, backlog
+
+
+def collection(code: int, layout: bytes, members: list[bytes]) -> bytes:
+    """Return the entry of the key k. ``layout`` is that of one element, with %b for the member."""
+    return b"%c\x01k%b%b" % (code, encode_length(len(members)), b"".join(layout % stored(one) for one in members))
+
+
+MEMBERS = [b"member:%030d" % number for number in range(600)]
+TABLES = {
+    RdbType.SET: b"%b",
+    RdbType.HASH: b"%b\x04text",
+    RdbType.ZSET: b"%b\x031.5",
+    RdbType.ZSET_2: b"%b" + struct.pack("<d", 1.5),
+}
+
+
+@pytest.mark.parametrize("piece_bytes", [1, 997])
+@pytest.mark.parametrize("code", [*TABLES, RdbType.LIST_QUICKLIST_2])
+def test_a_large_collection_is_consumed_as_it_arrives(code: RdbType, piece_bytes: int) -> None:
+    if code in TABLES:
+        entry = collection(code, TABLES[code], MEMBERS)
+    else:
+        entry = collection(code, b"\x02%b", [encode_listpack([member]) for member in MEMBERS])
+    expiry = b"\xfc" + struct.pack("<q", 77)
+
+    sink, backlog = in_pieces(rdb(expiry, entry, b"\x00\x01n\x01v"), piece_bytes)
+
+    [(_, key, value, expire_ms, *_), following] = sink.entries
+    assert (key, list(value), expire_ms) == (b"k", MEMBERS, 77)
+    if code in TABLES:
+        assert set(value.values()) == {{RdbType.SET: None, RdbType.HASH: b"text"}.get(code, 1.5)}
+    assert following == (0, b"n", b"v", None, None, None)
+    assert backlog < len(entry) // 10
+
+
+@pytest.mark.parametrize("code", TABLES)
+def test_a_member_of_an_earlier_piece_must_not_come_again(code: RdbType) -> None:
+    with pytest.raises(RdbError, match="Duplicate"):
+        in_pieces(rdb(collection(code, TABLES[code], [*MEMBERS, MEMBERS[0], b"last"])), 100)
+
+
+def test_a_file_that_ends_inside_a_collection_is_an_error() -> None:
+    with pytest.raises(RdbError, match="Unexpected EOF"):
+        in_pieces(rdb(collection(RdbType.SET, b"%b", MEMBERS))[:-100], 100)
+
+
+def test_a_value_that_cannot_be_continued_is_decoded_a_few_times_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its length is unknown before its end. So each attempt waits for twice as many bytes as the last one."""
     attempts = 0
 
     def counting(code: int, cursor: Cursor, *rest: object) -> object:
@@ -185,26 +247,15 @@ def test_a_collection_that_arrives_in_pieces_is_decoded_a_few_times_only(monkeyp
         return read_value(code, cursor)
 
     monkeypatch.setattr(rdb_reader, "read_value", counting)
-    members = [b"member:%d" % number for number in range(5000)]
-    data = rdb(b"\x02\x01k" + encode_length(len(members)) + b"".join(encode_string(m, compress=False) for m in members))
-    sink = Collector()
-    parser = RdbParser(sink)
-    with every_kind_loadable():
-        for position in range(0, len(data), 20):
-            parser.feed(data[position : position + 20])
-            parser.parse()
-        parser.feed_end()
-        parser.parse()
+    sink, _backlog = in_pieces(rdb(collection(RdbType.LIST, b"%b", MEMBERS)), 20)
 
-    [(database, key, value, *rest)] = sink.entries
-    assert (database, key, sorted(value), *rest) == (0, b"k", sorted(members), None, None, None)
-    assert attempts <= 14
+    assert [list(entry[2]) for entry in sink.entries] == [MEMBERS]
+    assert 5 < attempts <= 14
 
 
 def test_a_known_size_ends_the_wait_without_being_told() -> None:
-    """Without the known size, the attempt after half of the set would wait for more bytes than the file has."""
-    members = [b"%03dx" % number for number in range(100)]
-    data = rdb(b"\x02\x01k\x40\x64" + b"".join(encode_string(member, compress=False) for member in members))
+    """Without the known size, the attempt after half of the list would wait for more bytes than the file has."""
+    data = rdb(collection(RdbType.LIST, b"%b", [b"%03dx" % number for number in range(100)]))
     parser = RdbParser(Collector(), LoadPolicy(total_bytes=len(data)))
     with every_kind_loadable():
         for position in range(len(data)):
