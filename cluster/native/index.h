@@ -18,6 +18,7 @@
 #include <string.h>
 
 #define AT_ONCE 32
+#define SHRINK_BYTES (256 << 10) /* the most that an array releases at once, because that takes time for each page */
 /* A rank is a reversed hash. Its highest 30 bits are the position that a cursor names. */
 #define RANKS ((uint64_t)1 << 32)
 #define RANKS_PER_POSITION 4
@@ -49,6 +50,8 @@ static inline int fit(Array *array, size_t needed, size_t width)
     if (needed <= array->room && (needed >= array->room / 2 || array->room <= 64))
         return 1;
     size_t room = needed + needed / 8 + (needed < 16 ? needed / 2 : 8);
+    if (room + SHRINK_BYTES / width < array->room)
+        room = array->room - SHRINK_BYTES / width;
     void *items = PyMem_RawRealloc(array->items, room * width);
     if (!items)
         return needed <= array->room;

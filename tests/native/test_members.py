@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import struct
 from collections import Counter
+from itertools import pairwise
 from types import ModuleType
 from typing import Any
 
@@ -157,6 +158,18 @@ def test_all_memory_is_counted(module: Any) -> None:
         while table:
             table.pop_at(0)
         assert table.memory_bytes < 2000
+
+
+def test_a_shrinking_table_releases_its_arrays_in_small_steps(compiled: ModuleType) -> None:
+    table = compiled.MemberTable()
+    for number in range(200_000):
+        table.set(b"%d" % number, None)
+    sizes = [table.memory_bytes]
+    while table:
+        table.pop_at(0)
+        sizes.append(table.memory_bytes)
+    assert max(before - after for before, after in pairwise(sizes)) < 300_000
+    assert sizes[-1] < 2000
 
 
 def test_a_large_table_leaves_its_members_to_be_freed_in_steps(module: Any) -> None:
