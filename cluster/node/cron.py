@@ -42,6 +42,7 @@ _CATCH_UP_STEP_US = 250
 _RECLAIM_US = 1000
 _TRAFFIC_BYTES = 1 << 16
 _RECLAIM_PAUSE_MS = 2
+_TRIM_PAUSE_MS = 1
 IDLE_PERIOD_MS = 1000
 """The time between two runs of the jobs while the server is idle."""
 _ORPHANS_MS = 60_000
@@ -255,12 +256,15 @@ class Cron:
 
     def _trim(self) -> None:
         if self._trimmer.tick(self._server.keyspace.table_bytes() + RECLAIMER.pending_bytes()):
-            self._trim_slice()
+            self._schedule_trim_slice()  # Not in this iteration, which runs the other periodic jobs.
+
+    def _schedule_trim_slice(self) -> None:
+        self._server.timers.call_at(clock.monotonic_ms() + _TRIM_PAUSE_MS, self._trim_slice)
 
     def _trim_slice(self) -> None:
         began_us = clock.monotonic_us()
         if self._trimmer.run_slice():
-            self._server.timers.call_at(clock.monotonic_ms() + _RECLAIM_PAUSE_MS, self._trim_slice)
+            self._schedule_trim_slice()
         self._server.latency.note(b"allocator-trim", clock.monotonic_us() - began_us)
 
     def _note_memory(self) -> None:

@@ -3,8 +3,8 @@
 Python returns the memory of small objects by itself. C's allocator keeps that of larger ones until it is asked.
 :class:`Trimmer` asks when the resident memory that holds no data has grown by much.
 
-Trimming runs in slices of a millisecond, and takes at most a twentieth of the time overall, unless the data
-has halved since the last trim, as after FLUSHALL.
+Trimming runs in slices of a quarter of a millisecond, and takes at most a twentieth of the time overall, unless the
+data has halved since the last trim, as after FLUSHALL.
 
 Only whole pages return, and nothing is moved: a page stays while one key is on it.
 
@@ -24,7 +24,7 @@ _WORTH_BYTES: Final = 4 << 20
 _WORTH_SHARE: Final = 16
 """Trimming begins when the spare memory has grown by 4 MB, and by a sixteenth of the data."""
 _TIME_SHARE: Final = 20
-_SLICE_US: Final = 1000
+_SLICE_US: Final = 250
 _PIN_BYTES: Final = 64 << 10
 """Too large for most gaps in a growing heap, and below the size from which glibc uses mmap."""
 
