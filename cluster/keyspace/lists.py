@@ -29,7 +29,7 @@ from typing import ClassVar, Final, final
 
 from cluster.keyspace.digest import mix
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
-from cluster.native.snapshots import list_node
+from cluster.native.snapshots import list_node, untrack_list
 from cluster.settings import Settings
 
 NODE_ELEMENTS: Final = 128
@@ -62,7 +62,7 @@ def listpack_limits(setting: int) -> tuple[int, int]:
 
 def _pack(elements: list[bytes]) -> Node:
     if _length(elements) > NODE_BYTES:
-        return elements
+        return untrack_list(elements)  # The garbage collector would visit each element, with a cache miss for each.
     return marshal.dumps(elements, _MARSHAL_VERSION)
 
 

@@ -32,7 +32,7 @@ extern FastFunction read_entries;
 extern Function encode_listpack;
 /* list_nodes.c */
 extern FastFunction list_bounds;
-extern Function list_node, packed_nodes;
+extern Function list_node, packed_nodes, untrack_list;
 /* rdb_strings.c, rdb_writing.c, rdb_reading.c */
 extern FastFunction encode_strings, encode_members, encode_entries, read_keys, crc64;
 /* aof_commands.c */

@@ -185,3 +185,12 @@ PyObject *packed_nodes(PyObject *module, PyObject *listpack)
     Py_XDECREF(nodes);
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
+
+/* untrack_list(elements): see snapshots.py. */
+PyObject *untrack_list(PyObject *module, PyObject *elements)
+{
+    if (!PyList_CheckExact(elements))
+        return refuse(), NULL;
+    PyObject_GC_UnTrack(elements);
+    return Py_NewRef(elements);
+}

@@ -60,6 +60,7 @@ static PyMethodDef functions[] = {
     SEVERAL(list_bounds),
     ONE(list_node),
     ONE(packed_nodes),
+    ONE(untrack_list),
     SEVERAL(read_entries),
     SEVERAL(read_keys),
     SEVERAL(crc64),

@@ -98,6 +98,10 @@ def _no_nodes(_listpack: bytes) -> list[tuple[bytes, int]] | None:
     return None
 
 
+def _keep_tracked(elements: list[bytes]) -> list[bytes]:
+    return elements
+
+
 def _pack_nothing(_code: int, _entries: Any) -> PackedValue | None:
     return None
 
@@ -119,6 +123,9 @@ list_node: Final = chosen("list_node", list_node_in_python)
 packed_nodes: Final = chosen("packed_nodes", _no_nodes)
 """``packed_nodes(listpack)`` returns the elements as packed nodes of a list, each with its size. It returns None if the
 listpack is corrupt, or if its elements are few or long."""
+untrack_list: Final = chosen("untrack_list", _keep_tracked)
+"""``untrack_list(elements)`` hides a list from the garbage collector, and returns it. The list must only ever contain
+bytes, so that it cannot be part of a reference cycle."""
 pack_entries: Final = chosen("pack_entries", _pack_nothing)
 """``pack_entries(code, entries)`` returns a collection as keyspace/packed.py lays it out; None if it stays unpacked."""
 unpack_entries: Final = chosen("unpack_entries", _unpack_nothing)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import marshal
 import random
 from itertools import islice
@@ -9,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from cluster.keyspace.lists import ListValue
+from cluster.keyspace import lists
+from cluster.keyspace.lists import NODE_ELEMENTS, ListValue
 from cluster.native.listpack_entries import encode_listpack
 from cluster.persistence import listpack
 from cluster.persistence.dump_payload import dump, restore
@@ -70,3 +72,22 @@ def test_a_restored_list_has_packed_nodes_between_other_ones() -> None:
     assert (list(value), value.slice(700, 800)) == (texts, texts[700:800])
     assert [value.pop_right() for _ in range(len(value))] == texts[::-1]
     assert value.memory_bytes(0) == ListValue().memory_bytes(0)
+
+
+def test_the_garbage_collector_does_not_visit_the_nodes_with_long_elements(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lists, "untrack_list", compiled_kernel().untrack_list)
+    texts = [b"%900d" % number for number in range(20 * NODE_ELEMENTS)]
+    value = ListValue.of(texts)
+
+    assert [one for one in gc.get_referrers(texts[len(texts) // 2]) if one is not texts] == []
+    assert value.set(500, texts[500]) and value.remove(texts.pop(700), 1) == 1
+    assert [value.pop_left() for _ in range(len(value))] == texts
+
+
+def test_only_a_list_can_be_untracked_and_more_than_once() -> None:
+    untrack = compiled_kernel().untrack_list
+    elements = [b"a"]
+    assert untrack(untrack(elements)) is elements
+    assert not gc.is_tracked(elements)
+    with pytest.raises(TypeError):
+        untrack(b"a")
