@@ -7,7 +7,7 @@
   aof_base_writer.py.
 * Reading RDB: rdb_reader.py, rdb_cursor.py, rdb_entries.py, rdb_values.py, value_reader.py, damaged_values.py.
 * Writing RDB: rdb_writer.py, rdb_layouts.py, collection_types.py.
-* Encodings: rdb_format.py, crc64.py, listpack.py, intset.py, ziplist.py, zipmap.py, stream_layout.py.
+* Encodings: rdb_format.py, crc64.py, listpack.py, intset.py, ziplist.py, zipmap.py, stream_layout.py, stream_extent.py.
 * Types that Redis 7.0 lacks: added_types.py, module_fields.py, expiring_hash_layout.py, hash_templates.py,
   vector_set_layout.py.
 * Payloads: dump_payload.py, function_payload.py.

@@ -10,6 +10,7 @@ at the end is known. A caller that cannot use partial data must discard it after
 Entries are decoded directly from the buffer. If it ends inside a list or a large set, hash or sorted set, the parser
 keeps the elements so far and continues with the next bytes. Any other entry is decoded again from its start, once there
 are at least twice as many bytes, and as many as the entry is known to need. The total time therefore stays linear.
+A stream is skipped first, which is much cheaper, and is decoded again only when its end has arrived.
 
 See rdbLoadRioWithLoadingCtx in rdb.c.
 
@@ -18,6 +19,7 @@ See rdbLoadRioWithLoadingCtx in rdb.c.
 
 from __future__ import annotations
 
+import contextlib
 import enum
 from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final
@@ -43,6 +45,7 @@ from cluster.persistence.rdb_format import (
     rdb_error,
 )
 from cluster.persistence.rdb_values import DEFAULTS, EmptyValue, Reader, read_rest_of_value
+from cluster.persistence.stream_extent import STREAM_VERSIONS, skip_stream
 from cluster.persistence.value_reader import is_value_type, read_value
 from cluster.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT
@@ -172,6 +175,8 @@ class RdbParser:
         self._frequency: int | None = None
         self._unfinished: tuple[int, bytes, Reader] | None = None
         """The type code and the key of a partly read collection, and the function that reads the rest."""
+        self._is_retry = False
+        """True if the buffer ended inside the value that is read next."""
 
     # Input ------------------------------------------------------------------------------------------------------
 
@@ -298,19 +303,34 @@ class RdbParser:
         return False
 
     def _key(self, code: int) -> None:
-        self._value(code, self._cursor.string(), None)
+        key = self._cursor.string()
+        if self._is_retry and code in STREAM_VERSIONS:
+            self._await_stream(STREAM_VERSIONS[code])
+        self._value(code, key, None)
+
+    def _await_stream(self, version: int) -> None:
+        """Raise ShortRead if the stream at the cursor is incomplete and more bytes can come."""
+        cursor, total = self._cursor, self.policy.total_bytes
+        if self._ended or (total is not None and cursor.base_offset + len(cursor.data) >= total):
+            return
+        with contextlib.suppress(RdbError):  # The decoder reports damage.
+            try:
+                skip_stream(Cursor(cursor.data, cursor.position), version)
+            except ShortRead:
+                raise ShortRead(1) from None  # An unchecked length must not get the file refused as truncated.
 
     def _value(self, code: int, key: bytes, read_rest: Reader | None) -> None:
         """Read a key's value, or the rest of it, and pass the key on."""
         cursor = self._cursor
         expire_ms = self._expire_ms
-        self._unfinished = None
+        self._unfinished, self._is_retry = None, False
         try:
             if read_rest is None:
                 value = read_value(code, cursor, self.sink.settings, self._templates)
             else:
                 value = read_rest_of_value(code, read_rest, cursor, self.sink.settings)
         except ShortRead as short:
+            self._is_retry = True
             if short.read_rest is not None:
                 self._unfinished = code, key, short.read_rest
             raise

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 import tracemalloc
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import strategies as st
@@ -17,9 +18,10 @@ from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import RdbType, module_type_name
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, describe_aux
 from cluster.persistence.rdb_writer import CHUNK_BYTES, RdbWriter
+from cluster.persistence.stream_extent import STREAM_VERSIONS, skip_stream
 from cluster.persistence.value_reader import read_value
 from cluster.settings import Settings
-from tests.persistence.compact_samples import stored
+from tests.persistence.compact_samples import stored, stream_node
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import (
     Collector,
@@ -251,6 +253,31 @@ def test_a_value_that_cannot_be_continued_is_decoded_a_few_times_only(monkeypatc
 
     assert [list(entry[2]) for entry in sink.entries] == [MEMBERS]
     assert 5 < attempts <= 14
+
+
+@pytest.mark.parametrize("deliveries", [b"\x01", encode_length(5000)])
+@pytest.mark.parametrize(("code", "version"), STREAM_VERSIONS.items())
+def test_an_incomplete_stream_is_decoded_once_more_when_its_end_has_come(
+    code: int, version: int, deliveries: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ids = [struct.pack(">QQ", 5, number) for number in range(1, 201)]
+    node = stream_node((5, 1), [b"f"], [((5, 1), [(b"f", b"v")], False)])
+    counters = b"\x01\x05\x01" + b"\x05\x01\x00\x00\x01" * (version >= 2)
+    pending = encode_length(len(ids)) + b"".join(one + bytes(8) + deliveries for one in ids)
+    consumer = b"\x01c" + bytes(16 if version >= 3 else 8) + encode_length(len(ids)) + b"".join(ids)
+    group = b"\x05\x01" + b"\x01" * (version >= 2) + pending + b"\x01" + consumer + b"\x00" * (version >= 5)
+    body = b"\x01" + node + counters + b"\x02\x01g" + group + b"\x01h" + group
+    cursor = Cursor(body)
+    skip_stream(cursor, version)
+    assert cursor.position == len(body)
+    decoder = Mock(wraps=read_value)
+    monkeypatch.setattr(rdb_reader, "read_value", decoder)
+
+    sink, _backlog = in_pieces(rdb(b"%c\x01k" % code, body, b"@d@d\x00\x00\x00" * (version >= 4)), 50)
+
+    [(_, _, stream, *_)] = sink.entries
+    assert [len(stream.groups[name].pending) for name in (b"g", b"h")] == [len(ids)] * 2
+    assert decoder.call_count == 2
 
 
 def test_a_known_size_ends_the_wait_without_being_told() -> None:
