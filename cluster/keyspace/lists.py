@@ -262,7 +262,7 @@ class ListValue:
     def _shed_head(self) -> None:
         """Move elements from the head into nodes until the head is no longer than a node."""
         nodes, sizes = self._inner()
-        head = self._head
+        head = untrack_list(self._head)
         while len(head) > NODE_ELEMENTS:
             nodes.appendleft(_pack(head[NODE_ELEMENTS - 1 :: -1]))
             sizes.appendleft(NODE_ELEMENTS)
@@ -279,7 +279,7 @@ class ListValue:
             sizes.append(NODE_ELEMENTS)
             moved += NODE_ELEMENTS
         # Copy the rest: the old list would keep the memory for all pushed elements.
-        self._tail = tail[moved:]
+        self._tail = untrack_list(tail[moved:])
         self._inner_count += moved
         self._ends_at = None
 

@@ -84,6 +84,18 @@ def test_the_garbage_collector_does_not_visit_the_nodes_with_long_elements(monke
     assert [value.pop_left() for _ in range(len(value))] == texts
 
 
+@pytest.mark.parametrize("push", [ListValue.push_left, ListValue.push_right])
+def test_the_garbage_collector_does_not_visit_the_end_of_a_long_list(
+    push: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lists, "untrack_list", compiled_kernel().untrack_list)
+    texts = [b"e%d" % number for number in range(1000)]
+    value = ListValue()
+    push(value, texts)
+
+    assert [one for one in gc.get_referrers(texts[-1]) if one is not texts] == []
+
+
 def test_only_a_list_can_be_untracked_and_more_than_once() -> None:
     untrack = compiled_kernel().untrack_list
     elements = [b"a"]
