@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from unittest.mock import Mock
 
 import pytest
 import trio
 import trio.testing
 
-from cluster import clock
+from cluster import clock, system
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.node.cron import Cron
@@ -54,6 +54,33 @@ def test_a_job_that_raises_is_counted_and_the_others_run(bench: ServerHarness) -
     cron = _with_jobs(bench, (100, _fail), (100, lambda: runs.append(1)))
     cron.run_due(100_000)
     assert runs == [1] and bench.server.statistics.internal_errors == 1
+
+
+def test_a_trim_runs_in_short_slices_after_the_jobs_and_leaves_no_timer(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, still_time: FakeClock
+) -> None:
+    spent_us = 0
+
+    def steps() -> Iterator[None]:
+        nonlocal spent_us
+        for _ in range(7):
+            spent_us += 100
+            yield
+
+    cron, timers = Cron(bench.server), bench.server.timers
+    monkeypatch.setattr(clock, "monotonic_us", lambda: spent_us)
+    monkeypatch.setattr(system, "release_free_memory_in_steps", steps)
+    monkeypatch.setattr(system, "resident_bytes", lambda: (0, 1 << 40))
+
+    cron.run_due(clock.monotonic_ms())
+    progress_us = [spent_us]
+    for _ in range(3):
+        still_time.pass_ms(1)
+        timers.run_due(clock.monotonic_ms())
+        progress_us.append(spent_us)
+
+    assert progress_us == [0, 300, 600, 700]
+    assert len(timers) == 0
 
 
 @pytest.mark.parametrize("is_loading", [False, True])
