@@ -10,7 +10,8 @@ at the end is known. A caller that cannot use partial data must discard it after
 Entries are decoded directly from the buffer. If it ends inside a list or a large set, hash or sorted set, the parser
 keeps the elements so far and continues with the next bytes. Any other entry is decoded again from its start, once there
 are at least twice as many bytes, and as many as the entry is known to need. The total time therefore stays linear.
-A stream is skipped first, which is much cheaper, and is decoded again only when its end has arrived.
+Such entries include hashes with expiring fields, and lists in the layouts from before Redis 7.0. A stream is skipped
+first, which is much cheaper, and is decoded again only when its end has arrived.
 
 See rdbLoadRioWithLoadingCtx in rdb.c.
 
