@@ -310,7 +310,7 @@ class MemoryLimit:
             ):
                 self._ceiling_bytes = min(self._ceiling_bytes, used + _OVERSHOOT_BYTES)
                 self._start_timer()
-                break
+                return evicts_keys or self._used() <= limit_bytes  # Scripts alone may never free enough.
         return True
 
     def _evict_key(self, database: Database, key: bytes) -> None:

@@ -36,6 +36,21 @@ def test_generated_scripts_are_evicted_before_keys(mode: str, policy: str) -> No
         assert client.ask("EVALSHA", sha1_hex(b"return 1"), 0) == ONE
 
 
+@pytest.mark.parametrize(("excess_bytes", "reply"), [(100_000, b"-OOM"), (1, b"+OK\r")])
+def test_noeviction_admits_no_write_above_the_limit_while_scripts_are_being_evicted(
+    excess_bytes: int, reply: bytes
+) -> None:
+    """With a tenacity of 0, the time for evictions ends after 16 scripts."""
+    with ServerHarness(maxmemory_eviction_tenacity=0) as bench:
+        client = bench.connect()
+        client.ask("SETRANGE", "large", 50 << 20, "x")
+        generate(client, 900, 3)
+        limit_to(bench, "noeviction", -excess_bytes)
+
+        assert client.ask("SET", "page", "1")[:4] == reply
+        assert len(bench.server.scripting.cache) > 800
+
+
 def test_a_full_cache_keeps_the_500_last_used_scripts() -> None:
     with ServerHarness(maxmemory_eviction_tenacity=100) as bench:
         client = bench.connect()
