@@ -52,6 +52,8 @@ _MADV_DONTNEED: Final = 4
 _M_ARENA_MAX: Final = -8
 _MMAP_THRESHOLD_BYTES: Final = 128 << 10
 _TRIM_BLOCK_BYTES: Final = 1 << 20
+_TRIM_SORT_BLOCKS: Final = 128
+"""The next malloc sorts up to 10,000 freed blocks into glibc's bins, which takes milliseconds. Frequent ones do not."""
 _STAT_HEAP_START: Final = 44
 _STAT_ARG_START: Final = 45
 """The place of arg_start behind the program's name in proc_pid_stat(5). arg_end, env_start and env_end follow."""
@@ -293,6 +295,8 @@ def release_free_memory_in_steps() -> Iterator[None]:
             yield
         while blocks:
             free(blocks.pop())
+            if len(blocks) % _TRIM_SORT_BLOCKS == 0:
+                free(malloc(_PAGE_BYTES))
             yield
     finally:
         for block in blocks:
