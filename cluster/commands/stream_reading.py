@@ -416,6 +416,7 @@ def _wait(client: Session, request: ReadRequest) -> bytes | None:
         serve,
         is_write=request.has_group,
         if_gone=if_gone if request.has_group else None,
+        shared_group=request.group if request.has_group and not retries else None,  # A retry has side effects.
     )
     client.server.blocking.wait(waiter, clock.monotonic_ms() + timeout_ms if timeout_ms else None)
     if claims:

@@ -24,6 +24,7 @@ from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
 from cluster.keyspace.long_double import milliseconds
 from cluster.keyspace.packed import class_of
+from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import error
 from cluster.sessions.arguments import parse_integer
@@ -64,6 +65,7 @@ class KeyWaiter:
         is_write: bool = True,
         if_gone: Callable[[bytes, bool], bytes] | None = None,
         destination: bytes | None = None,
+        shared_group: bytes | None = None,
     ) -> None:
         self.client = client
         self.database = database
@@ -74,9 +76,11 @@ class KeyWaiter:
         self.serve = serve
         self.is_write = is_write
         self.if_gone = if_gone
-        """Returns the error when a key no longer has ``value_type``, given whether it exists. None: stay blocked."""
+        """Returns the error when a key is no longer a stream, given whether it exists. None: stay blocked."""
         self.destination = destination
         """A further key to which ``serve`` writes."""
+        self.shared_group = shared_group
+        """A consumer group whose later waiters have nothing to do if this one stays blocked. Needs ``if_gone``."""
         self.timer: Timer | None = None
         """The timer of :meth:`BlockingTable.wake_in_time`."""
 
@@ -104,8 +108,8 @@ class BlockingTable:
         self._keyspace = server.keyspace
         self._end_unit = end_unit
         self.waiters: dict[tuple[int, bytes], dict[KeyWaiter, None]] = {}
-        self._attached: dict[tuple[int, bytes], int] = {}
-        """The number of waiters that have ``if_gone`` set, for the keys that have some."""
+        self._attached: dict[tuple[int, bytes], dict[bytes | None, int]] = {}
+        """The number of waiters that have ``if_gone`` set, by ``shared_group``, for the keys that have some."""
         self._routing_version = -1
         self.ready: dict[tuple[int, bytes], None] = {}
         """Keys that :meth:`serve` must check, in the order of their first change. This object is never replaced."""
@@ -129,7 +133,8 @@ class BlockingTable:
             db_key = (waiter.database.index, key)
             self.waiters.setdefault(db_key, {})[waiter] = None
             if waiter.if_gone is not None:
-                self._attached[db_key] = self._attached.get(db_key, 0) + 1
+                counts = self._attached.setdefault(db_key, {})
+                counts[waiter.shared_group] = counts.get(waiter.shared_group, 0) + 1
         client.asking = False  # ASKING applies to one command only.
         self._server.sessions.block(
             client,
@@ -174,8 +179,12 @@ class BlockingTable:
             if queue is None or waiter not in queue:
                 continue
             del queue[waiter]
-            if waiter.if_gone is not None and (others := self._attached.pop(db_key) - 1):
-                self._attached[db_key] = others
+            if waiter.if_gone is not None:
+                counts = self._attached[db_key]
+                if others := counts.pop(waiter.shared_group) - 1:
+                    counts[waiter.shared_group] = others
+                elif not counts:
+                    del self._attached[db_key]
             if not queue:
                 del self.waiters[db_key]
         if not self.waiters:
@@ -230,19 +239,25 @@ class BlockingTable:
         # Usually the first clients take all elements. A long queue is copied only if one of them stays blocked.
         while value is not None and queue and self._serve_waiter(next(iter(queue)), key, value):
             value = database.claim(key)
-        if value is not None and len(queue) > 1:
+        if value is not None and len(queue) > 1 and not self._is_one_group(index, key):
             for waiter in list(queue)[1:]:
                 if self._serve_waiter(waiter, key, value) and (value := database.claim(key)) is None:
                     break
         self._finish_unit()  # The lookup may have deleted an expired key.
         if queue and value is None and self._server.cluster is not None:
             self._redirect_readers(self._server.cluster, index, key, key_slot(key))
-        if (index, key) in self._attached:
+        if (index, key) in self._attached and type(value) is not StreamValue:
             for waiter in list(queue):
-                if waiter.if_gone is not None and type(value) is not waiter.value_type:
+                if waiter.if_gone is not None:
                     self._release(waiter, self._refuse(waiter, waiter.if_gone(key, value is not None)))
         if self._keyspace.unpacked:
             self._keyspace.pack()
+
+    def _is_one_group(self, index: int, key: bytes) -> bool:
+        """Return whether all waiters of a key are consumers of one group, so that the first speaks for all."""
+        queue = self.waiters[index, key]
+        group = next(iter(queue)).shared_group
+        return group is not None and self._attached[index, key][group] == len(queue)
 
     def _serve_waiter(self, waiter: KeyWaiter, key: bytes, value: object) -> bool:
         """Run the command of a blocked client if the value has its type. Return whether the client is unblocked."""

@@ -212,6 +212,30 @@ def test_whoever_only_reads_gets_everything(bench: ServerHarness, client: Harnes
     assert not bench.server.blocking and not bench.server.keyspace.observed
 
 
+@pytest.mark.parametrize(
+    ("last", "attempts"),
+    [("XREADGROUP GROUP g z BLOCK 0 STREAMS s >", 2), ("XREADGROUP GROUP h z BLOCK 0 STREAMS s >", 21)],
+)
+def test_an_entry_for_a_single_group_does_not_visit_every_consumer(
+    bench: ServerHarness, client: HarnessClient, last: str, attempts: int
+) -> None:
+    client.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
+    client.ask("XGROUP", "CREATE", "s", "h", "$")
+    takers = [waiting(bench, f"XREADGROUP GROUP g c{number} BLOCK 0 STREAMS s >") for number in range(20)]
+    takers.append(waiting(bench, last))
+    tried = []
+    for waiter in bench.server.blocking.waiters[0, b"s"]:
+        waiter.serve = lambda key, stream, serve=waiter.serve: tried.append(key) or serve(key, stream)
+
+    client.ask("XADD", "s", "1-0", "f", "1")
+
+    assert len(tried) == attempts
+    assert [bool(taker.read()) for taker in takers] == [True, *[False] * 19, " h " in last]
+    client.ask("DEL", "s")
+    assert [taker.read() for taker in takers[1:20]] == [GONE] * 19
+    assert bench.server.blocking.attached_key_count == 0
+
+
 def test_members_of_a_group_share(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     takers = [
