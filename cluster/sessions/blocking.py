@@ -80,7 +80,7 @@ class KeyWaiter:
         self.destination = destination
         """A further key to which ``serve`` writes."""
         self.shared_group = shared_group
-        """A consumer group whose later waiters have nothing to do if this one stays blocked. Needs ``if_gone``."""
+        """The consumer group, if ``serve`` does nothing once it has read the whole stream. Needs ``if_gone``."""
         self.timer: Timer | None = None
         """The timer of :meth:`BlockingTable.wake_in_time`."""
 
@@ -239,7 +239,7 @@ class BlockingTable:
         # Usually the first clients take all elements. A long queue is copied only if one of them stays blocked.
         while value is not None and queue and self._serve_waiter(next(iter(queue)), key, value):
             value = database.claim(key)
-        if value is not None and len(queue) > 1 and not self._is_one_group(index, key):
+        if value is not None and len(queue) > 1 and not self._has_nothing_left(index, key, value):
             for waiter in list(queue)[1:]:
                 if self._serve_waiter(waiter, key, value) and (value := database.claim(key)) is None:
                     break
@@ -253,11 +253,14 @@ class BlockingTable:
         if self._keyspace.unpacked:
             self._keyspace.pack()
 
-    def _is_one_group(self, index: int, key: bytes) -> bool:
-        """Return whether all waiters of a key are consumers of one group, so that the first speaks for all."""
+    def _has_nothing_left(self, index: int, key: bytes, value: object) -> bool:
+        """Return whether all waiters of a key are consumers of one group that has read the whole stream."""
         queue = self.waiters[index, key]
-        group = next(iter(queue)).shared_group
-        return group is not None and self._attached[index, key][group] == len(queue)
+        name = next(iter(queue)).shared_group
+        if name is None or self._attached[index, key][name] != len(queue) or not isinstance(value, StreamValue):
+            return False
+        group = value.groups.get(name)
+        return group is not None and group.last_id >= value.last_id
 
     def _serve_waiter(self, waiter: KeyWaiter, key: bytes, value: object) -> bool:
         """Run the command of a blocked client if the value has its type. Return whether the client is unblocked."""

@@ -236,6 +236,21 @@ def test_an_entry_for_a_single_group_does_not_visit_every_consumer(
     assert bench.server.blocking.attached_key_count == 0
 
 
+def test_unread_entries_that_swapdb_brings_back_wake_a_consumer(bench: ServerHarness, client: HarnessClient) -> None:
+    """The first consumer has already seen this stream, so it cannot show that the group has nothing left."""
+    client.ask("XADD", "s", "1-0", "f", "1")
+    client.ask("XGROUP", "CREATE", "s", "g", "$")
+    client.ask("COPY", "s", "s", "DB", 1)
+    first = waiting(bench, "XREADGROUP GROUP g a BLOCK 0 STREAMS s >")
+    client.ask("XGROUP", "SETID", "s", "g", "0")
+    client.ask("SWAPDB", 0, 1)
+    second = waiting(bench, "XREADGROUP GROUP g b BLOCK 0 STREAMS s >")
+
+    client.ask("SWAPDB", 0, 1)
+
+    assert (first.read() + second.read()).count(b"1-0") == 1
+
+
 def test_members_of_a_group_share(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     takers = [
