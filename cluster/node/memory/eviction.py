@@ -289,6 +289,7 @@ class MemoryLimit:
         server, evictor = self._server, self._evictor
         samples = server.settings.maxmemory_samples
         evicted = 0
+        victim: tuple[Database, bytes] | None = None
         evicts_keys, has_scripts = self.evicts, self._has_surplus_scripts()
         while (used := self._other_bytes + self._counted_bytes()) > goal_bytes:
             if has_scripts:
@@ -310,7 +311,8 @@ class MemoryLimit:
             ):
                 self._ceiling_bytes = min(self._ceiling_bytes, used + _OVERSHOOT_BYTES)
                 self._start_timer()
-                return evicts_keys or self._used() <= limit_bytes  # Scripts alone may never free enough.
+                has_keys = evicts_keys and (victim or evictor.choose(samples)) is not None
+                return has_keys or self._used() <= limit_bytes  # Scripts alone may never free enough.
         return True
 
     def _evict_key(self, database: Database, key: bytes) -> None:

@@ -36,16 +36,24 @@ def test_generated_scripts_are_evicted_before_keys(mode: str, policy: str) -> No
         assert client.ask("EVALSHA", sha1_hex(b"return 1"), 0) == ONE
 
 
-@pytest.mark.parametrize(("excess_bytes", "reply"), [(100_000, b"-OOM"), (1, b"+OK\r")])
-def test_noeviction_admits_no_write_above_the_limit_while_scripts_are_being_evicted(
-    excess_bytes: int, reply: bytes
+@pytest.mark.parametrize(
+    ("policy", "excess_bytes", "reply"),
+    [
+        ("noeviction", 100_000, b"-OOM"),
+        ("noeviction", 1, b"+OK\r"),
+        ("volatile-lru", 100_000, b"-OOM"),
+        ("allkeys-lru", 100_000, b"+OK\r"),
+    ],
+)
+def test_a_write_above_the_limit_needs_an_evictable_key_while_scripts_are_being_evicted(
+    policy: str, excess_bytes: int, reply: bytes
 ) -> None:
     """With a tenacity of 0, the time for evictions ends after 16 scripts."""
     with ServerHarness(maxmemory_eviction_tenacity=0) as bench:
         client = bench.connect()
         client.ask("SETRANGE", "large", 50 << 20, "x")
         generate(client, 900, 3)
-        limit_to(bench, "noeviction", -excess_bytes)
+        limit_to(bench, policy, -excess_bytes)
 
         assert client.ask("SET", "page", "1")[:4] == reply
         assert len(bench.server.scripting.cache) > 800
