@@ -14,19 +14,13 @@
 #ifndef HASHSLOT_INDEX_H
 #define HASHSLOT_INDEX_H
 
-#include "kernel.h"
+#include "array.h"
 #include <string.h>
 
 #define AT_ONCE 32
-#define SHRINK_BYTES (256 << 10) /* the most that an array releases at once, because that takes time for each page */
 /* A rank is a reversed hash. Its highest 30 bits are the position that a cursor names. */
 #define RANKS ((uint64_t)1 << 32)
 #define RANKS_PER_POSITION 4
-
-typedef struct {
-    void *items;
-    size_t room;
-} Array;
 
 typedef struct {
     Array buckets, entries;
@@ -42,28 +36,6 @@ typedef struct {
 static inline size_t rounded(size_t size)
 {
     return (size + 15) & ~(size_t)15;
-}
-
-/* Make room for `needed` items, with some to spare. Return 0 if there is no memory. */
-static inline int fit(Array *array, size_t needed, size_t width)
-{
-    if (needed <= array->room && (needed >= array->room / 2 || array->room <= 64))
-        return 1;
-    size_t room = needed + needed / 8 + (needed < 16 ? needed / 2 : 8);
-    if (room + SHRINK_BYTES / width < array->room)
-        room = array->room - SHRINK_BYTES / width;
-    void *items = PyMem_RawRealloc(array->items, room * width);
-    if (!items)
-        return needed <= array->room;
-    array->items = items;
-    array->room = room;
-    return 1;
-}
-
-static inline void free_array(Array *array)
-{
-    PyMem_RawFree(array->items);
-    *array = (Array){NULL, 0};
 }
 
 static inline Item **bucket_of(const Index *index, uint32_t hash)

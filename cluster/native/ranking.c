@@ -97,7 +97,7 @@ static int insert_chunk(Order *order, size_t at)
         return 0;
     memmove(CHUNKS(order) + at + 1, CHUNKS(order) + at, (order->count - at) * sizeof(Chunk));
     memmove(SIZES(order) + at + 1, SIZES(order) + at, (order->count - at) * sizeof(uint32_t));
-    CHUNKS(order)[at] = (Chunk){.places = {NULL, 0}};
+    CHUNKS(order)[at] = (Chunk){.places = {0}};
     SIZES(order)[at] = 0;
     order->count++;
     return 1;

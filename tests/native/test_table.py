@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 from collections import Counter
 from collections.abc import Callable
 from types import ModuleType
@@ -170,6 +171,30 @@ def test_the_table_counts_what_it_allocates(compiled: ModuleType, has_slots: boo
         assert 0.98 < table.memory_bytes / allocated() < 1.02
         del table
         assert allocated() < 30_000
+
+
+def test_large_arrays_stay_out_of_the_allocator_which_would_copy_them(compiled: ModuleType) -> None:
+    with traced_memory() as allocated:
+        _clock, table = new(compiled)
+        for number in range(45_000):
+            table.put(b"%d" % number, number)
+            table.set_expiry(b"%d" % number, NOW_MS + number)
+        domains = [trace.domain for trace in tracemalloc.take_snapshot().traces if trace.size > 256 << 10]
+        assert domains == [1, 1, 1]  # The buckets, entries and expiry times. The allocator's domain is 0.
+        del table
+        assert allocated() < 256 << 10
+
+
+def test_keys_survive_when_their_arrays_move_to_a_mapping_and_back(compiled: ModuleType) -> None:
+    _clock, table = new(compiled)
+    for number in range(45_000):
+        table.put(b"%d" % number, number)
+        table.set_expiry(b"%d" % number, NOW_MS + number)
+    for number in range(45_000):
+        key = table.soonest()
+        assert (key, table.peek(key), table.expire_at(key)) == (b"%d" % number, number, NOW_MS + number)
+        table.remove(key)
+    assert table.memory_bytes < 2000
 
 
 @pytest.mark.parametrize("method", ["peek", "look", "read"])
