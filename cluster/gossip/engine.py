@@ -303,8 +303,8 @@ class GossipEngine:
         if link.config_epoch < sender.config_epoch or slot_config.names_former_successor(ctx, sender, header):
             slot_config.correct_stale_claims(ctx, sender, header.config_epoch, header.slots)
             links.renew_if_behind(ctx, sender)
-            if link.inbound and sender.is_master and header.master_id and not sender.slot_count:
-                outgoing.ping_unless_pending(ctx, sender)  # The answer on the other link shows whether it is a replica.
+            if link.inbound and not sender.slot_count and slot_config.names_new_master(ctx, sender, header):
+                outgoing.ping_unless_pending(ctx, sender)  # The answer on the other link shows whether that is current.
             return
         slot_config.learn_role(ctx, sender, header)
         master = sender.shard_master

@@ -356,6 +356,14 @@ def names_former_successor(ctx: Context, node: Node, header: Header) -> bool:
     return bool(node.slot_bits & int.from_bytes(header.slots, "little"))
 
 
+def names_new_master(ctx: Context, node: Node, header: Header) -> bool:
+    """Return whether ``header`` would turn ``node`` into a replica, or move it to another known master."""
+    if not header.master_id:
+        return False
+    master = ctx.state.find(header.master_id)
+    return node.is_master or master not in (None, node, node.master)
+
+
 def learn_role(ctx: Context, node: Node, header: Header) -> None:
     """Store the role that ``node`` has according to its message: a master, or a replica of another node.
 

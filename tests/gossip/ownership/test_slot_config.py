@@ -195,6 +195,23 @@ def test_a_new_replica_whose_message_looks_overtaken_is_asked_on_the_other_link(
     assert receivers(bench.hear(a, MessageType.PONG, **as_replica), MessageType.PING) == set()
 
 
+def test_a_replica_whose_change_of_master_looks_stale_is_asked_on_the_other_link() -> None:
+    """Otherwise, if its new master fails before the next PING, it gets no vote and the other replicas misrank it."""
+    bench = EngineHarness(slots=[1], epoch=3)
+    a, b = bench.peer("a", epoch=2), bench.peer("b", epoch=4, slots=[2])
+    bench.answer(a, config_epoch=9, current_epoch=9)
+    bench.answer(a, master_id=bench.myself.node_id, config_epoch=3, flags=NodeFlags.SLAVE)
+    moved = {"master_id": b.node_id, "config_epoch": 4, "flags": NodeFlags.SLAVE}
+
+    # No answer can settle an unknown master, so two such replicas would ping each other without a pause.
+    assert receivers(bench.hear(a, MessageType.PING, **moved | {"master_id": "f" * 40}), MessageType.PING) == set()
+    assert receivers(bench.hear(a, MessageType.PONG, **moved), MessageType.PING) == {a}
+    bench.answer(a, **moved)
+
+    assert a.master is b
+    assert receivers(bench.hear(a, MessageType.PONG, **moved), MessageType.PING) == set()
+
+
 # -- what it means for me ---------------------------------------------------------------------------
 
 
