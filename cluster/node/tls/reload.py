@@ -95,15 +95,19 @@ def _load(settings: Settings, old: TlsContexts) -> TlsContexts:
             reason = "has expired" if now_s > certificate.end_unix_s else "is not valid yet"
             raise ConfigError(f"{role.title()} TLS certificate is invalid. Aborting TLS configuration. It {reason}.")
     # If a certificate arrives before its CA, or without its intermediate, this node could not reconnect to its peers.
-    if settings.tls_cluster and (problem := _handshake_problem(new)) and not _handshake_problem(old):
+    if (problem := _handshake_problem(settings, new)) and not _handshake_problem(settings, old):
         raise ConfigError(f"Nodes with the new TLS files could not connect to each other: {problem}")
     return new
 
 
-def _handshake_problem(contexts: TlsContexts) -> str:
-    """Return why two nodes with these contexts would refuse each other on the bus, or "" if they would not."""
+def _handshake_problem(settings: Settings, contexts: TlsContexts) -> str:
+    """Return why two nodes with these contexts would refuse each other's links, or "" if they would not."""
+    if not settings.tls_cluster and not settings.tls_replication:
+        return ""
+    # The bus always demands a certificate, whereas a replica is subject to tls-auth-clients.
+    acceptor = contexts.bus if settings.tls_cluster else contexts.server
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = contexts.client.wrap_bio(down, up), contexts.bus.wrap_bio(up, down, server_side=True)
+    ends = contexts.client.wrap_bio(down, up), acceptor.wrap_bio(up, down, server_side=True)
     try:
         for end in ends * _HANDSHAKE_ROUNDS:
             with contextlib.suppress(ssl.SSLWantReadError):

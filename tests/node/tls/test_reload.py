@@ -144,12 +144,23 @@ def test_client_certificates_and_the_ca_directory_count(bench, check, secret, re
         setattr(settings, name, path)
     settings.tls_client_cert_file, settings.tls_client_key_file = str(secret.certificate), str(secret.key)
     settings.tls_ca_cert_dir, settings.tls_cluster, settings.tls_replication = str(directory), False, True
+    settings.tls_auth_clients = "no"  # The master then accepts a replica whatever its certificate.
     bench.server.tls = contexts_for(settings)
 
     publish(secret, renewed)
     assert RELOADED in check()
     assert f"tls_client_cert_serial:{serial(renewed.certificate)}" in bench.server.info({b"tls"}).decode()
     shutil.copy(renewed.ca, directory)
+    assert RELOADED in check()
+
+
+@pytest.mark.parametrize(("replicates", "outcome"), [(True, "could not connect to each other"), (False, RELOADED)])
+def test_a_certificate_waits_for_its_ca_only_if_nodes_verify_it(bench, check, secret, renewed, replicates, outcome):
+    settings = bench.server.settings
+    settings.tls_cluster, settings.tls_replication = False, replicates
+    publish(secret, renewed, shared_certificates())
+    assert outcome in check()
+    publish(secret, renewed)
     assert RELOADED in check()
 
 
