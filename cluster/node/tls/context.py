@@ -192,6 +192,8 @@ def _load_identity(context: ssl.SSLContext, certificate: str, key: str, password
         reason = text_of(failure)
         is_lost = reason in LOST_REASONS
         if isinstance(failure, ssl.SSLError) and not is_lost:
+            if reason == "no certificate assigned":  # OpenSSL keeps one pair for each algorithm, such as RSA or EC.
+                reason = "key type mismatch"
             is_about_key = "mismatch" in reason  # OpenSSL refuses only certificates for other reasons.
         else:
             is_about_key = _is_certificate(certificate)

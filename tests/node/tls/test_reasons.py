@@ -63,6 +63,12 @@ def test_the_wrong_file() -> None:
     assert refusal(tls_key_file=other) == f"Failed to load private key: {other}: key values mismatch"
 
 
+def test_a_key_of_another_algorithm_is_blamed_on_the_key(tmp_path: Path) -> None:
+    key = tmp_path / "rsa.key"
+    subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
+    assert refusal(tls_key_file=str(key)) == f"Failed to load private key: {key}: key type mismatch"
+
+
 @pytest.mark.parametrize("conversion", [["pkcs8", "-topk8"], ["ec", "-aes128"]])
 def test_an_encrypted_key(conversion: list[str], tmp_path: Path) -> None:
     file = tmp_path / "key"
