@@ -53,7 +53,7 @@ _M_ARENA_MAX: Final = -8
 _MMAP_THRESHOLD_BYTES: Final = 128 << 10
 _TRIM_BLOCK_BYTES: Final = 1 << 20
 _TRIM_SORT_BLOCKS: Final = 128
-"""The next malloc sorts up to 10,000 freed blocks into glibc's bins, which takes milliseconds. Frequent ones do not."""
+"""Call malloc after this many frees. It sorts freed blocks into glibc's bins, which takes milliseconds for 10,000."""
 _STAT_HEAP_START: Final = 44
 _STAT_ARG_START: Final = 45
 """The place of arg_start behind the program's name in proc_pid_stat(5). arg_end, env_start and env_end follow."""
