@@ -22,6 +22,8 @@ from tests.support.examples import examples
 
 NOW_MS = 1_700_000_000_000
 MINUTE_MS = 60_000
+MAPPED_KEYS = 70_000
+"""Enough for arrays above 256 kB, also with 32-bit pointers."""
 LIST = ListValue.of([b"1"])
 KEYS = [b"", b"\0", b"x" * 3000, *(b"%d" % number for number in range(40)), *(b"{tag}%d" % n for n in range(9))]
 VALUES = [b"", b"text", b"x" * 900, b"y" * 5000, 0, -(2**63), 2**63, LIST, bytearray(b"z")]
@@ -176,7 +178,7 @@ def test_the_table_counts_what_it_allocates(compiled: ModuleType, has_slots: boo
 def test_large_arrays_stay_out_of_the_allocator_which_would_copy_them(compiled: ModuleType) -> None:
     with traced_memory() as allocated:
         _clock, table = new(compiled)
-        for number in range(45_000):
+        for number in range(MAPPED_KEYS):
             table.put(b"%d" % number, number)
             table.set_expiry(b"%d" % number, NOW_MS + number)
         domains = [trace.domain for trace in tracemalloc.take_snapshot().traces if trace.size > 256 << 10]
@@ -187,10 +189,10 @@ def test_large_arrays_stay_out_of_the_allocator_which_would_copy_them(compiled: 
 
 def test_keys_survive_when_their_arrays_move_to_a_mapping_and_back(compiled: ModuleType) -> None:
     _clock, table = new(compiled)
-    for number in range(45_000):
+    for number in range(MAPPED_KEYS):
         table.put(b"%d" % number, number)
         table.set_expiry(b"%d" % number, NOW_MS + number)
-    for number in range(45_000):
+    for number in range(MAPPED_KEYS):
         key = table.soonest()
         assert (key, table.peek(key), table.expire_at(key)) == (b"%d" % number, number, NOW_MS + number)
         table.remove(key)
