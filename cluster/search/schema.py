@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import enum
 import math
+import sys
 from collections.abc import Callable
 from functools import cached_property
 from typing import Any, Final
@@ -149,7 +150,8 @@ class ArgumentReader:
         return self.peek() == word and bool(self._rest.pop())
 
     def integer(self, option: bytes) -> int:
-        return int(_number(self.take(option), option, is_whole=True))
+        """Read a count. It saturates at the largest index, above which functions such as ``islice`` raise."""
+        return min(int(_number(self.take(option), option, is_whole=True)), sys.maxsize)
 
     def counted(self, option: bytes) -> list[bytes]:
         return [self.take(option) for _ in range(self.integer(option))]

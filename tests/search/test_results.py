@@ -110,6 +110,23 @@ def test_aggregate(shop: HarnessClient, line: str, expected: object) -> None:
     assert ask(shop, f"FT.AGGREGATE {line}") == expected
 
 
+@pytest.mark.parametrize("huge", [2**63 - 1, 2**64, 10**20 - 1])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "FT.AGGREGATE i * SORTBY 1 @cost MAX {}",
+        "FT.AGGREGATE i * SORTBY 1 @cost LIMIT {0} {0}",
+        "FT.AGGREGATE i * GROUPBY 1 @kind REDUCE RANDOM_SAMPLE 2 @kind {}",
+        "FT.AGGREGATE i * LOAD 1 @cost WITHCURSOR COUNT {0} MAXIDLE {0}",
+        "FT.SEARCH i * SORTBY cost LIMIT 0 {}",
+        "FT.SEARCH i 'b thing' SLOP {0} TIMEOUT {0}",
+        "FT.SEARCH i '*=>[KNN {} @v $b]' PARAMS 2 b BLOB DIALECT 2",
+    ],
+)
+def test_a_count_beyond_a_machine_word_acts_like_any_large_one(shop: HarnessClient, line: str, huge: int) -> None:
+    assert ask(shop, line.format(huge)) == ask(shop, line.format(10**10))
+
+
 REDUCERS = {
     "SUM 1 @cost": "66",
     "MIN 1 @cost": "1",
