@@ -99,11 +99,11 @@ def test_idle_clients_are_checked_in_batches(
     bench.server.sessions.tick()
     bench.server.reactor.disconnect(clients[2].session)
     remaining = []
-    for _ in range(3):
+    for _ in range(4):
         remaining.append(len(bench.server.sessions.by_id))
         still_time.pass_ms(10)
         bench.server.timers.run_due(clock.monotonic_ms())
-    assert remaining == [2, 1, 0]
+    assert remaining == [4, 2, 1, 0]  # The cron only lists the clients.
 
 
 @pytest.mark.usefixtures("exceptions_in_bench")

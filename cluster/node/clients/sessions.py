@@ -106,15 +106,20 @@ class Sessions:
             return
         self.totals.input_peak.begin_period()
         self.totals.output_peak.begin_period()
-        self._check_batch(list(self.by_id), 0)
+        if len(self.by_id) <= CHECK_BATCH:
+            self._check_batch(list(self.by_id), 0)
+        else:  # Listing so many clients is enough work for this iteration, which also runs the other periodic jobs.
+            self._schedule_check(list(self.by_id), 0)
+
+    def _schedule_check(self, ids: list[int], start: int) -> None:
+        due_ms = clock.monotonic_ms() + _CHECK_PAUSE_MS
+        self._next_check = self._server.timers.call_at(due_ms, partial(self._check_batch, ids, start))
 
     def _check_batch(self, ids: list[int], start: int) -> None:
         now_ms, timeout_ms = clock.monotonic_ms(), self._server.settings.timeout * 1000
         end, limit = start + CHECK_BATCH, self._server.client_limit
         if end < len(ids):
-            self._next_check = self._server.timers.call_at(
-                now_ms + _CHECK_PAUSE_MS, partial(self._check_batch, ids, end)
-            )
+            self._schedule_check(ids, end)
         for client_id in ids[start:end]:
             client = self.by_id.get(client_id)
             if client is None or client.replica is not None or client.is_master_link:
