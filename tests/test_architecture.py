@@ -152,7 +152,7 @@ NOT_SIMULATED = {
     "commands/management/debug.py": "DEBUG PANIC and its like",
     "node/__main__.py": "the start of the interpreter",
     "node/clients/listening.py": "Unix sockets",
-    "node/command_record.py": "DEBUG FAULT",
+    "node/faults/command_record.py": "DEBUG FAULT",
     "node/execution/script_debugging.py": "the Lua debugger",
     "node/process/background.py": "daemonize",
     "node/process/crash_report.py": "SIGABRT",

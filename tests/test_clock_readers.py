@@ -19,7 +19,7 @@ READERS = {
     "node/provenance/ignored_files.py": "expired keys",
     "node/monitoring/info.py": "server_time_usec and lru_clock",
     "node/persistence/snapshot_loader.py": "expired keys",
-    "node/set_time.py": "the length of a step",
+    "node/faults/set_time.py": "the length of a step",
     "search/catalog.py": "expired fields",
     "search/long_queries.py": "expired keys, after a piece of a query",
 }

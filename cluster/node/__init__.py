@@ -9,7 +9,7 @@ Start at server.py. ``Server`` holds all components of a node. Components and ha
 * Requests to other nodes, as for cluster-wide search: peer_requests.py.
 * Data: persistence/, memory/, erase_guard/ (safety snapshots), provenance/ (restarts and restores).
 * Operations: config/, process/, monitoring/, metrics/.
-* DEBUG FAULT: faults.py, command_faults.py, command_record.py, set_time.py.
+* DEBUG FAULT: faults/.
 
 Background work must keep up with any write rate that a master accepts, so its budget grows with the load
 (tests/node/test_throughput.py):

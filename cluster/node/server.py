@@ -31,7 +31,7 @@ from cluster.node.execution.dispatch import Dispatcher
 from cluster.node.execution.handlers import Handlers
 from cluster.node.execution.scripts import Scripting
 from cluster.node.execution.slot_usage import SlotUsage
-from cluster.node.faults import Faults
+from cluster.node.faults.injector import Faults
 from cluster.node.memory.client_eviction import ClientLimit
 from cluster.node.memory.eviction import MemoryLimit
 from cluster.node.memory.garbage_collector import Collector

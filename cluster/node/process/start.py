@@ -18,13 +18,13 @@ from cluster import __version__, clock
 from cluster.errors import ConfigError
 from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
-from cluster.node import set_time
 from cluster.node.clients.listening import remove_unix_socket
 from cluster.node.clients.migrate_connections import MigrateConnections
 from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.live import Config
 from cluster.node.cron import Cron
 from cluster.node.execution.threads import Resolver
+from cluster.node.faults import set_time
 from cluster.node.monitoring.log import Log, log_mode
 from cluster.node.persistence.aof import load_at_start
 from cluster.node.process.background import DEFAULT_PID_FILE, write_pid_file

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import READONLY
-from cluster.node.command_record import FILE_NAME
+from cluster.node.faults.command_record import FILE_NAME
 from tests.support.sessions import HarnessClient, ServerHarness
 
 UNKNOWN = b"-ERR unknown subcommand or wrong number of arguments for 'FAULT'. Try DEBUG HELP.\r\n"

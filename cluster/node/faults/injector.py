@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
-from cluster.node import set_time
 from cluster.node.clients.listening import PausedListener
-from cluster.node.command_faults import (
+from cluster.node.faults import set_time
+from cluster.node.faults.command_faults import (
     LATE_REPLY,
     CommandFault,
     CommandFaults,
@@ -27,7 +27,7 @@ from cluster.node.command_faults import (
     commands_of,
     is_automatic_request,
 )
-from cluster.node.command_record import CommandRecord
+from cluster.node.faults.command_record import CommandRecord
 from cluster.replication.state import LinkState
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command

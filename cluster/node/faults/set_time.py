@@ -16,7 +16,7 @@ from cluster import clock
 from cluster.errors import CommandError, ConfigError
 from cluster.keyspace.expiry import Left, expire_due
 from cluster.machine import MACHINE
-from cluster.node.command_faults import LATE_REPLY
+from cluster.node.faults.command_faults import LATE_REPLY
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS
 
 if TYPE_CHECKING:
