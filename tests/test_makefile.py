@@ -85,3 +85,9 @@ def test_an_example_installs_no_extra(tmp_path: Path) -> None:
     (tmp_path / ".venv" / ".runtime").unlink()
     installation, _start = calls_of(tmp_path, "six-node")
     assert installation[2].endswith(" -e . redis>=5")
+
+
+def test_a_directory_does_not_hide_the_target_of_its_name(tmp_path: Path) -> None:
+    checkout(tmp_path)
+    (tmp_path / "six-node-stop").mkdir()
+    assert calls_of(tmp_path, "six-node-stop")[0][2].endswith(" stop")
