@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from cluster import REDIS_VERSION, clock
+from cluster import REDIS_VERSION, __version__, clock
 from cluster.files.atomic_files import write_all
 from cluster.machine import MACHINE
 from cluster.node.monitoring.log_wording import reworded_line
@@ -225,7 +225,8 @@ def _open_syslog(ident: str, facility: str) -> Callable[[int, str], None]:
 
 
 def log_start(log: Log, *, program: str, has_arguments: bool) -> None:
-    """Log the first lines of every start. Tools look for them."""
+    """Log the first lines of every start. Tools look for Redis's, which follow our own."""
+    log.warning(f"Hashslot {__version__} is starting, compatible with {log.name_and_version.replace(' version=', ' ')}")
     log.warning("oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo")
     pid = MACHINE.process.pid()
     log.warning(f"{log.name_and_version}, bits=64, commit=00000000, modified=0, pid={pid}, just started")

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster import __version__
 from cluster.node.monitoring.log import Log, log_mode, log_start, logo
 from cluster.settings import Settings
 from tests.support.servers import OurNode
@@ -151,6 +152,7 @@ def test_the_first_lines(tmp_path: Path) -> None:
 
     texts = [line.partition(" # ")[2] for line in (tmp_path / "log").read_text().splitlines()]
     assert texts == [
+        f"Hashslot {__version__} is starting, compatible with Redis 7.0.15",
         "oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo",
         f"Redis version=7.0.15, bits=64, commit=00000000, modified=0, pid={os.getpid()}, just started",
         "Configuration loaded",
