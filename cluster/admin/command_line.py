@@ -264,36 +264,39 @@ def _unknown_command(name: str) -> str:
 # Help
 
 
-def overview() -> str:
-    """Return the help text that lists all commands by task. Those for tests get no summary."""
-    width = max(len(name) for name, command in COMMANDS.items() if not command.is_local) + 2
-    lines = [f"Usage: {called_name()} [-a <password>] [--user <name>] <command> [options] [arguments]", ""]
-    for_tests = []
+def _listing(*, is_local: bool) -> list[str]:
+    """Return the lines that list the commands for operators, or those for local tests, by task."""
+    width = max(len(name) for name, command in COMMANDS.items() if command.is_local == is_local) + 2
+    lines = []
     for task, names in COMMAND_GROUPS.items():
-        if COMMANDS[names[0]].is_local:
-            for_tests.append(f"  {task}: {', '.join(names)}")
-        else:
+        if COMMANDS[names[0]].is_local == is_local:
             lines += [f"{task}:", *(f"  {name:<{width}}{COMMANDS[name].summary}" for name in names), ""]
-    lines += [
-        "For tests on this machine:",
-        *for_tests,
+    return lines
+
+
+def overview() -> str:
+    """Return the main help text. It lists the commands for operators, and points to those for tests."""
+    program = called_name()
+    lines = [
+        f"Usage: {program} [-a <password>] [--user <name>] <command> [options] [arguments]",
         "",
-        "Read more:",
-        f"  {'help':<{width}}show the options of a command: {called_name()} help <command>",
-        "",
+        *_listing(is_local=False),
         "Pass the address of any working node of the cluster, plus the addresses of any new nodes.",
         "The options of redis-cli and valkey-cli work too, with their prefix --cluster-.",
         "",
-        "Start with:",
-        *(f"  {called_name()} {COMMANDS[name].example}" for name in ("up", "create")),
+        f"  {program} help <command>  show a command's options and an example",
+        f"  {program} help testing    list the commands for local test servers and faults",
+        f"  {program} up              start a local cluster to try things out",
     ]
     return "\n".join(lines)
 
 
 def help_text(words: Sequence[str]) -> str:
-    """Return the text for ``help [command]``."""
+    """Return the text for ``help [command|testing]``."""
     if not words:
         return overview()
+    if words[0] == "testing":
+        return "\n".join([*_listing(is_local=True), f"Start with: {called_name()} {COMMANDS['up'].example}"])
     if words[0] not in COMMANDS:
         raise CommandLineError(_unknown_command(words[0]))
     return _command_parser(words[0]).format_help().rstrip()

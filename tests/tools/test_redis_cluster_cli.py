@@ -25,13 +25,24 @@ print(*sorted(name for name in sys.modules if name.startswith("cluster.")))
 """
 
 
+def listed_commands(text: str) -> set[str]:
+    return {line.split()[0] for line in text.splitlines() if line.startswith("  ")} & set(cli.COMMANDS)
+
+
 @pytest.mark.parametrize("argument", ["help", "--help", "-h"])
-def test_help_lists_every_command(argument: str) -> None:
+def test_help_lists_the_commands_for_operators(argument: str) -> None:
     done = hashslot_cli(argument)
 
     assert done.returncode == 0
-    assert set(done.stdout.replace(",", " ").split()) >= {*cli.COMMANDS, "help"}
-    assert max(len(line) for line in done.stdout.splitlines()[:-1]) <= 100
+    assert {name for name, command in cli.COMMANDS.items() if not command.is_local} == listed_commands(done.stdout)
+    assert " help testing " in done.stdout
+    assert max(len(line) for line in done.stdout.splitlines()) <= 100
+
+
+def test_help_testing_lists_the_other_commands() -> None:
+    local = {name for name, command in cli.COMMANDS.items() if command.is_local}
+
+    assert listed_commands(cli.help_text(["testing"])) == local
 
 
 def test_each_command_belongs_to_one_group() -> None:
