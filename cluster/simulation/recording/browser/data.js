@@ -22,7 +22,11 @@ const BOXES = {
   requests: true, stream: isOfServers, internals: isOfServers, log: true, heartbeats: false, idle: isOfServers,
 };
 const MARKS = { lost: "lost", doubled: "ran twice", stale: "stale" };
-const COUNTED = { lost: "Lost writes", doubled: "Writes that ran twice", stale: "Stale reads" };
+const COUNTED = {
+  lost: "Acknowledged writes that a failover or restart lost",
+  doubled: "Writes that ran twice because a client retried them",
+  stale: "Reads that a lagging replica or a former master answered with an old value",
+};
 const QUIET_STEP = /^(wait|until|name|hurry|pace|set|expect|clients|watch|writes|skip-time)/;
 const SPAN_MIN = 5;
 const ROWS_AROUND = 80;
