@@ -27,8 +27,8 @@ from cluster.bootstrap.node_info import (
     GONE_MAX,
     IN_CLUSTER,
     SHORT_ID_LENGTH,
+    MemberState,
     NodeInfo,
-    Record,
     Stage,
     decode_node_info,
     parse_record,
@@ -99,7 +99,7 @@ class BootstrapEngine:
         self._answer_ping = ctx.handlers[MessageType.PING]
         ctx.handlers[MessageType.PING] = self._on_ping
 
-    def _remember(self, record: Record) -> Reconciler:
+    def _remember(self, record: MemberState) -> Reconciler:
         self._reconciler = Reconciler(self._ctx, self.own, record)
         return self._reconciler
 
@@ -146,12 +146,12 @@ class BootstrapEngine:
     def cause_of_outage(self) -> str:
         """Return the nodes that this member waits for, or another cause of ``cluster_state:fail``, or nothing."""
         return cause_of_outage(
-            self._ctx, self._reconciler.record if self._reconciler else Record(), self.discovery.contacts
+            self._ctx, self._reconciler.record if self._reconciler else MemberState(), self.discovery.contacts
         )
 
     def _node_info(self) -> NodeInfo:
         ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self.own.shard
-        record = Record() if self._reconciler is None else self._reconciler.record
+        record = MemberState() if self._reconciler is None else self._reconciler.record
         is_one_shard = master_count(len(settings.cluster_members), settings.cluster_replicas) == 1
         databases = settings.database_count() if is_one_shard else 0
         terms = (sorted(settings.cluster_members), settings.cluster_replicas, databases)
@@ -203,7 +203,7 @@ class BootstrapEngine:
     def _answer(self, link: Link, asker: NodeInfo, *, is_mine: bool) -> None:
         node_info = self._node_info()._replace(lacks_asker=asker.entry not in self._ctx.settings.cluster_members)
         if asker.stage is Stage.EMPTY and node_info.stage in IN_CLUSTER:
-            record = Record() if self._reconciler is None else self._reconciler.record
+            record = MemberState() if self._reconciler is None else self._reconciler.record
             node_info = node_info._replace(rows=table.describe(self._ctx, record))
         if node_info.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
             self.discovery.drop_all()  # An answer that is under way may have the table of an earlier founder.
@@ -232,7 +232,7 @@ class BootstrapEngine:
         if stage is Stage.EMPTY:
             self.reason = self._seek(view)
         elif stage in IN_CLUSTER:
-            reconciler = self._reconciler or self._remember(Record())
+            reconciler = self._reconciler or self._remember(MemberState())
             self.reason = reconciler.advance(view)
             if reconciler.must_restart_bootstrap(view):
                 self._begin_anew()
@@ -309,7 +309,7 @@ class BootstrapEngine:
         entries = {row.node_id: row.entry for row in assignment.rows if row.entry}
         self._spare_until_ms = ctx.now_ms + SPARE_MS if self.is_spare else 0
         self._round = self._spare_since_ms = None
-        self._remember(Record(assignment.stage, assignment.mode, entries, gone=list(assignment.gone)))
+        self._remember(MemberState(assignment.stage, assignment.mode, entries, gone=list(assignment.gone)))
         table.enter(ctx, assignment, view)
         self.discovery.query_all()
         role = f"a replica of {myself.master.node_id}" if myself.master else f"a master with {myself.slot_count} slots"

@@ -155,7 +155,7 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
 
 
 @attrs.define
-class Record:
+class MemberState:
     """The persistent state of a node that has been in a cluster."""
 
     stage: Stage = Stage.MEMBER
@@ -173,10 +173,10 @@ class Record:
         return f"{self.stage.value};{self.mode};{nodes};{','.join(self.gone[-GONE_MAX:])}"
 
 
-def parse_record(word: str) -> Record:
+def parse_record(word: str) -> MemberState:
     """Read the text of a record. Raises ValueError."""
     stage, mode, nodes, gone, *_later = word.split(";")
-    record = Record(Stage(stage), _mode(mode), gone=[_node_id(name) for name in gone.split(",") if name])
+    record = MemberState(Stage(stage), _mode(mode), gone=[_node_id(name) for name in gone.split(",") if name])
     for name, shard_id, entry in (node.split(",") for node in nodes.split("|") if node):
         record.entries[_node_id(name)], record.shards[name] = _entry(entry), _READERS["shard_id"](shard_id)
     return record

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from cluster.bootstrap.discovery import Contact
 from cluster.bootstrap.discovery_view import name_some
-from cluster.bootstrap.node_info import Record
+from cluster.bootstrap.node_info import MemberState
 from cluster.bootstrap.table import is_heard
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import ClusterHealth, Node
@@ -14,7 +14,7 @@ from cluster.gossip.state import Backup
 from cluster.slots.hashing import SLOT_COUNT
 
 
-def cause_of_outage(ctx: Context, record: Record, contacts: Mapping[str, Contact]) -> str:
+def cause_of_outage(ctx: Context, record: MemberState, contacts: Mapping[str, Contact]) -> str:
     """Return the unresponsive nodes that this one depends on, or else why its ``cluster_state`` is ``fail``, or
     nothing.
     """
@@ -31,7 +31,7 @@ def cause_of_outage(ctx: Context, record: Record, contacts: Mapping[str, Contact
     return "waiting for the masters to confirm the owners of the slots"
 
 
-def _describe(node: Node, record: Record, contacts: Mapping[str, Contact]) -> str:
+def _describe(node: Node, record: MemberState, contacts: Mapping[str, Contact]) -> str:
     entry = record.entries.get(node.node_id, node.node_id)
     name = f"{'master' if node.is_master else 'replica'} {entry}"
     contact = contacts.get(entry)

@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.bootstrap import table
 from cluster.bootstrap.discovery_view import DiscoveryView
-from cluster.bootstrap.node_info import IN_CLUSTER, NodeInfo, Record, Stage
+from cluster.bootstrap.node_info import IN_CLUSTER, MemberState, NodeInfo, Stage
 from cluster.bootstrap.waiting import LOST_MASTERS
 from cluster.causes import Cause
 from cluster.durability.bootstrap import OwnShard
@@ -48,7 +48,7 @@ def _without_loopback(ips: list[str]) -> list[str]:
 class Reconciler:
     """The part of one node in keeping its cluster together."""
 
-    def __init__(self, ctx: Context, own: OwnShard, record: Record) -> None:
+    def __init__(self, ctx: Context, own: OwnShard, record: MemberState) -> None:
         self._ctx = ctx
         self._own = own
         self.record = record

@@ -20,36 +20,36 @@ def row_of_new_node(
 ) -> Row:
     """Return the node-table row with which this node enlarges the cluster. Raises MustWait."""
     rows = [row for row in source.rows if row.node_id not in view.gone]
-    _require_that_i_am_no_replacement(view, rows, me, replacements)
-    if before := _entries_before_mine(view, rows, me, replacements):
-        raise MustWait(f"waiting for {before[0]} to join first")
+    _rule_out_replacement(view, rows, me, replacements)
+    if predecessors := _predecessors(view, rows, me, replacements):
+        raise MustWait(f"waiting for {predecessors[0]} to join first")
 
-    short = [shard for shard in _shards(rows) if len(shard) <= replicas]
-    vacancies = sum(replicas + 1 - len(shard) for shard in short)
+    incomplete = [shard for shard in _shards(rows) if len(shard) <= replicas]
+    vacancies = sum(replicas + 1 - len(shard) for shard in incomplete)
     newcomers = len(view.empty_nodes(rows))
     if newcomers - vacancies > replicas:  # The new nodes suffice for all vacancies, and for a whole shard besides.
         shard_id = me.node_id[::-1]  # As Node.shard_id derives it.
         return Row(me.node_id, me.entry, shard_id, is_master=True, epoch=source.epoch + 1)
     # The vacancies of an unresponsive master stay reserved, but it cannot serve a full sync now.
-    working = [shard for shard in short if shard[0].is_heard]
-    if not working:
+    reachable = [shard for shard in incomplete if shard[0].is_heard]
+    if not reachable:
         raise MustWait(f"a new shard needs {replicas + 1} new members, and the list has {newcomers}")
-    nodes = [[view.as_new_node(row.node_id, row.ip) for row in shard] for shard in working]
-    master = working[placement.choose_master(view.as_new_node(me.node_id), nodes)][0]
+    nodes = [[view.as_new_node(row.node_id, row.ip) for row in shard] for shard in reachable]
+    master = reachable[placement.choose_master(view.as_new_node(me.node_id), nodes)][0]
     return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)
 
 
-def _require_that_i_am_no_replacement(
+def _rule_out_replacement(
     view: DiscoveryView, rows: Sequence[Row], me: NodeInfo, replacements: Mapping[str, str]
 ) -> None:
-    """Wait while this node may still prove to be a replacement node.
+    """Raise MustWait while this node may still prove to replace a node that has lost its disk.
 
-    As a new node, it would leave that shard a node short.
+    As a new node, it would leave the lost node's shard incomplete.
     """
-    if gaps := view.gaps(rows):
-        raise MustWait(gaps)  # A name may be outdated, so the unresponsive entry may be this node's.
+    if reason := view.gaps(rows):
+        raise MustWait(reason)  # A name may be outdated, so the unresponsive entry may be this node's.
     for row in rows:
-        # Its link may outlive its machine for a moment.
+        # The bus link to this entry's former node may stay open for a moment after its machine has failed.
         if row.entry == me.entry and row.node_id not in view.node_infos:
             raise MustWait(f"node {row.node_id} has my entry {me.entry}, and still answers the cluster")
     for row in view.missing(rows):
@@ -59,9 +59,7 @@ def _require_that_i_am_no_replacement(
             )
 
 
-def _entries_before_mine(
-    view: DiscoveryView, rows: Sequence[Row], me: NodeInfo, replacements: Mapping[str, str]
-) -> list[str]:
+def _predecessors(view: DiscoveryView, rows: Sequence[Row], me: NodeInfo, replacements: Mapping[str, str]) -> list[str]:
     """Return the entries of the nodes that the table must show before this node can count the vacancies."""
     empty = view.empty_nodes(rows)
     earlier = [entry for entry, node_id in empty.items() if node_id in replacements.values() or entry < me.entry]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.bootstrap.assignments import Assignment
 from cluster.bootstrap.discovery_view import DiscoveryView
-from cluster.bootstrap.node_info import Record, Row
+from cluster.bootstrap.node_info import MemberState, Row
 from cluster.causes import Cause, Loss, Promotion, Trigger
 from cluster.gossip import promotions
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
@@ -21,14 +21,14 @@ def is_heard(ctx: Context, node: Node) -> bool:
     return node.is_myself or (has_answered and is_answering(ctx, node))
 
 
-def shard_of(ctx: Context, record: Record, node: Node) -> str:
+def shard_of(ctx: Context, record: MemberState, node: Node) -> str:
     """Return the id of a node's shard. After a restart, only the record has that of an unresponsive master."""
     head = node.master or node
     is_known = head.own_shard_id or head is ctx.state.myself.shard_master
     return head.shard_id if is_known else record.shards.get(head.node_id) or head.shard_id
 
 
-def describe(ctx: Context, record: Record) -> tuple[Row, ...]:
+def describe(ctx: Context, record: MemberState) -> tuple[Row, ...]:
     """Return this node's table."""
     return tuple(
         Row(

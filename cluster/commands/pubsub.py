@@ -14,7 +14,7 @@ from cluster.acl.checks import ChannelArguments
 from cluster.errors import CommandError
 from cluster.keyspace.effects import ReplicasOnly
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
-from cluster.sessions.channels import SUBSCRIBED, UNSUBSCRIBED, Kind, Subscribers, channel_matcher, confirmation
+from cluster.sessions.channels import SUBSCRIBED, UNSUBSCRIBED, ChannelKind, Subscribers, channel_matcher, confirmation
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import ReplyMode, Session
@@ -24,37 +24,37 @@ from cluster.sessions.session import ReplyMode, Session
 
 @command("subscribe", Flag.ALLOWED_WHEN_SUBSCRIBED, channels=ChannelArguments())
 def subscribe(client: Session, argv: list[bytes]) -> bytes | None:
-    return _subscribe(client, Kind.CHANNEL, argv[1:])
+    return _subscribe(client, ChannelKind.CHANNEL, argv[1:])
 
 
 @command("psubscribe", Flag.ALLOWED_WHEN_SUBSCRIBED, channels=ChannelArguments(are_patterns=True))
 def psubscribe(client: Session, argv: list[bytes]) -> bytes | None:
-    return _subscribe(client, Kind.PATTERN, argv[1:])
+    return _subscribe(client, ChannelKind.PATTERN, argv[1:])
 
 
 @command("ssubscribe", Flag.ALLOWED_WHEN_SUBSCRIBED, channels=ChannelArguments())
 def ssubscribe(client: Session, argv: list[bytes]) -> bytes | None:
     if client.in_exec:  # Redis allows the other two here, for old clients.
         raise CommandError(b"ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")
-    return _subscribe(client, Kind.SHARD, argv[1:])
+    return _subscribe(client, ChannelKind.SHARD, argv[1:])
 
 
 @command("unsubscribe", Flag.ALLOWED_WHEN_SUBSCRIBED)
 def unsubscribe(client: Session, argv: list[bytes]) -> bytes | None:
-    return _unsubscribe(client, Kind.CHANNEL, argv[1:])
+    return _unsubscribe(client, ChannelKind.CHANNEL, argv[1:])
 
 
 @command("punsubscribe", Flag.ALLOWED_WHEN_SUBSCRIBED)
 def punsubscribe(client: Session, argv: list[bytes]) -> bytes | None:
-    return _unsubscribe(client, Kind.PATTERN, argv[1:])
+    return _unsubscribe(client, ChannelKind.PATTERN, argv[1:])
 
 
 @command("sunsubscribe", Flag.ALLOWED_WHEN_SUBSCRIBED)
 def sunsubscribe(client: Session, argv: list[bytes]) -> bytes | None:
-    return _unsubscribe(client, Kind.SHARD, argv[1:])
+    return _unsubscribe(client, ChannelKind.SHARD, argv[1:])
 
 
-def _subscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | None:
+def _subscribe(client: Session, kind: ChannelKind, names: list[bytes]) -> bytes | None:
     if client.is_master_link:
         return None  # We send our master no messages, so it cannot subscribe.
     channels = client.server.channels
@@ -68,7 +68,7 @@ def _subscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | None:
     return _reply(client, confirmations)
 
 
-def _unsubscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | None:
+def _unsubscribe(client: Session, kind: ChannelKind, names: list[bytes]) -> bytes | None:
     """Unsubscribe from the given names; without names, from all of this kind.
 
     Each name is confirmed, even if the client was not subscribed to it. If there is no name at all, one confirmation
@@ -133,12 +133,12 @@ def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
 
 @command("pubsub|channels")
 def pubsub_channels(client: Session, argv: list[bytes]) -> bytes:
-    return _names(client.server.channels.subscribers[Kind.CHANNEL], argv)
+    return _names(client.server.channels.subscribers[ChannelKind.CHANNEL], argv)
 
 
 @command("pubsub|shardchannels")
 def pubsub_shardchannels(client: Session, argv: list[bytes]) -> bytes:
-    return _names(client.server.channels.subscribers[Kind.SHARD], argv)
+    return _names(client.server.channels.subscribers[ChannelKind.SHARD], argv)
 
 
 def _names(table: Iterable[bytes], argv: list[bytes]) -> bytes:
@@ -153,12 +153,12 @@ def _names(table: Iterable[bytes], argv: list[bytes]) -> bytes:
 
 @command("pubsub|numsub")
 def pubsub_numsub(client: Session, argv: list[bytes]) -> bytes:
-    return _counts(client.server.channels.subscribers[Kind.CHANNEL], argv[2:])
+    return _counts(client.server.channels.subscribers[ChannelKind.CHANNEL], argv[2:])
 
 
 @command("pubsub|shardnumsub")
 def pubsub_shardnumsub(client: Session, argv: list[bytes]) -> bytes:
-    return _counts(client.server.channels.subscribers[Kind.SHARD], argv[2:])
+    return _counts(client.server.channels.subscribers[ChannelKind.SHARD], argv[2:])
 
 
 def _counts(table: dict[bytes, Subscribers], names: list[bytes]) -> bytes:
@@ -167,7 +167,7 @@ def _counts(table: dict[bytes, Subscribers], names: list[bytes]) -> bytes:
 
 @command("pubsub|numpat")
 def pubsub_numpat(client: Session, argv: list[bytes]) -> bytes:
-    return integer(len(client.server.channels.subscribers[Kind.PATTERN]))
+    return integer(len(client.server.channels.subscribers[ChannelKind.PATTERN]))
 
 
 @command("pubsub|help")

@@ -18,7 +18,7 @@ from cluster.keyspace.producers import (
     MOST_SECONDS,
     PRODUCERS_GROUP,
     Limits,
-    Record,
+    ProducedEntry,
     limits_name,
     new_producers_group,
     record_name,
@@ -62,7 +62,7 @@ def _takes_records(client: Session, stream: StreamValue) -> bool:
     raise CommandError(b"ERR Idempotent producers need the name of the consumer group '%b'" % PRODUCERS_GROUP)
 
 
-def find_record(client: Session, stream: StreamValue, producer: bytes, message: bytes) -> Record | None:
+def find_record(client: Session, stream: StreamValue, producer: bytes, message: bytes) -> ProducedEntry | None:
     """Return the record of a message, unless it has expired. Raises CommandError."""
     producers = stream.producers() if _takes_records(client, stream) else None
     record = None if producers is None else producers.find(short_producer(producer), message)

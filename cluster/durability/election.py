@@ -1,7 +1,7 @@
 """Leader election in a durable shard: Raft with PreVote and leader leases.
 
 A member that misses its master first asks whether the others would vote for it (PRE_VOTE). Only if enough of them agree
-does it increment its term and send REQUEST, which is Raft's RequestVote. The winner announces itself with LEAD. Each
+does it increment its term and send REQUEST_VOTE. The winner announces itself with LEADER. Each
 safety rule is explained at the method that enforces it, for a shard with master A and replicas B and C.
 
 Raft assumes that a server never loses its log, whereas a member may run without persistence or fsync. Each vote
@@ -20,7 +20,7 @@ from cluster.causes import Cause, Loss
 from cluster.durability import lineage, slots
 from cluster.durability.commits import Commits
 from cluster.durability.later_owners import LaterOwners
-from cluster.durability.records import Kind, LogIntegrity, ShardMessage
+from cluster.durability.records import LogIntegrity, MessageKind, ShardMessage
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
@@ -73,7 +73,7 @@ class Election:
         self.later_owners = LaterOwners(shard)
         self.takeover = Takeover(shard, self.later_owners)
         self._answers: dict[str, LogIntegrity] = {}
-        self._asked: tuple[Kind, int] | None = None
+        self._asked: tuple[MessageKind, int] | None = None
         """The kind and the term of the answers that this node collects."""
         self._asked_ms = 0
         self._election_deadline_ms = 0
@@ -81,7 +81,7 @@ class Election:
         self._attempts = 0
         self._complain_ms = 0
         self._declined: tuple[Node, int] | None = None
-        """The last master of another shard that has sent LEAD to this node, and when."""
+        """The last master of another shard that has sent LEADER to this node, and when."""
         self._content_ms = shard.ctx.now_ms
         """The last time at which this node needed no election."""
         self._has_master_stepped_down = False
@@ -126,13 +126,13 @@ class Election:
             self._asked_ms = ctx.now_ms
             self._complain()
             if ctx.now_ms >= self._election_deadline_ms:
-                self._collect(Kind.PRE_VOTE_RESPONSE)
+                self._collect(MessageKind.PRE_VOTE_RESPONSE)
                 # An ineligible node sends PreVotes too, to learn of a master or of a later shard configuration.
-                shard.notify([*shard.peers(), *shard.unjoined_replicas()], Kind.PRE_VOTE, is_manual=is_manual)
-            elif self._asked == (Kind.VOTE, shard.term):
+                shard.notify([*shard.peers(), *shard.unjoined_replicas()], MessageKind.PRE_VOTE, is_manual=is_manual)
+            elif self._asked == (MessageKind.VOTE, shard.term):
                 self._request_votes()
 
-    def _collect(self, kind: Kind) -> None:
+    def _collect(self, kind: MessageKind) -> None:
         if self._asked != (kind, self._shard.term):
             self._asked, self._answers = (kind, self._shard.term), {}
 
@@ -143,7 +143,7 @@ class Election:
         in the same term.
         """
         self._shard.save()  # If that fails, the request is not sent.
-        self._shard.notify(self._shard.peers(), Kind.REQUEST, has_consent=self._has_consent())
+        self._shard.notify(self._shard.peers(), MessageKind.REQUEST_VOTE, has_consent=self._has_consent())
 
     def _has_consent(self) -> bool:
         """Return whether the last master supports this node.
@@ -170,10 +170,10 @@ class Election:
             return
         if not self._has_enough_answers():
             # The master's vote frees the others from their promises. The master repeats that vote for each request.
-            if is_first and message.kind is Kind.VOTE and sender.node_id == shard.shard_config.members[0]:
+            if is_first and message.kind is MessageKind.VOTE and sender.node_id == shard.shard_config.members[0]:
                 self._request_votes()
             return
-        if message.kind is Kind.VOTE:
+        if message.kind is MessageKind.VOTE:
             if ctx.now_ms >= shard.promised_until_ms or self._has_consent():
                 self._win([shard.my_id, *self._answers])
         elif (self.misses_master() and not self._awaits_master() and not self._awaits_preferred()) or (
@@ -182,7 +182,7 @@ class Election:
             shard.enter_term(shard.term + 1)
             shard.voted_for = shard.my_id
             shard.log(f"asking for votes in term {shard.term}.")
-            self._collect(Kind.VOTE)
+            self._collect(MessageKind.VOTE)
             self._await_outcome()
             self._request_votes()
 
@@ -372,16 +372,16 @@ class Election:
             if message.position < shard.position:
                 shard.returned_ms = 0  # That master cannot be elected.
         if shard.members_since <= message.position < shard.shard_config.position:
-            shard.send([sender], ShardMessage(Kind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
+            shard.send([sender], ShardMessage(MessageKind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
         if message.is_manual:
-            if not shard.leads:  # A master answers with LEAD.
-                shard.notify([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
+            if not shard.leads:  # A master answers with LEADER.
+                shard.notify([sender], MessageKind.STATUS, has_data=shard.has_data or shard.is_loading)
             is_open = not shard.leads or commits.committed >= commits.needed_index()
         else:
             is_open = self.misses_master() and self._ctx.now_ms >= self._election_deadline_ms
             is_open = is_open and not self._goes_first(sender, message)
         if is_open and self._is_up_to_date(message):
-            shard.notify([sender], Kind.PRE_VOTE_RESPONSE)
+            shard.notify([sender], MessageKind.PRE_VOTE_RESPONSE)
 
     def on_members(self, message: ShardMessage) -> None:
         """Adopt an earlier position since which the membership is known to be unchanged."""
@@ -427,7 +427,7 @@ class Election:
             self._asked = None
             self._await_outcome()
         shard.save()  # If that fails, the vote is not sent.
-        shard.notify([sender], Kind.VOTE)
+        shard.notify([sender], MessageKind.VOTE)
 
     def _is_up_to_date(self, message: ShardMessage) -> bool:
         """Return whether the candidate is in this term, and neither its log nor its configuration is behind.

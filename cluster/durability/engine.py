@@ -21,13 +21,13 @@ from cluster.durability import slots, step_down, stream_retention
 from cluster.durability.commits import Commits
 from cluster.durability.election import Election
 from cluster.durability.failed_commands import FailedCommands
-from cluster.durability.files import Files
+from cluster.durability.files import SavedPositions
 from cluster.durability.identities import KEY_MESSAGE, Identities
 from cluster.durability.invariants import Invariants
 from cluster.durability.lineage import Lineage, is_unused, with_past
 from cluster.durability.members import Members
 from cluster.durability.mode_changes import ModeChanges
-from cluster.durability.records import Kind, ShardConfig, ShardMessage, decode_shard_message
+from cluster.durability.records import MessageKind, ShardConfig, ShardMessage, decode_shard_message
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.shard_configs import ShardConfigs
 from cluster.durability.storage import Storage
@@ -80,7 +80,7 @@ class Durability:
         self.commits = Commits(self.shard)
         self.identities = Identities(self.shard, self.commits, secret)
         self.mode_changes = ModeChanges(self.shard, self.commits, self.identities)
-        self.files = Files(self.shard, self.commits)
+        self.files = SavedPositions(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
         self.lineage = Lineage(self.shard, self.commits, self._election.takeover, self._election.misses_master)
         self._invariants = Invariants(self.shard, self.commits)
@@ -270,7 +270,9 @@ class Durability:
     def _tick(self) -> None:
         stream_retention.review(self.shard)
         if self.shard.has_ended:
-            self.shard.notify([node for node in self._ctx.state.myself.replicas if node.rules.is_durable], Kind.NEWS)
+            self.shard.notify(
+                [node for node in self._ctx.state.myself.replicas if node.rules.is_durable], MessageKind.OUTDATED
+            )
         self._warn_of_ignored_mode()
         if not self.is_wanted and not self.mode_changes.are_waiting:
             return
@@ -291,7 +293,7 @@ class Durability:
             self.shard.log(IGNORED.format(self.ignored_mode))
 
     def _leader_tick(self) -> None:
-        """Send heartbeats, send LEAD to replicas that do not answer, and defend the slots against other claims."""
+        """Send heartbeats, send LEADER to replicas that do not answer, and defend the slots against other claims."""
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._shard_configs.is_review_due = True
@@ -336,9 +338,9 @@ class Durability:
 
     def _lead(self, nodes: list[Node]) -> None:
         """Announce this master's replication id. After stepping down, add a PreVote, which triggers an election."""
-        self.shard.notify(nodes, Kind.LEAD)
+        self.shard.notify(nodes, MessageKind.LEADER)
         if self.shard.is_stepping_down:
-            self.shard.notify(nodes, Kind.PRE_VOTE)
+            self.shard.notify(nodes, MessageKind.PRE_VOTE)
 
     def _on_todo(self, _todo: Todo) -> None:
         if self._ctx.state.durable_members and self._ctx.state.manual.can_start:
@@ -357,7 +359,8 @@ class Durability:
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and is_gossip and slots.is_rival(self.shard, sender, header):
-            self.shard.notify([sender], Kind.PRE_VOTE)  # Its answer shows whether a takeover relates the two shards.
+            # Its answer shows whether a takeover relates the two shards.
+            self.shard.notify([sender], MessageKind.PRE_VOTE)
 
     def _must_yield(self, sender: Node, header: Header) -> bool:
         """Return whether this node is an initiator that has never served, and another shard has a later claim to its
@@ -401,7 +404,7 @@ class Durability:
         is_done = self.shard.is_halted or self.lineage.intercept(link, sender, message.header, shard_message)
         if not is_done and sender is not None and self._is_for_my_shard(sender, shard_message):
             self._on_shard_message(sender, shard_message, message.header)
-            if shard_message.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
+            if shard_message.kind is MessageKind.LEADER and sender is self._ctx.state.myself.master:
                 self.identities.answer_master(link)
         self._invariants.check()
         self._ctx.emit(FinishIteration())
@@ -417,9 +420,9 @@ class Durability:
             shard_message.shard_config.mode == "no"
             or shard_message.shard_config.position <= shard.shard_config.position
         ):
-            if shard_message.kind is not Kind.NEWS:
-                shard.notify([sender], Kind.NEWS)
-        elif shard_message.kind is Kind.LEAD:
+            if shard_message.kind is not MessageKind.OUTDATED:
+                shard.notify([sender], MessageKind.OUTDATED)
+        elif shard_message.kind is MessageKind.LEADER:
             is_called = sender is self._ctx.state.myself.master or (
                 has_ended and shard.my_id in shard_message.shard_config.members
             )
@@ -428,8 +431,8 @@ class Durability:
                 return True
             if is_called:
                 self._election.on_declined_lead(sender)
-            shard.send([sender], ShardMessage(Kind.LEFT, shard_message.term, shard_message.shard_config))
-        elif shard_message.kind is Kind.PRE_VOTE and not (shard.is_active or shard_message.is_manual):
+            shard.send([sender], ShardMessage(MessageKind.NOT_MEMBER, shard_message.term, shard_message.shard_config))
+        elif shard_message.kind is MessageKind.PRE_VOTE and not (shard.is_active or shard_message.is_manual):
             # A sole member needs no votes, so this is an invitation (Shard.unjoined_replicas).
             if sender is self._ctx.state.myself.master and shard_message.shard_config.members == (sender.node_id,):
                 shard.join(shard_message.shard_config)
@@ -440,30 +443,30 @@ class Durability:
         shard, election = self.shard, self._election
         shard.enter_term(shard_message.term)
         shard.adopt(shard_message.shard_config)
-        has_left = shard_message.kind is Kind.NEWS and Condition.IS_DURABLE not in header.condition
+        has_left = shard_message.kind is MessageKind.OUTDATED and Condition.IS_DURABLE not in header.condition
         if has_left and shard.shard_config.mode == shard_message.shard_config.mode == "no":
             shard.end()
             return
         election.takeover.on_shard_message(sender, shard_message)
         match shard_message.kind:
-            case Kind.LEAD:
+            case MessageKind.LEADER:
                 election.on_lead(sender, shard_message, int.from_bytes(header.slots, "little"))
-            case Kind.PRE_VOTE:
+            case MessageKind.PRE_VOTE:
                 election.on_pre_vote(sender, shard_message)
-            case Kind.REQUEST:
+            case MessageKind.REQUEST_VOTE:
                 election.on_request(sender, shard_message)
-            case Kind.PRE_VOTE_RESPONSE | Kind.VOTE:
+            case MessageKind.PRE_VOTE_RESPONSE | MessageKind.VOTE:
                 election.on_answer(sender, shard_message)
-            case Kind.MEMBERS:
+            case MessageKind.MEMBERS:
                 election.on_members(shard_message)
-            case Kind.STATUS if self._ctx.state.manual.accepts_loss and not shard.leads:
+            case MessageKind.STATUS if self._ctx.state.manual.accepts_loss and not shard.leads:
                 election.advance()
-            case Kind.LEFT:
+            case MessageKind.NOT_MEMBER:
                 self._shard_configs.on_left(sender)
         if shard.leads:
-            if shard_message.kind is Kind.PRE_VOTE and shard.position[1]:
+            if shard_message.kind is MessageKind.PRE_VOTE and shard.position[1]:
                 self._lead([sender])
-            elif shard_message.kind is Kind.LEAD and shard.position[1]:
-                shard.notify([sender], Kind.NEWS)
+            elif shard_message.kind is MessageKind.LEADER and shard.position[1]:
+                shard.notify([sender], MessageKind.OUTDATED)
         elif shard_message.term < shard.term or shard_message.shard_config.position < shard.shard_config.position:
-            shard.notify([sender], Kind.NEWS)
+            shard.notify([sender], MessageKind.OUTDATED)

@@ -17,7 +17,7 @@ import re
 from typing import Final
 
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, LogIntegrity, Position, format_shard_config, parse_shard_config
+from cluster.durability.records import NO_POSITION, LogIntegrity, Position, format_shard_config, parse_shard_config
 from cluster.durability.shard import Shard
 from cluster.replication.resume_points import ResumePoint
 
@@ -28,7 +28,7 @@ _WITH_CLUSTER: Final = "all:"
 """The prefix of ``Shard.shutdown_record`` after a cluster-wide shutdown."""
 
 
-class Files:
+class SavedPositions:
     """The writer and the reader of one member's saved positions."""
 
     def __init__(self, shard: Shard, commits: Commits) -> None:
@@ -100,7 +100,7 @@ class Files:
     @property
     def keeps_old_file(self) -> bool:
         """True while the data set has no position, and the old append-only file may have one."""
-        return not self._shard.has_data and self._shard.position != NOWHERE
+        return not self._shard.has_data and self._shard.position != NO_POSITION
 
     # -- reading --------------------------------------------------------------------------------------
 

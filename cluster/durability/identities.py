@@ -1,6 +1,6 @@
 """Verifies that an acknowledgement comes from the member that it names, so that no other client can commit writes.
 
-Each process has a secret key. A replica sends it both on the cluster bus, in response to LEAD, and on its replication
+Each process has a secret key. A replica sends it both on the cluster bus, in response to LEADER, and on its replication
 link, and the master matches the two. The bus itself is trusted.
 
 Until a member has sent its key on the bus in the current term, the master accepts a link from the member's address.
@@ -39,7 +39,7 @@ class Identities:
     # -- a replica ------------------------------------------------------------------------------------
 
     def answer_master(self, link: Link) -> None:
-        """Send the key on the link of the bus that has brought a LEAD."""
+        """Send the key on the link of the bus that has brought a LEADER."""
         if self.key:
             header = outgoing.build_header(self._shard.ctx, MessageType.MODULE)
             outgoing.send(self._shard.ctx, [link], header, Module(MODULE_ID, KEY_MESSAGE, self.key))

@@ -9,7 +9,7 @@ A child yields to a parent whose master proves that it has a majority, and to a 
 never had a second member has acknowledged nothing, so its nodes can safely join the other shard.
 
 A fenced node is a replica that does not synchronise. It keeps its data, claims no slots, redirects clients and does not
-vote, until a master of its own shard sends it LEAD or an operator assigns it a master.
+vote, until a master of its own shard sends it LEADER or an operator assigns it a master.
 
 takeover_cases.py gives the reason for each case, and checks/models/takeover.pml models the protocol.
 """
@@ -21,7 +21,16 @@ from typing import Final
 
 from cluster.durability import slots
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, PAST_MAX, FenceReason, Kind, Position, ShardConfig, ShardMessage, Slots
+from cluster.durability.records import (
+    HISTORY_MAX,
+    NO_POSITION,
+    FenceReason,
+    MessageKind,
+    Position,
+    ShardConfig,
+    ShardMessage,
+    Slots,
+)
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.durability.takeover_cases import (
@@ -45,7 +54,7 @@ from cluster.slots.ranges import ranges_to_bits
 POLL_MS: Final = 500
 """The time between the PreVotes of a fenced node."""
 AHEAD_MS: Final = 2000
-"""How long a node reports ``ahead`` after the last LEAD of a child that has less data."""
+"""How long a node reports ``ahead`` after the last LEADER of a child that has less data."""
 REMEDIES: Final = {
     FenceReason.SUPERSEDED: (
         "a takeover has split my shard, and I may have writes that the other part lacks. I keep them, and take no "
@@ -71,7 +80,7 @@ UNJOINED_REPLICA: Final = (
 def new_child(shard: Shard, held: Slots) -> ShardConfig:
     """Return the first configuration of the shard that this node creates. An unused child is not listed as a parent."""
     old = shard.shard_config
-    parents = old.parents if is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
+    parents = old.parents if is_unused(old) else ((old.shard_id, shard.position), *old.parents[: HISTORY_MAX - 1])
     if not shard.has_data:  # The position names writes that this node has dropped.
         parents = tuple((shard_id, _least_position(shard)) for shard_id, _ in parents)
     # Acknowledgements name no shard. In a new term, those that are under way do not count.
@@ -84,13 +93,13 @@ def with_past(shard: Shard, first: ShardConfig) -> ShardConfig:
     if not shard.has_ended or not ranges_to_bits(old.slots.owned) & ranges_to_bits(first.slots.owned):
         return first
     # The ended shard went on as an ordinary one, so the new shard begins later than all its positions.
-    parents = ((old.shard_id, (shard.term + 1, 0)), *old.parents[: PAST_MAX - 1]) if old.parents else ()
+    parents = ((old.shard_id, (shard.term + 1, 0)), *old.parents[: HISTORY_MAX - 1]) if old.parents else ()
     return first._replace(parents=parents, removed=old.removed)
 
 
 def _least_position(shard: Shard) -> Position:
     """Return the position of a node without a log marker. Keys rank above no keys, and below any marker."""
-    return NOWHERE if shard.ctx.local_node.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
+    return NO_POSITION if shard.ctx.local_node.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
 
 
 def is_unused(shard_config: ShardConfig) -> bool:
@@ -127,7 +136,7 @@ class Lineage:
         self._misses_master = misses_master
         self._polled_ms = 0
         self._ahead_ms = 0
-        """The last LEAD of a child that has less data than this node, and has not served."""
+        """The last LEADER of a child that has less data than this node, and has not served."""
         self._stopped_ms = 0
         """The last message of another shard that has fenced this node, or would have."""
         self._child = ("", 0)
@@ -159,24 +168,24 @@ class Lineage:
         shard = self._shard
         if shard.fence_reason and shard.ctx.age_ms(self._polled_ms) >= POLL_MS:
             self._polled_ms = shard.ctx.now_ms
-            shard.notify(shard.peers(), Kind.PRE_VOTE)
+            shard.notify(shard.peers(), MessageKind.PRE_VOTE)
 
     def intercept(self, link: Link, sender: Node | None, header: Header, message: ShardMessage) -> bool:
         """Process a message, also of an unknown node. Return False if the rules inside of a shard go on with it."""
         shard, mine, theirs = self._shard, self._shard.shard_config, message.shard_config
         common_id = _common_id(mine, theirs)
-        if message.kind is Kind.PRE_VOTE:
+        if message.kind is MessageKind.PRE_VOTE:
             self._answer(link, sender, header, message, common_id)
         if sender is None or not shard.is_active:
             return sender is None
         claimed = int.from_bytes(header.slots, "little")
-        if message.kind is Kind.LEFT:
+        if message.kind is MessageKind.NOT_MEMBER:
             self._takeover.on_outsider(sender)
             self._takeover.slots.on_outsider(sender)
         elif common_id and theirs.shard_id != mine.shard_id:
             return self._on_relative(sender, message, common_id, claimed)
         # From here on, a message with a common id is of this node's own shard.
-        if message.kind is Kind.REMOVED:
+        if message.kind is MessageKind.REMOVED:
             if self._is_removed_by(theirs, common_id):
                 self._stop(FenceReason.REMOVED, sender, claimed)
             return True
@@ -200,11 +209,11 @@ class Lineage:
 
     def _lifts_fence(self, message: ShardMessage) -> bool:
         """Return whether a message of its own shard lets this fenced node go on."""
-        if message.kind is Kind.LEAD:
+        if message.kind is MessageKind.LEADER:
             return message.term >= self._shard.term
-        # No LEAD comes after durable writes end. A superseded node still has writes to keep, and stays fenced.
+        # No LEADER comes after durable writes end. A superseded node still has writes to keep, and stays fenced.
         return (
-            message.kind is Kind.NEWS
+            message.kind is MessageKind.OUTDATED
             and message.shard_config.mode == "no"
             and self._shard.fence_reason is FenceReason.REMOVED
         )
@@ -224,12 +233,12 @@ class Lineage:
         )
         match reply_to(pre_vote):
             case Reply.REMOVED:
-                shard.reply(link, ShardMessage(Kind.REMOVED, shard.term, mine))
+                shard.reply(link, ShardMessage(MessageKind.REMOVED, shard.term, mine))
             case Reply.ENDED:
-                shard.reply(link, ShardMessage(Kind.NEWS, shard.term, mine))
+                shard.reply(link, ShardMessage(MessageKind.OUTDATED, shard.term, mine))
             case Reply.CALL:
                 assert sender is not None
-                shard.notify([sender], Kind.LEAD)
+                shard.notify([sender], MessageKind.LEADER)
             case Reply.PROVE_MAJORITY:
                 assert sender is not None
                 self._prove_majority(sender, asking_id)
@@ -242,7 +251,7 @@ class Lineage:
         if self._child[0] != child_id:
             self._child = (child_id, ctx.now_ms)
         if self._commits.has_majority_since(max(self._child[1], ctx.now_ms - ctx.node_timeout_ms)):
-            shard.notify([sender], Kind.LIVES)
+            shard.notify([sender], MessageKind.STILL_LEADER)
 
     def _answer_initiator(self, link: Link, message: ShardMessage, common_id: str) -> None:
         """Tell the initiator of a takeover what data this node has, if it is fenced, or that it is not a member."""
@@ -250,10 +259,11 @@ class Lineage:
         is_my_shard = message.shard_config.shard_id == shard.shard_config.shard_id
         if shard.fence_reason and is_my_shard:
             shard.reply(
-                link, ShardMessage(Kind.STATUS, shard.term, shard.shard_config, shard.position, flag=shard.has_data)
+                link,
+                ShardMessage(MessageKind.STATUS, shard.term, shard.shard_config, shard.position, flag=shard.has_data),
             )
         elif not (shard.is_active and common_id and (is_my_shard or shard.has_data)):
-            shard.reply(link, ShardMessage(Kind.LEFT, message.term, message.shard_config))
+            shard.reply(link, ShardMessage(MessageKind.NOT_MEMBER, message.term, message.shard_config))
 
     def _on_relative(self, sender: Node, message: ShardMessage, common_id: str, claimed: int) -> bool:
         """Join the sender's shard, fence this node, or stay.
@@ -263,7 +273,7 @@ class Lineage:
         theirs = message.shard_config
         match meaning_of(message.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
             case Meaning.PARENT_CLAIMS:
-                self._shard.notify([sender], Kind.PRE_VOTE)
+                self._shard.notify([sender], MessageKind.PRE_VOTE)
             case Meaning.PARENT_LIVES:
                 self._give_way_to_parent(sender, message, claimed)
             case Meaning.CALL:
@@ -275,7 +285,9 @@ class Lineage:
         shard = self._shard
         resolution = self._resolution(sender, _rank(message.shard_config, common_id), common_id)
         if resolution is Resolution.JOIN:
-            resolution = resolution_of_joiner(is_forgotten=message.kind is Kind.REMOVED, is_loading=shard.is_loading)
+            resolution = resolution_of_joiner(
+                is_forgotten=message.kind is MessageKind.REMOVED, is_loading=shard.is_loading
+            )
         if resolution not in (Resolution.STAY, Resolution.AHEAD):
             self._takeover.refuse(f"node {sender.node_id} has taken over already")
         match resolution:
@@ -299,7 +311,7 @@ class Lineage:
             has_own_master = not self._is_leaderless() and sender is not shard.ctx.state.myself.master
             return resolution_in_parent(max(shard.position, least), theirs, has_own_master=has_own_master)
         is_founder = shard.has_data and mine.members[0] == shard.my_id
-        my_rank, has_keys = _rank(mine, common_id), least != NOWHERE
+        my_rank, has_keys = _rank(mine, common_id), least != NO_POSITION
         return resolution_in_sibling(
             my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_leaderless=self._is_leaderless()
         )
@@ -309,7 +321,7 @@ class Lineage:
         shard = self._shard
         shard.log(f"node {master.node_id} has taken over, and has all my data. I join its shard.")
         self._follow(master, claimed)
-        if message.kind is Kind.NEWS:
+        if message.kind is MessageKind.OUTDATED:
             shard.want_mode("no")
             shard.leave()
         else:

@@ -16,13 +16,13 @@ from cluster.slots.ranges import SlotRange, is_node_id, parse_range
 
 MODES: Final = ("no", "on-request", "yes")
 """The values of ``durable-writes``, from the weakest to the strictest."""
-PAST_MAX: Final = 16
+HISTORY_MAX: Final = 16
 """The most parents, and the most removed ids, of a shard configuration."""
 _DIGITS_MAX: Final = 18
 
 Position: TypeAlias = tuple[int, int]
 """A term, and the index of a log marker in the stream of that term's master."""
-NOWHERE: Final[Position] = (0, 0)
+NO_POSITION: Final[Position] = (0, 0)
 Ranges: TypeAlias = tuple[SlotRange, ...]
 Migrations: TypeAlias = tuple[tuple[str, Ranges], ...]
 """Slots that are being moved, by the id of the master at the other end."""
@@ -53,7 +53,7 @@ class ShardConfig(NamedTuple):
     """
 
     shard_id: str = ""
-    position: Position = NOWHERE
+    position: Position = NO_POSITION
     mode: str = "no"
     members: tuple[str, ...] = ()
     """The ids of the nodes that count for majorities.
@@ -71,27 +71,27 @@ class ShardConfig(NamedTuple):
         return len(self.members) // 2 + 1
 
 
-class Kind(enum.IntEnum):
+class MessageKind(enum.IntEnum):
     """The types of messages."""
 
-    LEAD = 0
-    """The sender is the master of its term."""
+    LEADER = 0
+    """The sender is the master of its term, which Raft calls the leader."""
     PRE_VOTE = 1
     """The sender asks whether it would get a vote. A PreVote changes no term, so it does not disturb a master."""
     PRE_VOTE_RESPONSE = 2
-    REQUEST = 3
+    REQUEST_VOTE = 3
     VOTE = 4
-    NEWS = 5
-    """The sender has a later term or shard configuration than the receiver."""
-    LEFT = 6
+    OUTDATED = 5
+    """The receiver's term or shard configuration is older than the sender's."""
+    NOT_MEMBER = 6
     """The sender is not in this shard."""
     STATUS = 7
     """A member's response to a manual PRE_VOTE."""
     MEMBERS = 8
     """The members of the shard configuration have not changed since ``position``."""
     REMOVED = 9
-    """As LEAD, for a former member that the sender has forgotten."""
-    LIVES = 10
+    """As LEADER, for a former member that the sender has forgotten."""
+    STILL_LEADER = 10
     """The sender is a master, and a majority has followed it since it heard of the receiver's takeover."""
 
 
@@ -105,10 +105,10 @@ class FenceReason(enum.IntEnum):
 class ShardMessage(NamedTuple):
     """A message on the bus between two nodes of a shard."""
 
-    kind: Kind
+    kind: MessageKind
     term: int
     shard_config: ShardConfig
-    position: Position = NOWHERE
+    position: Position = NO_POSITION
     integrity: LogIntegrity = LogIntegrity.LOST
     flag: bool = False
     """One bit, whose meaning depends on the kind. Read it through the properties below."""
@@ -117,22 +117,22 @@ class ShardMessage(NamedTuple):
     @property
     def is_manual(self) -> bool:
         """True in a PRE_VOTE if an operator has requested the failover."""
-        return self.flag and self.kind is Kind.PRE_VOTE
+        return self.flag and self.kind is MessageKind.PRE_VOTE
 
     @property
     def has_consent(self) -> bool:
-        """True in a REQUEST if the former master has voted for the sender."""
-        return self.flag and self.kind is Kind.REQUEST
+        """True in a REQUEST_VOTE if the former master has voted for the sender."""
+        return self.flag and self.kind is MessageKind.REQUEST_VOTE
 
     @property
     def is_restarted(self) -> bool:
-        """True in a LEAD if the sender's stream begins behind its last write, as after a restart."""
-        return self.flag and self.kind is Kind.LEAD
+        """True in a LEADER if the sender's stream begins behind its last write, as after a restart."""
+        return self.flag and self.kind is MessageKind.LEADER
 
     @property
     def has_data(self) -> bool:
         """True in a STATUS if the sender has complete data, or loads a snapshot."""
-        return self.flag and self.kind is Kind.STATUS
+        return self.flag and self.kind is MessageKind.STATUS
 
 
 def format_shard_config(shard_config: ShardConfig) -> str:
@@ -153,8 +153,8 @@ def parse_shard_config(text: str) -> ShardConfig:
     members = tuple(map(_parse_id, names.split(",")))
     if mode not in MODES or len(set(members)) != len(members):
         raise ValueError("invalid mode or members")
-    (leaving, removed), (arriving, words) = _parse_moves(migrating), _parse_moves(importing)
-    slots, position = Slots(_parse_ranges(owned), leaving, arriving), (parse_number(term), parse_number(index))
+    (exports, removed), (imports, words) = _parse_migrations(migrating), _parse_migrations(importing)
+    slots, position = Slots(_parse_ranges(owned), exports, imports), (parse_number(term), parse_number(index))
     pairs = zip(words[::2], words[1::2], strict=True)
     parents = tuple((name, (int(word[:20]), int(word[20:]))) for name, word in pairs)
     return ShardConfig(_parse_id(shard_id), position, mode, members, slots, parents, removed)
@@ -171,7 +171,7 @@ def decode_shard_message(payload: bytes) -> ShardMessage:
     *numbers, replid, shard_config = payload.decode("ascii").split(" ", 7)
     kind, term, data_term, index, integrity, flag = map(parse_number, numbers)
     return ShardMessage(
-        Kind(kind),
+        MessageKind(kind),
         term,
         parse_shard_config(shard_config),
         (data_term, index),
@@ -202,7 +202,7 @@ def _parse_ranges(text: str) -> Ranges:
     return tuple(map(parse_range, text.split(","))) if text else ()
 
 
-def _parse_moves(text: str) -> tuple[Migrations, tuple[str, ...]]:
+def _parse_migrations(text: str) -> tuple[Migrations, tuple[str, ...]]:
     """Return the migrations, and the ids without slots."""
     pairs = [move.split("=") for move in text.split("+") if move]
     migrations = [(_parse_id(node_id), _parse_ranges(ranges)) for node_id, ranges in pairs]

@@ -14,10 +14,10 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.durability.records import (
-    NOWHERE,
+    NO_POSITION,
     FenceReason,
-    Kind,
     LogIntegrity,
+    MessageKind,
     Position,
     ShardConfig,
     ShardMessage,
@@ -50,7 +50,7 @@ class Shard:
         self.ctx = ctx
         self.replication = replication
         self.shard_config = ShardConfig()
-        self.members_since: Position = NOWHERE
+        self.members_since: Position = NO_POSITION
         """All shard configurations from this position on have the present members."""
         self.new_mode = ""
         """The value that the node has yet to give to ``durable-writes``, or nothing."""
@@ -71,7 +71,7 @@ class Shard:
         """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
         self.returned_ms = 0
         """The time of a start after a cluster-wide shutdown, until the shard has a master again; otherwise 0."""
-        self.position: Position = NOWHERE
+        self.position: Position = NO_POSITION
         self.integrity = LogIntegrity.LOST
         self.data_set = _NO_DATA_SET
         """The number of the data set that ``position`` describes (ReplicationState.data_set_number)."""
@@ -208,10 +208,10 @@ class Shard:
     def end(self) -> None:
         """Leave a shard that has ended, and tell its other nodes. The record keeps the end."""
         self.leave()
-        self.notify(self.followers(), Kind.NEWS)
+        self.notify(self.followers(), MessageKind.OUTDATED)
 
     def _forget_data(self) -> None:
-        self.position, self.integrity, self.data_set = NOWHERE, LogIntegrity.LOST, _NO_DATA_SET
+        self.position, self.integrity, self.data_set = NO_POSITION, LogIntegrity.LOST, _NO_DATA_SET
         self.leads = self.is_confirmed_by_master = self.is_new = False
         self.fence_reason = None
 
@@ -261,7 +261,7 @@ class Shard:
     def unjoined_replicas(self) -> list[Node]:
         """Return the replicas that have yet to join a new shard whose master has restarted without its data.
 
-        Suppose that A enables durable writes, and crashes before B gets its LEAD. As an ordinary replica, B could not
+        Suppose that A enables durable writes, and crashes before B gets its LEADER. As an ordinary replica, B could not
         take over, and would resync from the empty A after a takeover there. So A invites B again, with a PreVote, and
         refuses TAKEOVER until B has joined.
         """
@@ -272,14 +272,14 @@ class Shard:
     def notify(
         self,
         nodes: Iterable[Node],
-        kind: Kind,
+        kind: MessageKind,
         *,
         is_manual: bool = False,
         has_consent: bool = False,
         has_data: bool = False,
     ) -> None:
         """Send a message with this node's state. Each keyword belongs to one kind; see ShardMessage."""
-        is_restarted = kind is Kind.LEAD and self.replication.feed.begins_with_own_history()
+        is_restarted = kind is MessageKind.LEADER and self.replication.feed.begins_with_own_history()
         flag, replid = is_manual or has_consent or has_data or is_restarted, self.replication.state.replid
         self.send(nodes, ShardMessage(kind, self.term, self.shard_config, self.position, self.integrity, flag, replid))
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 from cluster.durability import slots
 from cluster.durability.commits import Commits
 from cluster.durability.members import Members
-from cluster.durability.records import PAST_MAX, Kind
+from cluster.durability.records import HISTORY_MAX, MessageKind
 from cluster.durability.shard import Shard
 from cluster.gossip.nodes import Node
 
@@ -59,7 +59,7 @@ class ShardConfigs:
             members = self._next_members()
         mode = shard.wanted_mode
         described = old.slots if has_same_slots else slots.describe(shard)
-        removed = tuple(node_id for node_id in (*old.removed, *old.members) if node_id not in members)[-PAST_MAX:]
+        removed = tuple(node_id for node_id in (*old.removed, *old.members) if node_id not in members)[-HISTORY_MAX:]
         new = old._replace(mode=mode, members=members, slots=described, removed=removed)
         if is_first or new != old:
             if len(members) != len(old.members):
@@ -68,7 +68,7 @@ class ShardConfigs:
             self._commits.append_marker(now_ms)
         if is_first or self._announced_replid != shard.replication.state.replid:
             self._announced_replid = shard.replication.state.replid
-            shard.notify(shard.followers(), Kind.LEAD)
+            shard.notify(shard.followers(), MessageKind.LEADER)
 
     def _keep_stream(self) -> None:
         """Start the stream if there is none, so that its id is known before a replica asks for it."""

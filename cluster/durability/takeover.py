@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from cluster.durability.later_owners import LaterOwners
-from cluster.durability.records import Kind, LogIntegrity, Position, ShardMessage
+from cluster.durability.records import LogIntegrity, MessageKind, Position, ShardMessage
 from cluster.durability.shard import Shard
 from cluster.durability.takeover_cases import Inquiry, Verdict, verdict_of
 from cluster.durability.takeover_slots import TakeoverSlots
@@ -67,15 +67,15 @@ class Takeover:
 
     def on_shard_message(self, sender: Node, message: ShardMessage) -> None:
         """Note the state of a member. If the member sends no STATUS, its position stands for its data."""
-        if message.kind in (Kind.LEFT, Kind.MEMBERS):
+        if message.kind in (MessageKind.NOT_MEMBER, MessageKind.MEMBERS):
             return  # Their position is not that of the sender's data.
-        if message.kind is Kind.STATUS:
+        if message.kind is MessageKind.STATUS:
             has_data = message.has_data
         elif known := self._answers.get(sender.node_id):
             has_data = known.has_data
         else:
             has_data = message.integrity is not LogIntegrity.LOST
-        leads = message.kind is Kind.LEAD and message.term >= self._shard.term
+        leads = message.kind is MessageKind.LEADER and message.term >= self._shard.term
         self._answers[sender.node_id] = _Answer(message.position, message.integrity, has_data, leads)
 
     def decide(self) -> bool:
@@ -129,7 +129,7 @@ class Takeover:
         self._decided_ms = ctx.now_ms
         if ctx.age_ms(self._asked_ms) >= ASK_MS:
             self._asked_ms = ctx.now_ms
-            shard.notify(self._asked_nodes(), Kind.PRE_VOTE, is_manual=True)
+            shard.notify(self._asked_nodes(), MessageKind.PRE_VOTE, is_manual=True)
         self.slots.ask()
 
     def _asked_nodes(self) -> list[Node]:

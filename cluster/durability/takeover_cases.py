@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from typing import NamedTuple
 
-from cluster.durability.records import Kind, Position
+from cluster.durability.records import MessageKind, Position
 
 # -- the node that has got CLUSTER FAILOVER TAKEOVER ----------------------------------------------------
 
@@ -71,7 +71,7 @@ class Reply(enum.Enum):
     This master's shard configuration lets it decide whether to join.
     """
     ENDED = enum.auto()
-    """The shard continues here without durable writes, so no master will send LEAD to the requester."""
+    """The shard continues here without durable writes, so no master will send LEADER to the requester."""
     PROVE_MAJORITY = enum.auto()
     """The requester is in a child. A child gives way only to a majority that has lived since the takeover."""
     OWN_STATE = enum.auto()
@@ -118,7 +118,7 @@ class Meaning(enum.Enum):
     """The meanings of a message from an ancestor, a child or a sibling."""
 
     PARENT_CLAIMS = enum.auto()
-    """A master of the parent sends LEAD. It may have lost its majority, so this node asks for proof with a PreVote."""
+    """A master of the parent sends LEADER. It may have lost its majority, so this node checks with a PreVote."""
     PARENT_LIVES = enum.auto()
     """A majority of the parent has lived since the takeover. It can acknowledge writes, so the child gives way."""
     CALL = enum.auto()
@@ -130,12 +130,14 @@ class Meaning(enum.Enum):
     """The message shows no master. A candidate or a replica of another shard has no say here."""
 
 
-def meaning_of(kind: Kind, *, is_from_parent: bool, has_ended: bool) -> Meaning:
+def meaning_of(kind: MessageKind, *, is_from_parent: bool, has_ended: bool) -> Meaning:
     """Return the meaning of a message. ``has_ended``: the sender's shard has turned durable writes off."""
     if is_from_parent:
-        return {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}.get(kind, Meaning.NONE)
-    # The master of an ended shard sends no LEAD. It answers a PreVote with NEWS.
-    is_call = kind in (Kind.LEAD, Kind.REMOVED) or (kind is Kind.NEWS and has_ended)
+        return {MessageKind.LEADER: Meaning.PARENT_CLAIMS, MessageKind.STILL_LEADER: Meaning.PARENT_LIVES}.get(
+            kind, Meaning.NONE
+        )
+    # The master of an ended shard sends no LEADER. It answers a PreVote with OUTDATED.
+    is_call = kind in (MessageKind.LEADER, MessageKind.REMOVED) or (kind is MessageKind.OUTDATED and has_ended)
     return Meaning.CALL if is_call else Meaning.NONE
 
 

@@ -84,7 +84,7 @@ class TakeoverSlots:
             self._claims[sender.node_id] = (int.from_bytes(header.slots, "little"), header.config_epoch)
 
     def on_outsider(self, sender: Node) -> None:
-        """Note a node that has answered a PreVote with LEFT."""
+        """Note a node that has answered a PreVote with NOT_MEMBER."""
         self._outsiders.add(sender.node_id)
 
     def on_unknown_ping(self, header: Header) -> None:

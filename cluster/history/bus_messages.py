@@ -37,14 +37,17 @@ _MEANINGS: Final = {
     MessageType.MFSTART: "A replica asks its master to pause for a manual failover.",
 }
 _RAFT_MEANINGS: Final = {
-    records.Kind.LEAD: "The sender is the master of this term.",
-    records.Kind.PRE_VOTE: "The sender asks whether it would get a vote.",
-    records.Kind.PRE_VOTE_RESPONSE: "The sender would give its vote.",
-    records.Kind.REQUEST: "The sender asks for a vote in this term.",
-    records.Kind.VOTE: "The sender gives its vote.",
-    records.Kind.NEWS: "The sender has a later term or shard configuration than the receiver.",
+    records.MessageKind.LEADER: "The sender is the master of this term.",
+    records.MessageKind.PRE_VOTE: "The sender asks whether it would get a vote.",
+    records.MessageKind.PRE_VOTE_RESPONSE: "The sender would give its vote.",
+    records.MessageKind.REQUEST_VOTE: "The sender asks for a vote in this term.",
+    records.MessageKind.VOTE: "The sender gives its vote.",
+    records.MessageKind.OUTDATED: "The sender has a later term or shard configuration than the receiver.",
 }
-_RAFT_NAMES: Final = {records.Kind.PRE_VOTE_RESPONSE: "PreVote granted", records.Kind.REQUEST: "RequestVote"}
+_RAFT_NAMES: Final = {
+    records.MessageKind.PRE_VOTE_RESPONSE: "PreVote granted",
+    records.MessageKind.REQUEST_VOTE: "RequestVote",
+}
 
 
 class Description(NamedTuple):
@@ -115,11 +118,11 @@ class Describer:
             return Description("MODULE: durable shard")
         position = f"{message.position[0]}:{message.position[1]}"
         meaning = f"{_RAFT_MEANINGS.get(message.kind, '')} The sender's data is at {position} (term:index).".strip()
-        if message.kind is records.Kind.PRE_VOTE:
+        if message.kind is records.MessageKind.PRE_VOTE:
             return Description(f"PreVote, data at {position}", meaning)
         text = f"{_RAFT_NAMES.get(message.kind, message.kind.name)}, term {message.term}"
         before = self._before(speaker, header)
-        if message.kind is records.Kind.LEAD:
+        if message.kind is records.MessageKind.LEADER:
             self._said[speaker] = before._replace(lead=text)
         return Description(text, meaning, is_routine=text == before.lead)
 

@@ -26,7 +26,7 @@ _NUMBER_END: Final = 1 << 64
 _TIME_END_MS: Final = 1 << 45
 
 
-class Kind(enum.Enum):
+class EventKind(enum.Enum):
     """The kinds of events."""
 
     FAILOVER = "failover"
@@ -54,7 +54,7 @@ class Party(NamedTuple):
 class Event:
     """An event as one node observed it."""
 
-    kind: Kind
+    kind: EventKind
     at_ms: int
     node: Party
     """The node concerned: the new master, or the new owner of slots."""
@@ -147,7 +147,7 @@ def _party(value: Any) -> Party:
 
 
 _READERS: Final[dict[str, Callable[[Any], Any]]] = {
-    "kind": Kind,
+    "kind": EventKind,
     "cause": lambda value: next((cause for cause in Cause if cause.value == value), Cause.UNKNOWN),
     "loss": lambda value: next((loss for loss in Loss if loss.value == value), Loss.POSSIBLE),
     "voters": lambda value: tuple(map(_party, value))[:VOTERS_MAX],

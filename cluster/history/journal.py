@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.history.events import Event, Kind, encode
+from cluster.history.events import Event, EventKind, encode
 
 KEPT: Final = 100
 """The number of events kept for each group."""
 _GROUPS: Final = {
-    Kind.LEFT: Kind.JOINED,
-    Kind.BACK: Kind.FAILED,
-    Kind.STOPPED: Kind.STARTED,
+    EventKind.LEFT: EventKind.JOINED,
+    EventKind.BACK: EventKind.FAILED,
+    EventKind.STOPPED: EventKind.STARTED,
 }
 
 

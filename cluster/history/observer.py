@@ -20,7 +20,7 @@ from cluster.causes import NO_TRIGGER, Cause, Promotion, Trigger
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.promotions import cause_of_absence
 from cluster.gossip.state import ClusterState
-from cluster.history.events import VOTERS_MAX, Event, Kind, Party, shorten
+from cluster.history.events import VOTERS_MAX, Event, EventKind, Party, shorten
 from cluster.history.journal import Journal
 from cluster.slots.ranges import bits_to_ranges
 
@@ -83,13 +83,13 @@ class Observer:
 
     def note_start(self, now_ms: int) -> None:
         """Note the start of this process, and whether the one before it has ended without a shutdown."""
-        kinds = [event.kind for event in self._journal.events() if event.kind in (Kind.STARTED, Kind.STOPPED)]
-        cause = Cause.CRASH if kinds[-1:] == [Kind.STARTED] else Cause.UNKNOWN
-        self._note(Kind.STARTED, now_ms, party_of(self._state.myself), Trigger(cause))
+        kinds = [event.kind for event in self._journal.events() if event.kind in (EventKind.STARTED, EventKind.STOPPED)]
+        cause = Cause.CRASH if kinds[-1:] == [EventKind.STARTED] else Cause.UNKNOWN
+        self._note(EventKind.STARTED, now_ms, party_of(self._state.myself), Trigger(cause))
 
     def note_stop(self, now_ms: int) -> None:
         """Note the end of a shutdown."""
-        self._note(Kind.STOPPED, now_ms, party_of(self._state.myself), self.stop_trigger)
+        self._note(EventKind.STOPPED, now_ms, party_of(self._state.myself), self.stop_trigger)
 
     def note_lost_writes(self, count: int, *, has_more: bool) -> None:
         """Add the writes that this node has lost to the failover that has replaced it."""
@@ -100,9 +100,9 @@ class Observer:
     def note_safety_snapshot(self, name: str, missing_keys: int, now_ms: int) -> None:
         """Note that a safety snapshot of this node has raised an alarm."""
         at_ms, myself = self._state.to_unix_ms(now_ms), party_of(self._state.myself)
-        self._journal.put(Event(Kind.KEPT, at_ms, myself, file=name, missing_keys=missing_keys))
+        self._journal.put(Event(EventKind.KEPT, at_ms, myself, file=name, missing_keys=missing_keys))
 
-    def _note(self, kind: Kind, now_ms: int, party: Party, trigger: Trigger = NO_TRIGGER) -> None:
+    def _note(self, kind: EventKind, now_ms: int, party: Party, trigger: Trigger = NO_TRIGGER) -> None:
         self._journal.put(_with_trigger(Event(kind, self._state.to_unix_ms(now_ms), party), trigger))
 
     # -- nodes ----------------------------------------------------------------------------------------
@@ -117,23 +117,25 @@ class Observer:
     def _compare_members(self, members: dict[str, _Member], now_ms: int) -> None:
         if len(self._members) == 1 < len(members):
             self._joined_ms = now_ms
-            self._note(Kind.JOINED, now_ms, party_of(self._state.myself))
+            self._note(EventKind.JOINED, now_ms, party_of(self._state.myself))
         is_newcomer = self._joined_ms is not None and now_ms - self._joined_ms < NEWCOMER_MS
         for node_id, member in members.items():
             before = self._members.get(node_id)
             if before is None:
                 if not is_newcomer:
-                    self._note(Kind.JOINED, now_ms, member.party)
+                    self._note(EventKind.JOINED, now_ms, member.party)
                 continue
             if not member.party.address:
                 members[node_id] = member = member._replace(party=before.party)
             if member.is_failed and not before.is_failed:
-                self._note(Kind.FAILED, now_ms, member.party, Trigger(cause_of_absence(self._state.nodes[node_id])))
+                self._note(
+                    EventKind.FAILED, now_ms, member.party, Trigger(cause_of_absence(self._state.nodes[node_id]))
+                )
             elif before.is_failed and not member.is_failed:
-                self._note(Kind.BACK, now_ms, member.party)
+                self._note(EventKind.BACK, now_ms, member.party)
         for node_id, before in self._members.items():
             if node_id not in members:
-                self._note(Kind.LEFT, now_ms, before.party)
+                self._note(EventKind.LEFT, now_ms, before.party)
 
     def _party(self, node_id: str) -> Party:
         """Return a node with its present address, or with its last one."""
@@ -182,7 +184,7 @@ class Observer:
         self._migrations = {
             ends: move for ends, move in self._migrations.items() if unix_ms - move[0].until_ms < SAME_MOVE_MS
         }
-        event, earlier = self._migrations.get((source, party)) or (Event(Kind.SLOTS, unix_ms, party, source), 0)
+        event, earlier = self._migrations.get((source, party)) or (Event(EventKind.SLOTS, unix_ms, party, source), 0)
         event = _with_slots(attrs.evolve(event, until_ms=unix_ms), earlier | bits)
         self._migrations[source, party] = event, earlier | bits
         self._journal.put(event)
@@ -192,7 +194,7 @@ class Observer:
     def _account(self, promotion: Promotion) -> Event:
         state = self._state
         event = Event(
-            Kind.FAILOVER,
+            EventKind.FAILOVER,
             state.to_unix_ms(promotion.at_ms),
             party_of(state.myself),
             self._party(promotion.former_id) if promotion.former_id else None,
@@ -214,7 +216,7 @@ class Observer:
         is_unresponsive = former.is_fail and former.data_received_ms and former.data_received_ms < former.fail_since_ms
         began_ms = former.crashed_ms if has_crashed else former.data_received_ms if is_unresponsive else 0
         event = Event(
-            Kind.FAILOVER,
+            EventKind.FAILOVER,
             state.to_unix_ms(now_ms),
             party_of(winner),
             self._party(former.node_id),

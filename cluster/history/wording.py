@@ -6,7 +6,7 @@ import math
 from typing import Final
 
 from cluster.causes import Cause, Loss
-from cluster.history.events import Event, Kind
+from cluster.history.events import Event, EventKind
 
 CAUSES: Final = {
     Cause.UNKNOWN: "not known (no node that answers saw the master fail or stop, which suggests a command)",
@@ -36,40 +36,40 @@ _LOSSES: Final = {
     Loss.SINCE_BACKUP: "all since the backup",
 }
 _VERBS: Final = {
-    Kind.JOINED: "joined",
-    Kind.LEFT: "left",
-    Kind.FAILED: "has failed",
-    Kind.BACK: "works again",
-    Kind.STARTED: "started",
-    Kind.STOPPED: "stopped",
+    EventKind.JOINED: "joined",
+    EventKind.LEFT: "left",
+    EventKind.FAILED: "has failed",
+    EventKind.BACK: "works again",
+    EventKind.STARTED: "started",
+    EventKind.STOPPED: "stopped",
 }
 
 
 def headline(event: Event) -> str:
     """Return what has happened, in one line."""
-    if event.kind is Kind.FAILOVER:
+    if event.kind is EventKind.FAILOVER:
         return f"{event.node} took over from {event.former}" if event.former else f"{event.node} was elected again"
-    if event.kind is Kind.SLOTS:
+    if event.kind is EventKind.SLOTS:
         move = f"moved from {event.former}" if event.former else "assigned"
         return f"{_counted(event.slot_count, 'slot')} {move} to {event.node}: {event.slots}"
-    if event.kind is Kind.KEPT:
+    if event.kind is EventKind.KEPT:
         keys = f"{_counted(event.missing_keys, 'key')} that the cluster lacks"
         return f"{event.node} keeps {keys if event.missing_keys else 'writes that the cluster lacks'} in {event.file}"
     text = f"{event.node} {_VERBS[event.kind]}"
-    if event.kind is Kind.STARTED and event.cause is Cause.CRASH:
+    if event.kind is EventKind.STARTED and event.cause is Cause.CRASH:
         return f"{text} after a crash"
-    reason = _ABSENCES.get(event.cause, "") if event.kind is Kind.FAILED else _order(event)
+    reason = _ABSENCES.get(event.cause, "") if event.kind is EventKind.FAILED else _order(event)
     return f"{text}: {reason}" if reason else text
 
 
 def summary(event: Event) -> str:
     """Return the headline, and for a failover its cause."""
-    return f"{headline(event)}. Cause: {_cause(event)}" if event.kind is Kind.FAILOVER else headline(event)
+    return f"{headline(event)}. Cause: {_cause(event)}" if event.kind is EventKind.FAILOVER else headline(event)
 
 
 def brief(event: Event) -> str:
     """Return the headline, and for a failover its duration, cause and loss without their explanations."""
-    if event.kind is not Kind.FAILOVER:
+    if event.kind is not EventKind.FAILOVER:
         return headline(event)
     # The outage is an upper bound, so it is rounded up.
     within = "" if event.outage_ms is None else f" within {max(math.ceil(event.outage_ms / 100), 1) / 10:.1f} s"
@@ -88,7 +88,7 @@ def sighting(event: Event) -> str:
 
 def details(event: Event) -> dict[str, str]:
     """Return the details of a failover by their labels. Other events have none."""
-    if event.kind is not Kind.FAILOVER:
+    if event.kind is not EventKind.FAILOVER:
         return {}
     term = f", term {event.term}" if event.term else ""
     outage = "not known" if event.outage_ms is None else f"at most {event.outage_ms / 1000:.3f} s"

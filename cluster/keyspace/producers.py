@@ -62,7 +62,7 @@ def limits_name(limits: Limits) -> bytes:
     return b"limits %d %d" % limits
 
 
-class Record:
+class ProducedEntry:
     """The stream entry that was added for a producer's message."""
 
     __slots__ = ("entry_id", "message", "name", "producer")
@@ -78,12 +78,12 @@ class Record:
         return (self.entry_id >> 64) + limits[0] * 1000 <= now_ms
 
 
-def _parse_record(name: bytes) -> Record | None:
+def _parse_record(name: bytes) -> ProducedEntry | None:
     found = _RECORD(name)
     if found is None or max(int(found[1]), int(found[2])) > MAX_PART:
         return None
     middle = found.end() + int(found[3])
-    return Record(name, name[found.end() : middle], name[middle:], make_id(int(found[1]), int(found[2])))
+    return ProducedEntry(name, name[found.end() : middle], name[middle:], make_id(int(found[1]), int(found[2])))
 
 
 class Producers:
@@ -94,11 +94,11 @@ class Producers:
         self._seen_changes = group.consumer_changes
         self.limits: Limits | None = None
         """The stream's own limits. None: the settings apply."""
-        self._records: OrderedDict[bytes, Record] = OrderedDict()
+        self._records: OrderedDict[bytes, ProducedEntry] = OrderedDict()
         """All records by name, the oldest first."""
-        self._by_producer: dict[bytes, OrderedDict[bytes, Record]] = {}
+        self._by_producer: dict[bytes, OrderedDict[bytes, ProducedEntry]] = {}
         """The records of each producer by message, the oldest first."""
-        records: list[Record] = []
+        records: list[ProducedEntry] = []
         for name in group.consumers:
             record, limits = _parse_record(name), _LIMITS(name)
             if record is not None:
@@ -113,7 +113,7 @@ class Producers:
         """Return whether this is the index of a group as it is now."""
         return group is self._group and group.consumer_changes == self._seen_changes
 
-    def find(self, producer: bytes, message: bytes) -> Record | None:
+    def find(self, producer: bytes, message: bytes) -> ProducedEntry | None:
         """Return the record of a message, even if it has expired."""
         messages = self._by_producer.get(producer)
         return None if messages is None else messages.get(message)
@@ -133,7 +133,7 @@ class Producers:
             removed.append(self._remove(oldest))
         name = record_name(producer, message, entry_id)
         self._group.add_consumer(name, now_ms)
-        self._index(Record(name, producer, message, entry_id))
+        self._index(ProducedEntry(name, producer, message, entry_id))
         self._seen_changes = self._group.consumer_changes
         return removed
 
@@ -141,13 +141,13 @@ class Producers:
         """Return the memory that the index needs beside the group."""
         return _RECORD_BYTES * len(self._records)
 
-    def _index(self, record: Record) -> None:
+    def _index(self, record: ProducedEntry) -> None:
         self._records[record.name] = record
         if record.producer not in self._by_producer:
             self._by_producer[record.producer] = OrderedDict()
         self._by_producer[record.producer][record.message] = record
 
-    def _remove(self, record: Record) -> bytes:
+    def _remove(self, record: ProducedEntry) -> bytes:
         del self._records[record.name]
         messages = self._by_producer[record.producer]
         del messages[record.message]

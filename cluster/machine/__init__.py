@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
-from cluster.machine.files import Files
+from cluster.machine.files import FileSystem
 from cluster.machine.network import Network
 from cluster.machine.process import Process
 
@@ -22,7 +22,7 @@ class Machine:
     """The operating system interfaces in use, real or simulated."""
 
     def __init__(self) -> None:
-        self.files = Files()
+        self.files = FileSystem()
         self.network = Network()
         self.process = Process()
 

@@ -13,7 +13,7 @@ Path: TypeAlias = str | bytes | os.PathLike[str]
 Mode: TypeAlias = Literal["rb", "wb", "ab", "r+b"]
 
 
-class Files:
+class FileSystem:
     """The file system and the descriptors of this process."""
 
     def open(self, path: Path, flags: int, mode: int = 0o777) -> int:

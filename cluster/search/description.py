@@ -11,7 +11,7 @@ from typing import Any, Final
 from cluster.resp.encode import Encoder, array, bulk, integer
 from cluster.search.cursors import CURSORS_OF_INDEX_MAX, Cursors
 from cluster.search.follower import Follower
-from cluster.search.schema import DEFAULT_STOPWORDS, HINTS, Definition, Field, Kind, Vector
+from cluster.search.schema import DEFAULT_STOPWORDS, HINTS, Definition, Field, FieldType, Vector
 
 _MEGABYTE: Final = 1024 * 1024
 _DEFAULT_TUNING: Final[dict[str, dict[bytes, bytes]]] = {
@@ -112,16 +112,16 @@ def _rules(definition: Definition) -> dict[bytes, Any]:
 
 def _attribute(field: Field, is_json: bool, is_resp3: bool) -> object:
     pairs: dict[bytes, Any] = {b"identifier": field.path, b"attribute": field.name, b"type": field.kind.value}
-    if field.kind is Kind.TEXT:
+    if field.kind is FieldType.TEXT:
         pairs[b"WEIGHT"] = field.weight
-    elif field.kind is Kind.TAG:
+    elif field.kind is FieldType.TAG:
         pairs[b"SEPARATOR"] = field.separator
     elif field.vector is not None:
         pairs |= _vector(field.vector)
     options = {
         b"CASESENSITIVE": field.is_case_sensitive,
         b"SORTABLE": field.is_sortable,
-        b"UNF": field.is_unnormalized or (field.is_sortable and (is_json or field.kind is Kind.NUMERIC)),
+        b"UNF": field.is_unnormalized or (field.is_sortable and (is_json or field.kind is FieldType.NUMERIC)),
         b"NOSTEM": not field.is_stemmed,
         b"NOINDEX": not field.is_indexed,
         b"WITHSUFFIXTRIE": field.has_suffix_trie,

@@ -15,7 +15,7 @@ from cluster.errors import CommandError
 from cluster.keyspace.database import Database
 from cluster.search.expressions import MissingProperty, compile_expression
 from cluster.search.reading import MISSING, hash_fields, json_root, matches
-from cluster.search.schema import LANGUAGES, Definition, Field, Kind, Values
+from cluster.search.schema import LANGUAGES, Definition, Field, FieldType, Values
 from cluster.search.values import Value, is_true
 from cluster.sessions.arguments import read_double
 
@@ -45,12 +45,12 @@ def _geo_point(text: bytes) -> tuple[float, float]:
     return longitude, latitude
 
 
-_FROM_HASH: Final[dict[Kind, Callable[[bytes], object]]] = {
-    Kind.TEXT: bytes,
-    Kind.TAG: bytes,
-    Kind.NUMERIC: _number,
-    Kind.GEO: _geo_point,
-    Kind.VECTOR: bytes,
+_FROM_HASH: Final[dict[FieldType, Callable[[bytes], object]]] = {
+    FieldType.TEXT: bytes,
+    FieldType.TAG: bytes,
+    FieldType.NUMERIC: _number,
+    FieldType.GEO: _geo_point,
+    FieldType.VECTOR: bytes,
 }
 
 
@@ -64,14 +64,14 @@ def _truth(value: bool) -> bytes:
     return b"true" if value else b"false"
 
 
-_FROM_JSON: Final[dict[tuple[Kind, type], Callable[[Any], object]]] = {
-    (Kind.TEXT, str): str.encode,
-    (Kind.TAG, str): str.encode,
-    (Kind.TAG, bool): _truth,
-    (Kind.NUMERIC, int): float,
-    (Kind.NUMERIC, float): float,
-    (Kind.GEO, str): lambda text: _geo_point(text.encode()),
-    (Kind.VECTOR, list): _vector,
+_FROM_JSON: Final[dict[tuple[FieldType, type], Callable[[Any], object]]] = {
+    (FieldType.TEXT, str): str.encode,
+    (FieldType.TAG, str): str.encode,
+    (FieldType.TAG, bool): _truth,
+    (FieldType.NUMERIC, int): float,
+    (FieldType.NUMERIC, float): float,
+    (FieldType.GEO, str): lambda text: _geo_point(text.encode()),
+    (FieldType.VECTOR, list): _vector,
 }
 _WRONG_TYPE: Final[dict[type, bytes]] = {
     str: b"String type can represent only TEXT, TAG, GEO or GEOMETRY field",
@@ -85,7 +85,7 @@ _WRONG_TYPE: Final[dict[type, bytes]] = {
 
 def _json_values(field: Field, found: list[Any]) -> list[Any]:
     """Convert the matches of a path. One array stands for its elements, and null for nothing."""
-    if len(found) == 1 and type(found[0]) is list and field.kind is not Kind.VECTOR:
+    if len(found) == 1 and type(found[0]) is list and field.kind is not FieldType.VECTOR:
         found = found[0]
     values = []
     for item in found:
@@ -171,7 +171,7 @@ class Extractor:
             field = self._definition.by_name.get(name)
             value = None if name in row else self._first(content, name if field is None else field.path)
             if value is not None:
-                is_number = field is not None and field.kind is Kind.NUMERIC
+                is_number = field is not None and field.kind is FieldType.NUMERIC
                 row[name] = _number(value) if is_number and isinstance(value, bytes) else value
         try:
             return is_true(self._filter.evaluate(row))

@@ -19,7 +19,7 @@ from cluster.errors import CommandError
 from cluster.search.hits import Hits
 from cluster.search.pacing import Work, finished
 from cluster.search.query import Query
-from cluster.search.schema import Definition, Field, Kind
+from cluster.search.schema import Definition, Field, FieldType
 from cluster.search.structures import ENTRY_BYTES, TUPLE_BYTES, Document, Numbers, Tags, geohash_of, shrink
 from cluster.search.texts import Text, Texts, Vocabulary
 from cluster.search.words import decoded, encoded, entries_of, tags_of, word_count, words_of
@@ -42,9 +42,9 @@ def _structure_for(field: Field, vocabulary: Vocabulary, language: str) -> Any:
         from cluster.search.vectors import Vectors  # noqa: PLC0415  (numpy is large.)
 
         return Vectors(field.vector)
-    if field.kind is Kind.TEXT:
+    if field.kind is FieldType.TEXT:
         return Texts(vocabulary, language if field.is_stemmed else None)
-    return Tags() if field.kind is Kind.TAG else Numbers()
+    return Tags() if field.kind is FieldType.TAG else Numbers()
 
 
 class Index:
@@ -79,11 +79,11 @@ class Index:
             field_id = self.field_ids[field.name] = len(self.structures)
             self.structures.append(_structure_for(field, self.vocabulary, definition.language))
             self._own_bytes += _INDEX_BYTES
-            if field.kind is Kind.TEXT:
+            if field.kind is FieldType.TEXT:
                 self.text_field_ids.append(field_id)
             if field.indexes_missing:
                 self.missing[field.name] = {}
-            if field.is_sortable and field.kind is not Kind.GEO:
+            if field.is_sortable and field.kind is not FieldType.GEO:
                 self._sort_positions[field_id] = len(self._sort_positions)
 
     def __len__(self) -> int:
@@ -198,12 +198,12 @@ class Index:
             field = fields[field_id]
             if not (found := values.get(field.name)) or not field.is_indexed:
                 prepared[field_id] = ()
-            elif field.kind is Kind.TEXT:
+            elif field.kind is FieldType.TEXT:
                 words = entries_of(found, field, self.definition.stopwords)
                 prepared[field_id] = Text(words, language) if words else ()
-            elif field.kind is Kind.TAG:
+            elif field.kind is FieldType.TAG:
                 prepared[field_id] = tags_of(found, field)
-            elif field.kind is Kind.GEO:
+            elif field.kind is FieldType.GEO:
                 prepared[field_id] = [geohash_of(*value) for value in found]
             else:
                 prepared[field_id] = list(map(self.structures[field_id].converted, found)) if field.vector else found
@@ -212,7 +212,7 @@ class Index:
     def _check_stems(self, values: Mapping[bytes, Sequence[Any]]) -> None:
         words: set[str] = set()
         for field in self.definition.fields:
-            if field.kind is Kind.TEXT and field.is_indexed and field.is_stemmed:
+            if field.kind is FieldType.TEXT and field.is_indexed and field.is_stemmed:
                 for text in values.get(field.name, ()):
                     words.update(words_of(text, self.definition.stopwords))
         if len(words) > STEMS_MAX:
@@ -292,7 +292,7 @@ def _digest(field: Field, values: Sequence[Any] | None, language: str) -> bytes:
     """Return a digest of everything that an index takes from a field."""
     if not (field.is_indexed or field.is_sortable) or (values is None and not field.indexes_missing):
         return _NO_DIGEST
-    content: Any = values, field.kind is Kind.TEXT and field.is_stemmed and language
+    content: Any = values, field.kind is FieldType.TEXT and field.is_stemmed and language
     # Version 2 writes equal values alike. Later ones also note which objects are shared.
     return xxh3_128_digest(marshal.dumps(content, 2))
 
@@ -304,6 +304,6 @@ def _size_of(field: Field, values: Sequence[Any]) -> int:
     """
     if not field.is_indexed:
         return 0
-    texts = values if field.kind in (Kind.TEXT, Kind.TAG) else ()
+    texts = values if field.kind in (FieldType.TEXT, FieldType.TAG) else ()
     count = len(values) + (sum(text.count(field.separator) for text in texts) if field.separator else 0)
     return _VALUE_BYTES * count + sum(map(len, texts))

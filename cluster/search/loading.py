@@ -14,7 +14,7 @@ from cluster.documents.text import dump
 from cluster.documents.value import JsonValue
 from cluster.search.parts import ROW_BYTES, Budget
 from cluster.search.reading import MISSING, hash_fields, json_root, matches
-from cluster.search.schema import Definition, Kind
+from cluster.search.schema import Definition, FieldType
 from cluster.search.values import VALUE_BYTES, Row, Value, number_or_none, size_of
 
 if TYPE_CHECKING:
@@ -44,9 +44,9 @@ def source_of(definition: Definition, word: bytes, name: bytes | None = None, *,
     field = definition.by_name.get(word)
     if field is None:
         return Source(name or word, word)
-    is_stored = as_sorted and field.is_sortable and field.kind in (Kind.TEXT, Kind.TAG, Kind.NUMERIC)
+    is_stored = as_sorted and field.is_sortable and field.kind in (FieldType.TEXT, FieldType.TAG, FieldType.NUMERIC)
     field_id = list(definition.by_name).index(word) if is_stored else None
-    return Source(name or word, field.path, field.kind is Kind.NUMERIC, field_id)
+    return Source(name or word, field.path, field.kind is FieldType.NUMERIC, field_id)
 
 
 @attrs.define

@@ -21,7 +21,7 @@ from cluster.errors import CommandError
 from cluster.keyspace import geohash
 from cluster.search.pacing import Work, finished
 from cluster.search.runs import BATCH_MAX, Search
-from cluster.search.schema import Field, Kind
+from cluster.search.schema import Field, FieldType
 from cluster.search.structures import Document, Documents, Numbers, in_order
 from cluster.search.words import GAP, GAP_WORDS, STEM, Pattern, is_word
 
@@ -108,7 +108,7 @@ class Terms(Clause):
     def __init__(self, fields: Sequence[Field], terms: frozenset[str] | Pattern, search: Search) -> None:
         super().__init__(search)
         self._field_ids = [search.index.field_ids[field.name] for field in fields]
-        self._is_text = fields[0].kind is Kind.TEXT
+        self._is_text = fields[0].kind is FieldType.TEXT
         self._terms = terms
         self._exact = sorted(terms) if self._is_text and isinstance(terms, frozenset) else []
         self._occurring: Iterable[str] | None = None if isinstance(terms, Pattern) else terms

@@ -18,7 +18,7 @@ from cluster.errors import CommandError
 from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
 from cluster.search import matching, words
 from cluster.search.matching import Intersection, Plan, Terms, Union, nothing
-from cluster.search.schema import LANGUAGES, Definition, Field, Kind
+from cluster.search.schema import LANGUAGES, Definition, Field, FieldType
 from cluster.search.scorers import SCORERS, Scorer
 from cluster.search.structures import on_the_map
 from cluster.search.words import LETTER, WORD, Pattern, folded, unescaped
@@ -176,7 +176,7 @@ class _Parser:
             self._refuse_with(b"NOFIELDS", b"INFIELDS")
         chosen = set(options.in_fields or definition.by_name)
         self._text_fields = tuple(
-            field for field in definition.fields if field.kind is Kind.TEXT and field.name in chosen
+            field for field in definition.fields if field.kind is FieldType.TEXT and field.name in chosen
         )
         self.distance_names: dict[bytes, None] = {}
         self.fields: set[bytes] = set()
@@ -259,7 +259,7 @@ class _Parser:
             raise self._refusal()
         return -float(text) if sign == b"-" else float(text)
 
-    def _field(self, name: bytes, kind: Kind | None) -> Field | None:
+    def _field(self, name: bytes, kind: FieldType | None) -> Field | None:
         """Return a field of the schema. In dialect 1, a wrong name is no error, and matches nothing."""
         field = self._definition.by_name.get(unescaped(name))
         if field is not None and kind in (None, field.kind):
@@ -348,9 +348,9 @@ class _Parser:
                 raise self._refusal()
             if self._kind == "range":
                 return self._range(names[0])
-            return self._condition(self._tags(self._field(names[0], Kind.TAG)))
+            return self._condition(self._tags(self._field(names[0], FieldType.TAG)))
         self._refuse_with(b"NOFIELDS", b"The choice of a text field")
-        chosen = {field.name for name in names if (field := self._field(name, Kind.TEXT))}
+        chosen = {field.name for name in names if (field := self._field(name, FieldType.TEXT))}
         scope = tuple(field for field in (self._text_fields if scope is None else scope) if field.name in chosen)
         return self._operand(scope)
 
@@ -468,7 +468,7 @@ class _Parser:
         terms: list[str | Pattern] = []
         while not terms or self._kind == "|":
             self._take()
-            terms.append(self._term(field or Field(b"", b"", Kind.TAG)))
+            terms.append(self._term(field or Field(b"", b"", FieldType.TAG)))
         self._expect("}")
         if "" in terms:
             self._empty(fields)
@@ -527,7 +527,7 @@ class _Parser:
         for word, inward in ((low, math.inf), (high, -math.inf)):
             number = self._number(word.removeprefix(b"(").lstrip())
             bounds.append(math.nextafter(number, inward) if word.startswith(b"(") else number)
-        field = self._field(name, Kind.NUMERIC)
+        field = self._field(name, FieldType.NUMERIC)
         return nothing if field is None else partial(matching.Range, field.name, bounds[0], bounds[1])
 
     def _circle(self, name: bytes, arguments: list[bytes]) -> Plan:
@@ -539,7 +539,7 @@ class _Parser:
             raise CommandError(b"Invalid GeoFilter lat/lon")
         if radius <= 0:
             raise CommandError(b"Invalid GeoFilter radius")
-        field = self._field(name, Kind.GEO)
+        field = self._field(name, FieldType.GEO)
         # This radius covers the whole earth.
         shape = Shape(*on_the_map(longitude, latitude), 1.0, min(radius * unit_m, 1e8))
         return nothing if field is None else partial(matching.Circle, field.name, shape)
@@ -549,7 +549,7 @@ class _Parser:
         if not word.startswith(b"$"):
             raise self._refusal()
         blob = self._parameter(word)
-        field = self._field(name, Kind.VECTOR)
+        field = self._field(name, FieldType.VECTOR)
         assert field is not None and field.vector is not None
         if len(blob) != field.vector.size_bytes:
             raise CommandError(

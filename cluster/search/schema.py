@@ -36,7 +36,7 @@ HINTS: Final = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS"
 """The options by which Redis sizes its structures. All but the last take a feature from queries."""
 
 
-class Kind(enum.Enum):
+class FieldType(enum.Enum):
     """The type of a field."""
 
     TEXT = b"TEXT"
@@ -83,7 +83,7 @@ class Field:
     """The name in queries and replies: the word after AS, or else the path."""
     path: bytes
     """The field of the hash, or a JSONPath."""
-    kind: Kind
+    kind: FieldType
     is_sortable: bool = False
     is_unnormalized: bool = False
     is_indexed: bool = True
@@ -221,20 +221,20 @@ _WORD_FIELD: Final[dict[bytes, _Option]] = {
     b"INDEXEMPTY": ("indexes_empty", lambda _: True),
     b"WITHSUFFIXTRIE": ("has_suffix_trie", lambda _: True),
 }
-_FIELD_OPTIONS: Final[dict[Kind, dict[bytes, _Option]]] = {
-    Kind.TEXT: {
+_FIELD_OPTIONS: Final[dict[FieldType, dict[bytes, _Option]]] = {
+    FieldType.TEXT: {
         **_WORD_FIELD,
         b"NOSTEM": ("is_stemmed", lambda _: False),
         b"WEIGHT": ("weight", lambda args: _number(args.take(b"weight"), b"weight")),
     },
-    Kind.TAG: {
+    FieldType.TAG: {
         **_WORD_FIELD,
         b"SEPARATOR": ("separator", _separator),
         b"CASESENSITIVE": ("is_case_sensitive", lambda _: True),
     },
-    Kind.NUMERIC: _ANY_FIELD,
-    Kind.GEO: _ANY_FIELD,
-    Kind.VECTOR: {b"INDEXMISSING": _ANY_FIELD[b"INDEXMISSING"]},
+    FieldType.NUMERIC: _ANY_FIELD,
+    FieldType.GEO: _ANY_FIELD,
+    FieldType.VECTOR: {b"INDEXMISSING": _ANY_FIELD[b"INDEXMISSING"]},
 }
 _UNSUPPORTED: Final = (b"TEMPORARY", b"PAYLOAD_FIELD", b"ASYNC", b"INDEXALL")
 _TUNING: Final = {
@@ -291,16 +291,16 @@ def _field(args: ArgumentReader, is_json: bool) -> Field:
     if args.peek() == b"GEOSHAPE":
         raise CommandError(b"GEOSHAPE is not supported")
     try:
-        kind = Kind(args.take().upper())
+        kind = FieldType(args.take().upper())
     except ValueError:
         raise _error(b"Invalid field type for field `%b`", name) from None
-    given: dict[str, Any] = {"separator": b"," if kind is Kind.TAG and not is_json else b""}
-    if kind is Kind.VECTOR:
+    given: dict[str, Any] = {"separator": b"," if kind is FieldType.TAG and not is_json else b""}
+    if kind is FieldType.VECTOR:
         given["vector"] = _vector(args)
     while args.peek() in _FIELD_OPTIONS[kind]:
         attribute, read = _FIELD_OPTIONS[kind][args.take().upper()]
         given[attribute] = read(args)
-    if kind is Kind.TEXT and args.peek() == b"PHONETIC":
+    if kind is FieldType.TEXT and args.peek() == b"PHONETIC":
         raise CommandError(b"PHONETIC is not supported")
     field = Field(name, path, kind, **given)
     if field.indexes_missing and not field.is_indexed:

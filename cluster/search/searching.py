@@ -17,7 +17,7 @@ from cluster.search.pacing import Work
 from cluster.search.parts import Budget, Entry, Part, merge
 from cluster.search.pieces import in_batches, listed, ordered, paced
 from cluster.search.requests import Request, encode_results, encode_row, parse_limit, parse_names
-from cluster.search.schema import ArgumentReader, Definition, Field, Kind
+from cluster.search.schema import ArgumentReader, Definition, Field, FieldType
 from cluster.search.values import Row, Value, number_text
 from cluster.search.walk import HitIterator
 from cluster.search.words import marked
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 _FLAGS: Final = (b"NOCONTENT", b"WITHSCORES", b"WITHPAYLOADS", b"WITHSORTKEYS")
-_FILTERS: Final = {b"FILTER": (Kind.NUMERIC, 2), b"GEOFILTER": (Kind.GEO, 4)}
+_FILTERS: Final = {b"FILTER": (FieldType.NUMERIC, 2), b"GEOFILTER": (FieldType.GEO, 4)}
 """The type of field that each of the old filters takes, and its number of values."""
 
 
@@ -81,7 +81,9 @@ class Search(Request):
         if unknown := [name for name in names if name not in definition.by_name]:
             raise CommandError(b"Property `%b` is not in schema" % unknown[0][:128])
         chosen = set(names or definition.by_name)
-        self._highlighted = [field for field in definition.fields if field.kind is Kind.TEXT and field.name in chosen]
+        self._highlighted = [
+            field for field in definition.fields if field.kind is FieldType.TEXT and field.name in chosen
+        ]
         if words.accept(b"TAGS"):
             self._tags = words.take(b"TAGS"), words.take(b"TAGS")
 

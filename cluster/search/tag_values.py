@@ -13,7 +13,7 @@ from cluster.search.pacing import Work
 from cluster.search.parts import Budget, Entry, Part
 from cluster.search.pieces import in_batches, listed, ordered
 from cluster.search.requests import Request
-from cluster.search.schema import ArgumentReader, Definition, Kind
+from cluster.search.schema import ArgumentReader, Definition, FieldType
 from cluster.search.words import encoded
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ class TagValues(Request):
 
     def __init__(self, argv: list[bytes], definition: Definition) -> None:
         field = definition.by_name.get(argv[2])
-        if field is None or field.kind is not Kind.TAG:
+        if field is None or field.kind is not FieldType.TAG:
             raise CommandError(b"No such field" if field is None else b"Not a tag field")
         self._name = field.name
         super().__init__([*argv[:2], b"*"], definition)

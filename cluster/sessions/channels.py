@@ -25,7 +25,7 @@ SENTINEL_EVENTS: Final = frozenset(
 """On the plain port, only the node itself sends on these channels: its messages tell clients where to connect."""
 
 
-class Kind(enum.IntEnum):
+class ChannelKind(enum.IntEnum):
     """The kinds of subscription. They are numbers, because other enums compute their hashes in Python."""
 
     CHANNEL = 0
@@ -33,8 +33,16 @@ class Kind(enum.IntEnum):
     SHARD = 2
 
 
-SUBSCRIBED: Final = {Kind.CHANNEL: b"subscribe", Kind.PATTERN: b"psubscribe", Kind.SHARD: b"ssubscribe"}
-UNSUBSCRIBED: Final = {Kind.CHANNEL: b"unsubscribe", Kind.PATTERN: b"punsubscribe", Kind.SHARD: b"sunsubscribe"}
+SUBSCRIBED: Final = {
+    ChannelKind.CHANNEL: b"subscribe",
+    ChannelKind.PATTERN: b"psubscribe",
+    ChannelKind.SHARD: b"ssubscribe",
+}
+UNSUBSCRIBED: Final = {
+    ChannelKind.CHANNEL: b"unsubscribe",
+    ChannelKind.PATTERN: b"punsubscribe",
+    ChannelKind.SHARD: b"sunsubscribe",
+}
 
 Subscribers = dict[Session, None]
 """Clients in the order in which they subscribed."""
@@ -46,27 +54,31 @@ class Subscriptions:
     __slots__ = ("is_anonymous", "names", "text_bytes")
 
     def __init__(self) -> None:
-        self.names: dict[Kind, dict[bytes, None]] = {Kind.CHANNEL: {}, Kind.PATTERN: {}, Kind.SHARD: {}}
+        self.names: dict[ChannelKind, dict[bytes, None]] = {
+            ChannelKind.CHANNEL: {},
+            ChannelKind.PATTERN: {},
+            ChannelKind.SHARD: {},
+        }
         self.text_bytes = 0
         """The memory of the texts of all names."""
         self.is_anonymous = False
         """True if the client subscribed to Sentinel events without authenticating. The channel table omits it."""
 
-    def count(self, kind: Kind) -> int:
+    def count(self, kind: ChannelKind) -> int:
         """Return the number of subscriptions of a kind."""
         return len(self.names[kind])
 
 
-def _text_bytes(kind: Kind, name: bytes) -> int:
+def _text_bytes(kind: ChannelKind, name: bytes) -> int:
     """Return the memory of a name's text. The table keeps a part of each pattern a second time."""
-    return 2 * len(name) if kind is Kind.PATTERN else len(name)
+    return 2 * len(name) if kind is ChannelKind.PATTERN else len(name)
 
 
-def _may_hear_keyspace(kind: Kind, name: bytes) -> bool:
-    return may_begin_with(name, b"__keyspace@") if kind is Kind.PATTERN else name.startswith(b"__keyspace@")
+def _may_hear_keyspace(kind: ChannelKind, name: bytes) -> bool:
+    return may_begin_with(name, b"__keyspace@") if kind is ChannelKind.PATTERN else name.startswith(b"__keyspace@")
 
 
-def shown_count(client: Session, kind: Kind) -> int:
+def shown_count(client: Session, kind: ChannelKind) -> int:
     """Return the count shown in a confirmation.
 
     Channels and patterns are counted together, shard channels separately.
@@ -74,12 +86,12 @@ def shown_count(client: Session, kind: Kind) -> int:
     held = client.subscriptions
     if held is None:
         return 0
-    if kind is Kind.SHARD:
-        return held.count(Kind.SHARD)
-    return held.count(Kind.CHANNEL) + held.count(Kind.PATTERN)
+    if kind is ChannelKind.SHARD:
+        return held.count(ChannelKind.SHARD)
+    return held.count(ChannelKind.CHANNEL) + held.count(ChannelKind.PATTERN)
 
 
-def confirmation(client: Session, word: bytes, name: bytes | None, kind: Kind) -> bytes:
+def confirmation(client: Session, word: bytes, name: bytes | None, kind: ChannelKind) -> bytes:
     """Build the message that confirms a SUBSCRIBE or UNSUBSCRIBE.
 
     ``name`` is None if there was nothing to unsubscribe from.
@@ -97,10 +109,10 @@ class ChannelTable:
     """All subscriptions of one server."""
 
     def __init__(self) -> None:
-        self.subscribers: dict[Kind, dict[bytes, Subscribers]] = {kind: {} for kind in Kind}
-        self._channels = self.subscribers[Kind.CHANNEL]
-        self._patterns = self.subscribers[Kind.PATTERN]
-        self._shard_channels = self.subscribers[Kind.SHARD]
+        self.subscribers: dict[ChannelKind, dict[bytes, Subscribers]] = {kind: {} for kind in ChannelKind}
+        self._channels = self.subscribers[ChannelKind.CHANNEL]
+        self._patterns = self.subscribers[ChannelKind.PATTERN]
+        self._shard_channels = self.subscribers[ChannelKind.SHARD]
         self._texts: dict[bytes, str] = {}
         """For each pattern, a text that every matching channel contains. Python searches in ``str`` much faster than in
         ``bytes``."""
@@ -115,7 +127,7 @@ class ChannelTable:
 
     # Subscribing ----------------------------------------------------------------------------------------------
 
-    def add(self, client: Session, kind: Kind, name: bytes, *, is_anonymous: bool = False) -> None:
+    def add(self, client: Session, kind: ChannelKind, name: bytes, *, is_anonymous: bool = False) -> None:
         """Subscribe a client, unless it is subscribed already. An unauthenticated one gets no published messages."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
@@ -131,13 +143,13 @@ class ChannelTable:
             table[name] = {}
             self.keyspace_names += _may_hear_keyspace(kind, name)
             self.unheard_events.clear()
-            if kind is Kind.PATTERN:
+            if kind is ChannelKind.PATTERN:
                 self._texts[name] = text_within(name).decode("latin-1")
-            elif kind is Kind.SHARD:
+            elif kind is ChannelKind.SHARD:
                 self._slots.setdefault(key_slot(name), set()).add(name)
         table[name][client] = None
 
-    def remove(self, client: Session, kind: Kind, name: bytes) -> None:
+    def remove(self, client: Session, kind: ChannelKind, name: bytes) -> None:
         """Unsubscribe a client; does nothing if it is not subscribed."""
         held = client.subscriptions
         if held is None or name not in held.names[kind]:
@@ -149,7 +161,7 @@ class ChannelTable:
             del subscribers[client]
             if not subscribers:
                 self._forget(kind, name)
-        if not (held.count(Kind.CHANNEL) or held.count(Kind.PATTERN) or held.count(Kind.SHARD)):
+        if not (held.count(ChannelKind.CHANNEL) or held.count(ChannelKind.PATTERN) or held.count(ChannelKind.SHARD)):
             client.subscriptions = None
 
     def remove_all(self, client: Session) -> None:
@@ -160,14 +172,14 @@ class ChannelTable:
                 for name in tuple(names):
                     self.remove(client, kind, name)
 
-    def _forget(self, kind: Kind, name: bytes) -> None:
+    def _forget(self, kind: ChannelKind, name: bytes) -> None:
         """Remove a name after its last subscriber has gone."""
         del self.subscribers[kind][name]
         self.keyspace_names -= _may_hear_keyspace(kind, name)
-        if kind is Kind.PATTERN:
+        if kind is ChannelKind.PATTERN:
             del self._texts[name]
             self._matchers.pop(name, None)
-        elif kind is Kind.SHARD:
+        elif kind is ChannelKind.SHARD:
             slot = key_slot(name)
             self._slots[slot].discard(name)
             if not self._slots[slot]:
@@ -181,8 +193,8 @@ class ChannelTable:
         for slot in slots if self._slots else ():
             for name in sorted(self._slots.get(slot, ())):
                 for client in tuple(self._shard_channels[name]):
-                    self.remove(client, Kind.SHARD, name)
-                    client.push(confirmation(client, UNSUBSCRIBED[Kind.SHARD], name, Kind.SHARD))
+                    self.remove(client, ChannelKind.SHARD, name)
+                    client.push(confirmation(client, UNSUBSCRIBED[ChannelKind.SHARD], name, ChannelKind.SHARD))
 
     # Delivering messages --------------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 
-Record = list[Any]
+CommandEntry = list[Any]
 
 _DIRECTORY: Final = Path(__file__).parent
 _OF_REDIS_7_0: Final = (_DIRECTORY / "command_table.json").read_bytes()
@@ -79,31 +79,31 @@ BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 
 
 @cache
-def changed_records(compat_mode: str) -> tuple[Record, ...]:
+def changed_records(compat_mode: str) -> tuple[CommandEntry, ...]:
     """Return the commands that Redis 7.0 lacks or describes otherwise."""
     return tuple(json.loads(_CHANGES[compat_mode]))
 
 
 @cache
-def own_records(compat_mode: str) -> tuple[Record, ...]:
+def own_records(compat_mode: str) -> tuple[CommandEntry, ...]:
     """Return the commands of the compatibility mode's real server."""
     by_name = {record[0].lower(): record for record in (*json.loads(_OF_REDIS_7_0), *changed_records(compat_mode))}
     return tuple(by_name[name] for name in sorted(by_name))
 
 
-def borrowed_records() -> list[Record]:
+def borrowed_records() -> list[CommandEntry]:
     """Return the records of the commands and subcommands in BACKPORTED_FROM_REDIS_8."""
     return [record for record in flatten(changed_records(REDIS_8_0)) if record[0].lower() in BACKPORTED_FROM_REDIS_8]
 
 
-def flatten(records: Iterable[Record]) -> Iterator[Record]:
+def flatten(records: Iterable[CommandEntry]) -> Iterator[CommandEntry]:
     """Iterate over commands and their subcommands."""
     for record in records:
         yield record
         yield from record[9]
 
 
-def with_additions(records: Iterable[Record], additions: list[Record]) -> list[Record]:
+def with_additions(records: Iterable[CommandEntry], additions: list[CommandEntry]) -> list[CommandEntry]:
     """Add commands and subcommands, or replace those of the same name."""
     by_name = {record[0].lower(): record for record in records}
     for addition in additions:

@@ -24,7 +24,7 @@ import attrs
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node
 from cluster.gossip.state import ClusterState
 from cluster.sharing.messages import SharingMessage
-from cluster.sharing.records import PROPOSED, Changes, Record, Records
+from cluster.sharing.records import PROPOSED, Changes, Records, SharedRecord
 
 RETRY_MS: Final = 500
 UNRESPONSIVE_PEER_MS: Final = 1000
@@ -77,7 +77,7 @@ class SharingEngine:
         """The value of ``SharingMessage.lines`` for this node's messages."""
         self._invites = False
         self._answers: list[tuple[Link, SharingMessage]] = []
-        self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
+        self._offers: dict[str, tuple[Mapping[bytes, SharedRecord], tuple[bytes, ...]]] = {}
         """The records and the wanted names for the next request to a peer, which leaves at once."""
 
     # -- this node's changes --------------------------------------------------------------------------
@@ -87,13 +87,13 @@ class SharingEngine:
         new = {name: value for name, value in values.items() if name not in self.records.by_name}
         self.records.put(self.records.proposed(new, self._state.myself.node_id))
 
-    def prepare(self, changes: Changes) -> dict[bytes, Record]:
+    def prepare(self, changes: Changes) -> dict[bytes, SharedRecord]:
         """Return the records for a client's changes. Raises LimitError. Outside a cluster they are proposals."""
         origin = self._state.myself.node_id
         records = self.records.changed(changes, origin)
         return self.records.proposed(changes, origin) if self._is_alone() else records
 
-    def publish(self, records: Mapping[bytes, Record]) -> None:
+    def publish(self, records: Mapping[bytes, SharedRecord]) -> None:
         """Store the records of :meth:`prepare`, and offer them to all peers."""
         self.records.put(records)
         for node, _peer in self._sharing_peers():

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
-from cluster.sharing.records import Record, Version, new_record
+from cluster.sharing.records import SharedRecord, Version, new_record
 
 _NUMBER_LIMIT: Final = 1 << 63
 _MISTAKES: Final = (TypeError, KeyError, AttributeError, RecursionError)
@@ -30,7 +30,7 @@ class SharingMessage:
     """The SHA-256 of the random secret with which the sender logs in at other nodes."""
     is_stored: bool = False
     """True if the sender's records are on its disk."""
-    records: Mapping[bytes, Record] = attrs.field(factory=dict)
+    records: Mapping[bytes, SharedRecord] = attrs.field(factory=dict)
     wanted: tuple[bytes, ...] = ()
     versions: Mapping[bytes, Version] | None = None
     """All versions of a node that answers, if its digest differs from that of the request."""
@@ -64,12 +64,12 @@ def decode_message(payload: bytes) -> SharingMessage:
         raise ValueError("the note is malformed") from mistake
 
 
-def encode_file(records: Mapping[bytes, Record]) -> bytes:
+def encode_file(records: Mapping[bytes, SharedRecord]) -> bytes:
     """Return the content of the file, with one line for each record."""
     return ("[\n" + ",\n".join(map(json.dumps, _rows(records))) + "\n]\n").encode()
 
 
-def decode_file(content: bytes) -> dict[bytes, Record]:
+def decode_file(content: bytes) -> dict[bytes, SharedRecord]:
     """Parse the content of the file. Raises ValueError."""
     try:
         return _records(_checked(json.loads(content), list))
@@ -77,14 +77,14 @@ def decode_file(content: bytes) -> dict[bytes, Record]:
         raise ValueError("a record is malformed") from mistake
 
 
-def _rows(records: Mapping[bytes, Record]) -> list[list[object]]:
+def _rows(records: Mapping[bytes, SharedRecord]) -> list[list[object]]:
     return [
         [_text(name), *version[:3], None if value is None else _text(value)]
         for name, (version, value) in records.items()
     ]
 
 
-def _records(rows: Any) -> dict[bytes, Record]:
+def _records(rows: Any) -> dict[bytes, SharedRecord]:
     records = {}
     for name, generation, counter, origin, value in rows:
         version = _version(generation, counter, origin, "")

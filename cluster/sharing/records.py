@@ -47,23 +47,25 @@ class Version(NamedTuple):
     """The checksum of the value. A node that starts from old files can use a counter twice."""
 
 
-class Record(NamedTuple):
+class SharedRecord(NamedTuple):
     """A value with its version."""
 
     version: Version
     value: bytes | None
 
 
-def new_record(generation: int, counter: int, origin: str, value: bytes | None) -> Record:
+def new_record(generation: int, counter: int, origin: str, value: bytes | None) -> SharedRecord:
     """Return a record whose version has the checksum of ``value``."""
-    return Record(Version(generation, counter, origin, "" if value is None else sha256(value).hexdigest()[:16]), value)
+    return SharedRecord(
+        Version(generation, counter, origin, "" if value is None else sha256(value).hexdigest()[:16]), value
+    )
 
 
 class Records:
     """The records of one kind on one node."""
 
     def __init__(self) -> None:
-        self.by_name: dict[bytes, Record] = {}
+        self.by_name: dict[bytes, SharedRecord] = {}
         self.revision = 1
         """A number that grows with each change in this process."""
         self._digest = 0
@@ -81,7 +83,7 @@ class Records:
         """Return the values of the names that exist."""
         return {name: record.value for name, record in self.by_name.items() if record.value is not None}
 
-    def put(self, records: Mapping[bytes, Record]) -> None:
+    def put(self, records: Mapping[bytes, SharedRecord]) -> None:
         """Store records, whatever their versions."""
         for name, record in records.items():
             if (old := self.by_name.get(name)) is not None:
@@ -94,11 +96,11 @@ class Records:
         """Return whether a record with this version would replace the present one."""
         return name not in self.by_name or self.by_name[name].version < version
 
-    def newer_than(self, versions: Mapping[bytes, Version]) -> dict[bytes, Record]:
+    def newer_than(self, versions: Mapping[bytes, Version]) -> dict[bytes, SharedRecord]:
         """Return the records that a node with these versions lacks."""
         return {name: one for name, one in self.by_name.items() if name not in versions or versions[name] < one.version}
 
-    def changed(self, changes: Changes, origin: str) -> dict[bytes, Record]:
+    def changed(self, changes: Changes, origin: str) -> dict[bytes, SharedRecord]:
         """Return the records for a client's changes, without storing them. Raises LimitError."""
         self._check_limits(changes)
         records = {}
@@ -108,11 +110,11 @@ class Records:
             records[name] = new_record(generation, max(counter, ADOPTED) + 1, origin, value)
         return records
 
-    def proposed(self, values: Changes, origin: str) -> dict[bytes, Record]:
+    def proposed(self, values: Changes, origin: str) -> dict[bytes, SharedRecord]:
         """Return the records with the lowest versions for these values, without storing them."""
         return {name: new_record(int(value is not None), PROPOSED, origin, value) for name, value in values.items()}
 
-    def adopted(self, origin: str) -> dict[bytes, Record]:
+    def adopted(self, origin: str) -> dict[bytes, SharedRecord]:
         """Return the records that replace the proposals, without storing them."""
         return {
             name: new_record(version.generation, ADOPTED, origin, value)
@@ -133,5 +135,5 @@ class Records:
             raise LimitError(f"together they may take {TOTAL_BYTES_MAX} bytes")
 
 
-def _record_hash(name: bytes, record: Record) -> int:
+def _record_hash(name: bytes, record: SharedRecord) -> int:
     return int.from_bytes(sha256(repr((name, *record.version)).encode()).digest()[:16])

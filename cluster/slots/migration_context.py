@@ -15,7 +15,7 @@ from cluster.lazy_attrs import define
 from cluster.settings import Settings
 from cluster.shard_rules import ShardRules
 from cluster.slots.ledger import Entry, Ledger, Phase
-from cluster.slots.migration_effects import ABORT, ACK, Close, Effect, Link, Log, Record, Send
+from cluster.slots.migration_effects import ABORT, ACK, AppendToLedger, Close, Effect, Link, Log, Send
 from cluster.slots.ranges import bits_to_ranges
 
 if TYPE_CHECKING:
@@ -156,7 +156,7 @@ class Job:
         self.entry = entry
         self._ctx.ledger.put(entry)
         self._ctx.deleted &= ~entry.slots
-        self._ctx.effects.append(Record(entry))
+        self._ctx.effects.append(AppendToLedger(entry))
 
     def _is_safe(self) -> bool:
         """Return whether any successor of this master has the stream as it was when the current state began."""

@@ -80,7 +80,7 @@ class Link:
             self.messages.add(word)
 
 
-class Record(NamedTuple):
+class AppendToLedger(NamedTuple):
     """Append an entry of the ledger to the stream and to the append-only file."""
 
     entry: Entry
@@ -135,4 +135,4 @@ class Log(NamedTuple):
     text: str
 
 
-Effect: TypeAlias = Record | Connect | Send | SendSnapshot | Close | Restrict | Log
+Effect: TypeAlias = AppendToLedger | Connect | Send | SendSnapshot | Close | Restrict | Log

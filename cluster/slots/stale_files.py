@@ -30,7 +30,7 @@ from urllib.parse import quote, unquote
 
 from cluster.slots.ledger import Entry, Phase, format_entry, parse_entry
 from cluster.slots.migration_context import MigrationContext
-from cluster.slots.migration_effects import Log, Record
+from cluster.slots.migration_effects import AppendToLedger, Log
 from cluster.slots.ranges import bits_to_ranges
 
 
@@ -148,7 +148,10 @@ class StaleFiles:
 
     def _add(self, entry: Entry, text: str) -> None:
         self._ctx.ledger.put(entry)
-        self._ctx.effects += [Record(entry), Log("warning", f"My data files are older than a slot migration. {text}")]
+        self._ctx.effects += [
+            AppendToLedger(entry),
+            Log("warning", f"My data files are older than a slot migration. {text}"),
+        ]
 
 
 def _wait_notice(slots: int, source_id: str) -> str:

@@ -14,8 +14,8 @@ from cluster.bootstrap.discovery_view import PATIENCE_MS, DiscoveryView
 from cluster.bootstrap.engine import BootstrapEngine
 from cluster.bootstrap.node_info import (
     SHORT_ID_LENGTH,
+    MemberState,
     NodeInfo,
-    Record,
     Row,
     Stage,
     decode_node_info,
@@ -138,7 +138,7 @@ class NodeHarness(EngineHarness):
         bodies = [effect.message.body for effect in self.ctx.take_bus() if isinstance(effect, Send)]
         return [decode_node_info(body.payload) for body in bodies if isinstance(body, Module)]
 
-    def start(self, record: Record | None = None) -> BootstrapEngine:
+    def start(self, record: MemberState | None = None) -> BootstrapEngine:
         """Start the bootstrap engine, with this record in nodes.conf."""
         self.state.members_record = "" if record is None else str(record)
         self.bootstrap = BootstrapEngine(self.ctx, self.engine.operations, self.own)
@@ -162,5 +162,5 @@ class NodeHarness(EngineHarness):
         return self.sent_node_infos()[-1]
 
 
-def record_of(letters: str = "", stage: Stage = Stage.MEMBER, **fields: Any) -> Record:
-    return Record(stage, entries={node_id(letter): entry(letter) for letter in letters}, **fields)
+def record_of(letters: str = "", stage: Stage = Stage.MEMBER, **fields: Any) -> MemberState:
+    return MemberState(stage, entries={node_id(letter): entry(letter) for letter in letters}, **fields)

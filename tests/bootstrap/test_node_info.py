@@ -6,7 +6,15 @@ import json
 
 import pytest
 
-from cluster.bootstrap.node_info import NodeInfo, Record, Row, Stage, decode_node_info, encode_node_info, parse_record
+from cluster.bootstrap.node_info import (
+    MemberState,
+    NodeInfo,
+    Row,
+    Stage,
+    decode_node_info,
+    encode_node_info,
+    parse_record,
+)
 from cluster.net.hosts import parse_member
 
 ID, OTHER = "a" * 40, "b" * 40
@@ -39,10 +47,10 @@ def test_a_damaged_node_info_is_refused(damage: dict[str, object]) -> None:
 
 
 def test_a_record_is_read_as_it_was_written() -> None:
-    record = Record(Stage.JOINING, "yes", {ID: "[::1]:7000@9"}, {ID: OTHER}, [OTHER])
+    record = MemberState(Stage.JOINING, "yes", {ID: "[::1]:7000@9"}, {ID: OTHER}, [OTHER])
 
     assert parse_record(str(record)) == record
-    assert parse_record(str(Record())) == Record()
+    assert parse_record(str(MemberState())) == MemberState()
 
 
 def test_a_node_info_knows_nodes_by_the_beginnings_of_their_ids() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.bootstrap import table
 from cluster.bootstrap.assignments import Assignment
-from cluster.bootstrap.node_info import Record, Row, Stage
+from cluster.bootstrap.node_info import MemberState, Row, Stage
 from cluster.gossip.nodes import Condition, NodeFlags
 from tests.bootstrap.harness import ME, NodeHarness, answer, ids, master, member, replica, view_of
 from tests.support.engines import node_id
@@ -30,11 +30,11 @@ def test_a_node_is_heard_if_it_has_answered_on_its_present_link_and_owes_no_answ
 
 
 def test_the_record_has_the_shard_of_a_master_that_has_not_named_its_own() -> None:
-    node, record = NodeHarness(), Record(shards={A: S, M: S})
+    node, record = NodeHarness(), MemberState(shards={A: S, M: S})
     head = node.peer("a")
 
     assert table.shard_of(node.ctx, record, node.peer("b", of=head)) == S
-    assert table.shard_of(node.ctx, Record(), head) == A
+    assert table.shard_of(node.ctx, MemberState(), head) == A
     assert table.shard_of(node.ctx, record, node.myself) == M
     head.own_shard_id = B
     assert table.shard_of(node.ctx, record, head) == B
@@ -46,7 +46,7 @@ def test_a_table_has_the_roles_and_kinds_of_all_nodes_whose_ids_are_known() -> N
     node.peer("b", of=node.peer("a")).condition = Condition.IS_DURABLE
     node.peer("c").flags |= NodeFlags.HANDSHAKE
 
-    rows = table.describe(node.ctx, Record())
+    rows = table.describe(node.ctx, MemberState())
 
     assert [(row.node_id, row.master_id, row.elects) for row in rows] == [(M, "", True), (A, "", False), (B, A, True)]
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.sessions.channels import ChannelTable, Kind
+from cluster.sessions.channels import ChannelKind, ChannelTable
 from cluster.slots.hashing import key_slot
 from tests.support.costs import counted_calls
 from tests.support.examples import examples
@@ -96,7 +96,7 @@ def test_reset_quit_and_a_lost_connection_end_subscriptions(bench: ServerHarness
     clients[2].close()
     bench.run()
 
-    assert channels.subscribers == {kind: {} for kind in Kind}
+    assert channels.subscribers == {kind: {} for kind in ChannelKind}
     assert clients[0].ask("GET", "k") == b"$-1\r\n"
 
 
@@ -143,7 +143,7 @@ def test_a_subscriber_that_does_not_read_is_dropped(bench: ServerHarness) -> Non
         if publisher.ask("PUBLISH", "a", b"x" * 10_000) == b":0\r\n":
             break
     assert client.session.closed
-    assert bench.server.channels.subscribers[Kind.CHANNEL] == {}
+    assert bench.server.channels.subscribers[ChannelKind.CHANNEL] == {}
 
 
 # Publishing -------------------------------------------------------------------------------------------------------
@@ -237,21 +237,26 @@ def test_slots_that_leave_take_their_channels_with_them(bench: ServerHarness) ->
     assert clients[0].read() == told(b"sunsubscribe", b"{a}1", 2) + told(b"sunsubscribe", b"{a}2", 1)
     assert clients[1].read() == told(b"sunsubscribe", b"{a}1", 0, version=3)
     assert clients[1].session.subscriptions is None
-    assert list(bench.server.channels.subscribers[Kind.SHARD]) == [b"b"]
+    assert list(bench.server.channels.subscribers[ChannelKind.SHARD]) == [b"b"]
 
 
 @settings(max_examples=examples(25))
 @given(
     steps=st.lists(
-        st.tuples(st.integers(0, 2), st.sampled_from(list(Kind)), st.sampled_from((b"a", b"b", b"c*")), st.booleans())
+        st.tuples(
+            st.integers(0, 2),
+            st.sampled_from(list(ChannelKind)),
+            st.sampled_from((b"a", b"b", b"c*")),
+            st.booleans(),
+        )
     )
 )
-def test_the_table_and_the_clients_agree(steps: list[tuple[int, Kind, bytes, bool]]) -> None:
+def test_the_table_and_the_clients_agree(steps: list[tuple[int, ChannelKind, bytes, bool]]) -> None:
     """After any subscriptions and unsubscriptions, both have the same channels, and no empty entries remain."""
     with ServerHarness() as bench:
         sessions = [bench.connect().session for _ in range(3)]
         table = ChannelTable()
-        model: set[tuple[int, Kind, bytes]] = set()
+        model: set[tuple[int, ChannelKind, bytes]] = set()
         for index, kind, name, adds in steps:
             (table.add if adds else table.remove)(sessions[index], kind, name)
             (model.add if adds else model.discard)((index, kind, name))
@@ -259,8 +264,8 @@ def test_the_table_and_the_clients_agree(steps: list[tuple[int, Kind, bytes, boo
             mine = {(kind, name) for owner, kind, name in model if owner == index}
             held = session.subscriptions
             assert (held is None) == (not mine)
-            assert mine == {(kind, name) for kind in Kind for name in ({} if held is None else held.names[kind])}
-        for kind in Kind:
+            assert mine == {(kind, name) for kind in ChannelKind for name in ({} if held is None else held.names[kind])}
+        for kind in ChannelKind:
             assert {name: set(clients) for name, clients in table.subscribers[kind].items()} == {
                 name: {sessions[index] for index, other, same in model if (other, same) == (kind, name)}
                 for _owner, each, name in model

@@ -23,7 +23,7 @@ from unittest import mock
 import attrs
 
 from cluster.durability.identities import KEY_MESSAGE
-from cluster.durability.records import Kind, ShardMessage, decode_shard_message, encode_shard_message
+from cluster.durability.records import MessageKind, ShardMessage, decode_shard_message, encode_shard_message
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
 from cluster.gossip.effects import Send
@@ -242,7 +242,7 @@ class ShardHarness:
 
     # -- inputs that the test sends in the name of a peer, also through a cut ---------------------------
 
-    def hear(self, node: Node, sender: Node, kind: Kind, **changes: Any) -> list[ShardMessage]:
+    def hear(self, node: Node, sender: Node, kind: MessageKind, **changes: Any) -> list[ShardMessage]:
         """Give ``node`` a note with the sender's state, in which ``changes`` replace fields. Return its answers."""
         theirs = sender.shard
         note = ShardMessage(kind, theirs.term, theirs.shard_config, theirs.position, theirs.integrity)
@@ -254,7 +254,9 @@ class ShardHarness:
 
     def votes(self, node: Node, candidate: Node, **changes: Any) -> bool:
         """Ask ``node`` for its vote, as :meth:`hear` does. Return whether the vote leaves."""
-        return any(note.kind is Kind.VOTE for note in self.hear(node, candidate, Kind.REQUEST, **changes))
+        return any(
+            note.kind is MessageKind.VOTE for note in self.hear(node, candidate, MessageKind.REQUEST_VOTE, **changes)
+        )
 
     def marker(self, replica: Node, term: int, index: int, committed: int) -> list[tuple[int, int]]:
         """Add a log marker to the stream of a replica that stays cut off. Return the positions that it acknowledges."""

@@ -7,7 +7,7 @@ from typing import Any
 
 from cluster.causes import NO_TRIGGER
 from cluster.durability.later_owners import LaterOwners
-from cluster.durability.records import Kind, LogIntegrity, ShardConfig, ShardMessage, Slots, decode_shard_message
+from cluster.durability.records import LogIntegrity, MessageKind, ShardConfig, ShardMessage, Slots, decode_shard_message
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
@@ -58,7 +58,7 @@ class MemberHarness(RuleHarness):
         self.shard.replication.state.transfer = Transfer(self.now_ms, is_received=True)
 
 
-def note(kind: Kind, shard_config: ShardConfig = SHARD_CONFIG, **fields: Any) -> ShardMessage:
+def note(kind: MessageKind, shard_config: ShardConfig = SHARD_CONFIG, **fields: Any) -> ShardMessage:
     """Return the note of a node that is as far as the member of the bench."""
     return ShardMessage(kind, TERM, shard_config, POSITION, LogIntegrity.INTACT)._replace(**fields)
 

@@ -20,7 +20,7 @@ from cluster.durability.election import (
     TOO_FEW_MEMBERS,
     Election,
 )
-from cluster.durability.records import FenceReason, Kind
+from cluster.durability.records import FenceReason, MessageKind
 from cluster.gossip.effects import DeleteKeysInSlots, StartReplication, StopReplication
 from cluster.gossip.nodes import Condition, Node, NodeFlags
 from cluster.replication.state import LinkState, MasterClient, Transfer
@@ -99,23 +99,23 @@ class Member(MemberHarness):
         self.election = Election(self.shard, self.commits)
         arrange(self, SITUATIONS, given)
 
-    def sent(self) -> set[Kind]:
+    def sent(self) -> set[MessageKind]:
         return {message.kind for _, message in notes(self.take())}
 
-    def advance(self, after_ms: int = 0) -> set[Kind]:
+    def advance(self, after_ms: int = 0) -> set[MessageKind]:
         self.wait(after_ms)
         self.election.advance()
         return self.sent()
 
-    def receive(self, sender: Node, kind: Kind, **fields: Any) -> set[Kind]:
-        handlers = {Kind.PRE_VOTE: self.election.on_pre_vote, Kind.REQUEST: self.election.on_request}
+    def receive(self, sender: Node, kind: MessageKind, **fields: Any) -> set[MessageKind]:
+        handlers = {MessageKind.PRE_VOTE: self.election.on_pre_vote, MessageKind.REQUEST_VOTE: self.election.on_request}
         handlers.get(kind, self.election.on_answer)(sender, note(kind, **fields))
         return self.sent()
 
     def campaign(self) -> bool:
         """Run a PreVote that ``b`` grants, and return whether this node requests votes."""
         self.advance()
-        return Kind.REQUEST in self.receive(self.b, Kind.PRE_VOTE_RESPONSE)
+        return MessageKind.REQUEST_VOTE in self.receive(self.b, MessageKind.PRE_VOTE_RESPONSE)
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ class Member(MemberHarness):
 )
 def test_reasons_for_a_pre_vote(given: str) -> None:
     node = Member(given)
-    assert node.advance() == (set() if "sole" in given else {Kind.PRE_VOTE})
+    assert node.advance() == (set() if "sole" in given else {MessageKind.PRE_VOTE})
     assert node.shard.term == TERM
 
 
@@ -207,7 +207,7 @@ def test_a_granted_pre_vote_starts_an_election(given: str) -> None:
 def test_a_granted_pre_vote_starts_no_election(given: str) -> None:
     node = Member()
     node.advance()
-    assert not arrange(node, SITUATIONS, given).receive(node.b, Kind.PRE_VOTE_RESPONSE)
+    assert not arrange(node, SITUATIONS, given).receive(node.b, MessageKind.PRE_VOTE_RESPONSE)
 
 
 @pytest.mark.parametrize("timeout_ms", [TIMEOUT_MS, 2 * PRECEDENCE_MS])
@@ -226,21 +226,21 @@ def test_requests_are_repeated_until_the_election_times_out() -> None:
     node.campaign()
     assert [node.advance(ms) for ms in (1, REPEAT_MS, 2 * ELECTION_TIMEOUT_MS)] == [
         set(),
-        {Kind.REQUEST},
-        {Kind.PRE_VOTE},
+        {MessageKind.REQUEST_VOTE},
+        {MessageKind.PRE_VOTE},
     ]
-    node.receive(node.b, Kind.VOTE, term=TERM + 1)
+    node.receive(node.b, MessageKind.VOTE, term=TERM + 1)
     assert not node.shard.leads
 
 
-@pytest.mark.parametrize(("voter", "repeats"), [("a", {Kind.REQUEST}), ("b", set())])
-def test_the_vote_of_the_master_is_passed_on_once(voter: str, repeats: set[Kind]) -> None:
+@pytest.mark.parametrize(("voter", "repeats"), [("a", {MessageKind.REQUEST_VOTE}), ("b", set())])
+def test_the_vote_of_the_master_is_passed_on_once(voter: str, repeats: set[MessageKind]) -> None:
     node = Member("five")
     node.advance()
-    assert not node.receive(node.a, Kind.PRE_VOTE_RESPONSE)
+    assert not node.receive(node.a, MessageKind.PRE_VOTE_RESPONSE)
     node.wait(REPEAT_MS)
     assert node.campaign()
-    assert [node.receive(node.find(voter), Kind.VOTE, term=TERM + 1) for _ in range(2)] == [repeats, set()]
+    assert [node.receive(node.find(voter), MessageKind.VOTE, term=TERM + 1) for _ in range(2)] == [repeats, set()]
 
 
 @pytest.mark.parametrize(("given", "flag"), [("", False), ("last_master", True), ("manual", False)])
@@ -248,7 +248,7 @@ def test_messages_say_whether_the_failover_is_manual_and_the_master_consents(giv
     node = Member(given)
     node.election.advance()
     assert notes(node.take())[0][1].is_manual == (given == "manual")
-    node.election.on_answer(node.b, note(Kind.PRE_VOTE_RESPONSE))
+    node.election.on_answer(node.b, note(MessageKind.PRE_VOTE_RESPONSE))
     assert notes(node.take())[0][1].has_consent == flag
 
 
@@ -256,7 +256,7 @@ def test_messages_say_whether_the_failover_is_manual_and_the_master_consents(giv
 def test_a_candidate_respects_the_lease_unless_the_master_votes_for_it(voter: str) -> None:
     node = Member("promised")
     node.campaign()
-    node.receive(node.find(voter), Kind.VOTE, term=TERM + 1)
+    node.receive(node.find(voter), MessageKind.VOTE, term=TERM + 1)
     assert node.shard.leads == (voter == "a")
 
 
@@ -281,9 +281,9 @@ def test_the_recorded_cause(given: str, cause: Cause) -> None:
 @pytest.mark.parametrize(("given", "loss"), [("", Loss.NONE), ("on_request", Loss.NONE_DURABLE)])
 def test_the_record_after_the_master_has_stepped_down(given: str, loss: Loss) -> None:
     node = Member(given)
-    node.receive(node.a, Kind.PRE_VOTE)
+    node.receive(node.a, MessageKind.PRE_VOTE)
     node.campaign()
-    node.receive(node.b, Kind.VOTE, term=TERM + 1)
+    node.receive(node.b, MessageKind.VOTE, term=TERM + 1)
     (promotion,) = node.state.promotions
     assert (promotion.trigger.cause, promotion.loss) == (Cause.STEPPED_DOWN, loss)
 
@@ -341,7 +341,7 @@ def test_a_stuck_election_logs_advice_at_intervals(given: str, advice: str) -> N
 )
 def test_a_pre_vote_is_granted(given: str, sender: str) -> None:
     node = Member(given)
-    assert node.receive(node.find(sender), Kind.PRE_VOTE) == {Kind.PRE_VOTE_RESPONSE}
+    assert node.receive(node.find(sender), MessageKind.PRE_VOTE) == {MessageKind.PRE_VOTE_RESPONSE}
 
 
 @pytest.mark.parametrize(
@@ -350,7 +350,7 @@ def test_a_pre_vote_is_granted(given: str, sender: str) -> None:
 )
 def test_a_pre_vote_is_denied(given: str, sender: str) -> None:
     node = Member(given)
-    assert not node.receive(node.find(sender), Kind.PRE_VOTE)
+    assert not node.receive(node.find(sender), MessageKind.PRE_VOTE)
 
 
 @pytest.mark.parametrize(
@@ -366,69 +366,69 @@ def test_a_pre_vote_of_the_master_shows_that_it_has_stepped_down(
     fields: dict[str, Any], heard_ms: int, returned_ms: int
 ) -> None:
     node = Member("heard returned")
-    node.receive(node.a, Kind.PRE_VOTE, **fields)
+    node.receive(node.a, MessageKind.PRE_VOTE, **fields)
     assert (node.shard.heard_ms, node.shard.returned_ms) == (heard_ms, returned_ms)
 
 
 @pytest.mark.parametrize(
     ("given", "replies"),
     [
-        ("heard", {Kind.STATUS, Kind.PRE_VOTE_RESPONSE}),
+        ("heard", {MessageKind.STATUS, MessageKind.PRE_VOTE_RESPONSE}),
         ("leader", set()),
-        ("leader committed", {Kind.PRE_VOTE_RESPONSE}),
+        ("leader committed", {MessageKind.PRE_VOTE_RESPONSE}),
     ],
 )
-def test_a_master_grants_a_manual_pre_vote_after_its_last_commit(given: str, replies: set[Kind]) -> None:
+def test_a_master_grants_a_manual_pre_vote_after_its_last_commit(given: str, replies: set[MessageKind]) -> None:
     node = Member(given)
-    assert node.receive(node.b, Kind.PRE_VOTE, flag=True) == replies
+    assert node.receive(node.b, MessageKind.PRE_VOTE, flag=True) == replies
 
 
 @pytest.mark.parametrize(("given", "has_data"), [("", True), ("no_data", False), ("no_data loading", True)])
 def test_the_status_says_whether_the_member_has_data(given: str, has_data: bool) -> None:
     node = Member(given)
-    node.election.on_pre_vote(node.b, note(Kind.PRE_VOTE, flag=True))
+    node.election.on_pre_vote(node.b, note(MessageKind.PRE_VOTE, flag=True))
     assert notes(node.take())[0][1].has_data == has_data
 
 
 def test_a_candidate_behind_the_configuration_is_told_the_last_membership_change() -> None:
     node = Member("later_config")
-    assert node.receive(node.b, Kind.PRE_VOTE) == {Kind.MEMBERS}
+    assert node.receive(node.b, MessageKind.PRE_VOTE) == {MessageKind.MEMBERS}
 
 
 @pytest.mark.parametrize(("given", "index", "since"), [("", 0, 0), ("", 2, 1), ("later_config", 0, 1)])
 def test_an_earlier_membership_change_counts_for_the_same_configuration(given: str, index: int, since: int) -> None:
     node = Member(given)
-    node.election.on_members(note(Kind.MEMBERS, position=(TERM, index)))
+    node.election.on_members(note(MessageKind.MEMBERS, position=(TERM, index)))
     assert node.shard.members_since == (TERM, since)
 
 
 @pytest.mark.parametrize("given", ["voted_a", "later_term", "later_log", "later_config", "promised"])
 def test_a_vote_is_denied(given: str) -> None:
     node = Member(given)
-    assert not node.receive(node.b, Kind.REQUEST)
+    assert not node.receive(node.b, MessageKind.REQUEST_VOTE)
 
 
 @pytest.mark.parametrize(("given", "has_consent"), [("", False), ("voted_b", False), ("promised", True)])
 def test_a_vote_is_granted(given: str, has_consent: bool) -> None:
     node = Member(given)
-    assert node.receive(node.b, Kind.REQUEST, flag=has_consent) == {Kind.VOTE}
+    assert node.receive(node.b, MessageKind.REQUEST_VOTE, flag=has_consent) == {MessageKind.VOTE}
     assert node.shard.voted_for == B
 
 
 @pytest.mark.parametrize("given", ["", "promised"])
 def test_a_voter_awaits_the_outcome_and_repeated_requests_do_not_extend_that(given: str) -> None:
     node = Member(given)
-    node.receive(node.b, Kind.REQUEST)
+    node.receive(node.b, MessageKind.REQUEST_VOTE)
     assert not node.advance(ELECTION_TIMEOUT_MS - 1)
-    assert not node.receive(node.b, Kind.PRE_VOTE)
-    node.receive(node.b, Kind.REQUEST)
-    assert node.advance(ELECTION_TIMEOUT_MS + 1) == {Kind.PRE_VOTE}
+    assert not node.receive(node.b, MessageKind.PRE_VOTE)
+    node.receive(node.b, MessageKind.REQUEST_VOTE)
+    assert node.advance(ELECTION_TIMEOUT_MS + 1) == {MessageKind.PRE_VOTE}
 
 
 @pytest.mark.parametrize(("given", "master"), [("", "b"), ("leader", "a"), ("later_term", "a")])
 def test_a_member_follows_the_master_of_its_term(given: str, master: str) -> None:
     node = Member(given)
-    node.election.on_lead(node.b, note(Kind.LEAD), 1 << 1)
+    node.election.on_lead(node.b, note(MessageKind.LEADER), 1 << 1)
     assert node.myself.master is node.find(master)
 
 
@@ -438,7 +438,7 @@ def test_a_member_follows_the_master_of_its_term(given: str, master: str) -> Non
 )
 def test_a_replica_reconnects_for_a_new_replication_history(given: str, reconnects: bool) -> None:
     node = Member(given)
-    node.election.on_lead(node.a, note(Kind.LEAD, replid="new"), 1 << 1)
+    node.election.on_lead(node.a, note(MessageKind.LEADER, replid="new"), 1 << 1)
     assert bool(of_kind(node.take(), StartReplication)) == reconnects
 
 
@@ -446,7 +446,7 @@ def test_a_replica_reconnects_for_a_new_replication_history(given: str, reconnec
 def test_a_replica_takes_back_the_replication_id_of_its_link(replid: str) -> None:
     node = Member()
     node.stream.master = MasterClient(replid=replid, read_offset=0, applied_offset=0, last_interaction_ms=0)
-    node.election.on_lead(node.a, note(Kind.LEAD, replid="new"), 1 << 1)
+    node.election.on_lead(node.a, note(MessageKind.LEADER, replid="new"), 1 << 1)
     assert (node.stream.replid == "new") == (replid == "new")
 
 
@@ -476,6 +476,6 @@ def test_a_candidate_waits_only_for_a_preferred_replica_that_can_win(given: str,
     member = Member(given)
     member.election.advance()
 
-    member.election.on_answer(member.find(granting), note(Kind.PRE_VOTE_RESPONSE))
+    member.election.on_answer(member.find(granting), note(MessageKind.PRE_VOTE_RESPONSE))
 
     assert member.shard.term == TERM + stands

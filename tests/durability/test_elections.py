@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.causes import CLUSTER_STOPPER
-from cluster.durability.records import Kind
+from cluster.durability.records import MessageKind
 from cluster.gossip import outgoing
 from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.simulation.machines.node import PORT, Node
@@ -157,8 +157,8 @@ def test_a_master_outbids_the_config_epoch_of_its_predecessor() -> None:
     master = shard.elected(majority)
     shard.run(100)
     assert witness.state.nodes[former.shard.my_id].config_epoch == 50
-    shard.hear(master, former, Kind.NEWS)
-    shard.hear(former, master, Kind.LEAD)
+    shard.hear(master, former, MessageKind.OUTDATED)
+    shard.hear(former, master, MessageKind.LEADER)
     shard.run(TIMEOUT_MS)
     assert master.state.myself.config_epoch > 50
     shard.repair()

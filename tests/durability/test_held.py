@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.durability.held import HeldMessages, HeldQueue, Publication
-from cluster.durability.records import Kind
+from cluster.durability.records import MessageKind
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 
 FIRST, SECOND = Publication(b"c", b"1", False), Publication(b"c", b"2", False)
@@ -45,7 +45,7 @@ def test_items_are_dropped_after_the_node_timeout_and_in_a_new_term() -> None:
     assert queue.release(master.now_ms + TIMEOUT_MS) == ([], [])
     assert queue.release(master.now_ms + TIMEOUT_MS + 1) == (["b"], ["a"])
     queue.hold(["c"], master.now_ms)
-    shard.hear(master, replica, Kind.NEWS, term=master.shard.term + 1)
+    shard.hear(master, replica, MessageKind.OUTDATED, term=master.shard.term + 1)
     assert queue.release(master.now_ms) == ([], ["c"])
 
 

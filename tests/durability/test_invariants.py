@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from cluster.durability.engine import HALTED
-from cluster.durability.records import Kind, LogIntegrity
+from cluster.durability.records import LogIntegrity, MessageKind
 from cluster.durability.shard_configs import ShardConfigs
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_iteration
@@ -87,7 +87,7 @@ def test_no_message_marker_or_acknowledgement_makes_an_invariant_false() -> None
         node.durability.commits.on_ack(f"{sender.shard.my_id} {term} {index} 0 {committed}".encode(), node.now_ms)
         position, members = (term, max(0, index)), tuple(rng.sample(ids, rng.randint(1, 3)))
         shard_config = node.shard.shard_config._replace(position=position, members=members)
-        kind, integrity = rng.choice(list(Kind)), rng.choice(list(LogIntegrity))
+        kind, integrity = rng.choice(list(MessageKind)), rng.choice(list(LogIntegrity))
         shard.hear(node, sender, kind, term=term, shard_config=shard_config, position=position, integrity=integrity)
         shard.run(1)
     assert not any(node.shard.is_halted or node.server.statistics.internal_errors for node in shard.nodes)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, is_unused, new_child, with_past
-from cluster.durability.records import NOWHERE, FenceReason, Kind, Position, ShardConfig, ShardMessage, Slots
+from cluster.durability.records import NO_POSITION, FenceReason, MessageKind, Position, ShardConfig, ShardMessage, Slots
 from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import MessageType
 from cluster.slots.ranges import SlotRange
@@ -77,8 +77,8 @@ class Harness(MemberHarness):
 
     def replies_to_pre_vote(
         self, shard_config: ShardConfig, *, is_known: bool = True, is_manual: bool = False
-    ) -> list[Kind]:
-        self.gets(note(Kind.PRE_VOTE, shard_config, flag=is_manual), is_known=is_known)
+    ) -> list[MessageKind]:
+        self.gets(note(MessageKind.PRE_VOTE, shard_config, flag=is_manual), is_known=is_known)
         return [reply.kind for _, reply in notes(self.take())]
 
     @property
@@ -97,7 +97,7 @@ _FACTS: dict[str, Any] = {
     "superseded": lambda bench: setattr(bench.shard, "fence_reason", FenceReason.SUPERSEDED),
     "removed": lambda bench: setattr(bench.shard, "fence_reason", FenceReason.REMOVED),
     "dropped": lambda bench: bench.shard.distrust_data(),
-    "nowhere": lambda bench: setattr(bench.shard, "position", NOWHERE),
+    "nowhere": lambda bench: setattr(bench.shard, "position", NO_POSITION),
     "empty": lambda bench: bench.data.slots_with_keys.clear(),
     "foreign": lambda bench: setattr(bench.state, "has_foreign_data", True),
     "loading": Harness.begin_load,
@@ -117,7 +117,7 @@ def test_only_a_durable_child_that_has_never_had_a_second_member_is_unused(chang
 
 @pytest.mark.parametrize(
     ("local_node", "origin"),
-    [("", POSITION), ("dropped", (0, 1)), ("dropped empty", NOWHERE), ("dropped foreign", NOWHERE)],
+    [("", POSITION), ("dropped", (0, 1)), ("dropped empty", NO_POSITION), ("dropped foreign", NO_POSITION)],
 )
 def test_a_child_names_only_the_position_whose_data_its_founder_has(local_node: str, origin: Position) -> None:
     assert new_child(Harness(SHARD_CONFIG, *local_node.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
@@ -152,12 +152,12 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
 @pytest.mark.parametrize(
     ("local_node", "message", "is_known", "is_done"),
     [
-        pytest.param("", note(Kind.LEAD), True, False, id="of its own shard"),
-        pytest.param("", note(Kind.LEAD, UNRELATED), True, False, id="of an unrelated shard"),
-        pytest.param("left", note(Kind.LEAD, child()), True, False, id="outside a shard"),
-        pytest.param("", note(Kind.LEAD), False, True, id="of an unknown node"),
-        pytest.param("", note(Kind.REQUEST, child()), True, True, id="of a child's candidate"),
-        pytest.param("superseded", note(Kind.REQUEST), True, True, id="on a stopped node"),
+        pytest.param("", note(MessageKind.LEADER), True, False, id="of its own shard"),
+        pytest.param("", note(MessageKind.LEADER, UNRELATED), True, False, id="of an unrelated shard"),
+        pytest.param("left", note(MessageKind.LEADER, child()), True, False, id="outside a shard"),
+        pytest.param("", note(MessageKind.LEADER), False, True, id="of an unknown node"),
+        pytest.param("", note(MessageKind.REQUEST_VOTE, child()), True, True, id="of a child's candidate"),
+        pytest.param("superseded", note(MessageKind.REQUEST_VOTE), True, True, id="on a stopped node"),
     ],
 )
 def test_no_election_sees_a_message_of_an_unknown_node_or_a_related_shard_or_on_a_fenced_node(
@@ -171,7 +171,11 @@ def test_no_election_sees_a_message_of_an_unknown_node_or_a_related_shard_or_on_
 
 @pytest.mark.parametrize(
     ("message", "is_outsider"),
-    [(note(Kind.LEFT), True), (note(Kind.LEAD, child(EARLIER)), True), (note(Kind.LEAD, UNRELATED), False)],
+    [
+        (note(MessageKind.NOT_MEMBER), True),
+        (note(MessageKind.LEADER, child(EARLIER)), True),
+        (note(MessageKind.LEADER, UNRELATED), False),
+    ],
 )
 def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_child(
     message: ShardMessage, is_outsider: bool
@@ -193,20 +197,22 @@ def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer
 @pytest.mark.parametrize(
     ("local_node", "is_known", "replies"),
     [
-        ("leads", True, [Kind.LEAD]),
-        ("leads", False, [Kind.REMOVED]),
+        ("leads", True, [MessageKind.LEADER]),
+        ("leads", False, [MessageKind.REMOVED]),
         ("leads unmarked", True, []),
         ("", True, []),
     ],
 )
 def test_only_a_master_with_a_marker_calls_a_node_of_its_parent(
-    local_node: str, is_known: bool, replies: list[Kind]
+    local_node: str, is_known: bool, replies: list[MessageKind]
 ) -> None:
     assert Harness(my_child(), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known) == replies
 
 
-@pytest.mark.parametrize(("local_node", "replies"), [("leads left", [Kind.NEWS]), ("left", [])])
-def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(local_node: str, replies: list[Kind]) -> None:
+@pytest.mark.parametrize(("local_node", "replies"), [("leads left", [MessageKind.OUTDATED]), ("left", [])])
+def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(
+    local_node: str, replies: list[MessageKind]
+) -> None:
     assert Harness(my_child()._replace(mode="no"), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG) == replies
 
 
@@ -217,16 +223,20 @@ def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() ->
 @pytest.mark.parametrize(
     ("shard_config", "local_node", "is_known", "replies"),
     [
-        pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads", False, [Kind.REMOVED], id="removed"),
-        pytest.param(ENDED._replace(removed=(E,)), "leads left", False, [Kind.REMOVED], id="removed before the end"),
+        pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads", False, [MessageKind.REMOVED], id="removed"),
+        pytest.param(
+            ENDED._replace(removed=(E,)), "leads left", False, [MessageKind.REMOVED], id="removed before the end"
+        ),
         pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads uncommitted", False, [], id="not committed"),
         pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads", True, [], id="still known"),
-        pytest.param(SHARD_CONFIG._replace(removed=(E,)), "left", False, [Kind.LEFT], id="the receiver has left"),
+        pytest.param(
+            SHARD_CONFIG._replace(removed=(E,)), "left", False, [MessageKind.NOT_MEMBER], id="the receiver has left"
+        ),
         pytest.param(SHARD_CONFIG, "leads", False, [], id="never a member"),
     ],
 )
 def test_a_forgotten_member_hears_of_its_committed_removal(
-    shard_config: ShardConfig, local_node: str, is_known: bool, replies: list[Kind]
+    shard_config: ShardConfig, local_node: str, is_known: bool, replies: list[MessageKind]
 ) -> None:
     assert (
         Harness(shard_config, *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_manual=True)
@@ -241,7 +251,7 @@ def test_a_master_proves_its_majority_with_a_marker_that_is_later_than_the_child
 
     bench.commits.followed_ms = bench.now_ms
     bench.wait(TIMEOUT_MS)
-    assert bench.replies_to_pre_vote(child()) == [Kind.LIVES]
+    assert bench.replies_to_pre_vote(child()) == [MessageKind.STILL_LEADER]
     bench.wait(1)
     assert bench.replies_to_pre_vote(child()) == []
 
@@ -257,16 +267,16 @@ def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) ->
 @pytest.mark.parametrize(
     ("local_node", "asker", "replies"),
     [
-        pytest.param("superseded", SHARD_CONFIG, [Kind.STATUS], id="stopped"),
+        pytest.param("superseded", SHARD_CONFIG, [MessageKind.STATUS], id="stopped"),
         pytest.param("dropped", SHARD_CONFIG, [], id="the election answers"),
-        pytest.param("left", SHARD_CONFIG, [Kind.LEFT], id="in no shard"),
-        pytest.param("", UNRELATED, [Kind.LEFT], id="in an unrelated shard"),
-        pytest.param("dropped", child(), [Kind.LEFT], id="in a related shard, without data"),
+        pytest.param("left", SHARD_CONFIG, [MessageKind.NOT_MEMBER], id="in no shard"),
+        pytest.param("", UNRELATED, [MessageKind.NOT_MEMBER], id="in an unrelated shard"),
+        pytest.param("dropped", child(), [MessageKind.NOT_MEMBER], id="in a related shard, without data"),
         pytest.param("superseded", child(), [], id="in a related shard, with data"),
     ],
 )
 def test_a_node_tells_an_initiator_that_it_is_an_outsider_only_if_it_has_none_of_the_shards_data(
-    local_node: str, asker: ShardConfig, replies: list[Kind]
+    local_node: str, asker: ShardConfig, replies: list[MessageKind]
 ) -> None:
     bench = Harness(SHARD_CONFIG, *local_node.split())
 
@@ -277,7 +287,7 @@ def test_a_node_tells_an_initiator_that_it_is_an_outsider_only_if_it_has_none_of
 def test_only_a_pre_vote_gets_an_answer() -> None:
     bench = Harness(my_child(), "leads")
 
-    bench.gets(note(Kind.NEWS))
+    bench.gets(note(MessageKind.OUTDATED))
 
     assert bench.take() == []
 
@@ -288,17 +298,17 @@ def test_only_a_pre_vote_gets_an_answer() -> None:
 @pytest.mark.parametrize(
     ("local_node", "message", "resolution"),
     [
-        ("", note(Kind.LEAD, child()), "joined"),
-        ("", note(Kind.LEAD, child(EARLIER)), "ahead"),
-        ("", note(Kind.LEAD, child(EARLIER, (E, B))), "superseded"),
-        ("", note(Kind.REMOVED, child()), "removed"),
-        ("", note(Kind.NEWS, child()), "stays"),
-        ("loading", note(Kind.LEAD, child()), "stays"),
-        ("led", note(Kind.LEAD, child()), "stays"),
-        ("led superseded", note(Kind.LEAD, child()), "joined"),
-        ("leads", note(Kind.LEAD, child()), "stays"),
-        ("leads resigned led", note(Kind.LEAD, child()), "joined"),
-        ("nowhere", note(Kind.LEAD, child(NOWHERE)), "ahead"),
+        ("", note(MessageKind.LEADER, child()), "joined"),
+        ("", note(MessageKind.LEADER, child(EARLIER)), "ahead"),
+        ("", note(MessageKind.LEADER, child(EARLIER, (E, B))), "superseded"),
+        ("", note(MessageKind.REMOVED, child()), "removed"),
+        ("", note(MessageKind.OUTDATED, child()), "stays"),
+        ("loading", note(MessageKind.LEADER, child()), "stays"),
+        ("led", note(MessageKind.LEADER, child()), "stays"),
+        ("led superseded", note(MessageKind.LEADER, child()), "joined"),
+        ("leads", note(MessageKind.LEADER, child()), "stays"),
+        ("leads resigned led", note(MessageKind.LEADER, child()), "joined"),
+        ("nowhere", note(MessageKind.LEADER, child(NO_POSITION)), "ahead"),
     ],
 )
 def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_more_data(
@@ -316,7 +326,7 @@ def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_mo
 def test_a_node_follows_its_own_master_into_a_child() -> None:
     bench = Harness(SHARD_CONFIG, "led")
 
-    bench.gets(note(Kind.LEAD, child(members=(A,))), bench.a)
+    bench.gets(note(MessageKind.LEADER, child(members=(A,))), bench.a)
 
     assert bench.shard.shard_config == child(members=(A,))
 
@@ -324,7 +334,7 @@ def test_a_node_follows_its_own_master_into_a_child() -> None:
 def test_a_grandchild_has_served_even_with_one_member() -> None:
     bench = Harness()
 
-    bench.gets(note(Kind.LEAD, child()._replace(parents=((node_id("4"), LATER), (PARENT_ID, EARLIER)))))
+    bench.gets(note(MessageKind.LEADER, child()._replace(parents=((node_id("4"), LATER), (PARENT_ID, EARLIER)))))
 
     assert bench.resolution == "superseded"
 
@@ -332,7 +342,7 @@ def test_a_grandchild_has_served_even_with_one_member() -> None:
 def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
     bench = Harness()
 
-    assert bench.gets(note(Kind.NEWS, child()._replace(mode="no")))
+    assert bench.gets(note(MessageKind.OUTDATED, child()._replace(mode="no")))
 
     assert (bench.resolution, bench.shard.is_active, bench.shard.wanted_mode) == ("joined", False, "no")
 
@@ -347,7 +357,7 @@ def test_a_call_ends_the_command_to_take_over_unless_the_node_has_the_better_rig
     bench = Harness(SHARD_CONFIG, *local_node.split())
     bench.request_takeover()
 
-    bench.gets(note(Kind.LEAD, child(origin)))
+    bench.gets(note(MessageKind.LEADER, child(origin)))
 
     assert bench.has_order is keeps_order
 
@@ -356,10 +366,10 @@ def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> No
     bench = Harness()
     assert bench.lineage.status(0) == ""
 
-    bench.gets(note(Kind.LEAD, child(EARLIER)))
+    bench.gets(note(MessageKind.LEADER, child(EARLIER)))
     assert len(logged(bench.take())) == 1
     bench.wait(AHEAD_MS - 1)
-    bench.gets(note(Kind.LEAD, child(EARLIER)))
+    bench.gets(note(MessageKind.LEADER, child(EARLIER)))
     assert logged(bench.take()) == []
 
     assert [bench.lineage.status(bench.now_ms + age_ms) for age_ms in (AHEAD_MS - 1, AHEAD_MS)] == ["ahead", ""]
@@ -380,7 +390,7 @@ def test_a_node_of_the_richer_sibling_stays_as_its_founder_or_with_a_master_and_
 ) -> None:
     bench = Harness(my_child(LATER, (founder,)), *local_node.split())
 
-    bench.gets(note(Kind.LEAD, child()))
+    bench.gets(note(MessageKind.LEADER, child()))
 
     assert bench.resolution == resolution
 
@@ -391,16 +401,16 @@ def test_a_node_of_the_richer_sibling_stays_as_its_founder_or_with_a_master_and_
 def test_a_child_asks_the_master_of_its_parent_for_a_proof() -> None:
     bench = Harness(my_child(), "leads")
 
-    bench.gets(note(Kind.LEAD))
+    bench.gets(note(MessageKind.LEADER))
 
-    assert [(letter, pre_vote.kind) for letter, pre_vote in notes(bench.take())] == [("e", Kind.PRE_VOTE)]
+    assert [(letter, pre_vote.kind) for letter, pre_vote in notes(bench.take())] == [("e", MessageKind.PRE_VOTE)]
     assert bench.shard.leads
 
 
 def test_a_child_that_has_served_stops_beside_a_parent_that_lives() -> None:
     bench = Harness(my_child(members=(ME, B)), "leads")
 
-    bench.gets(note(Kind.LIVES))
+    bench.gets(note(MessageKind.STILL_LEADER))
 
     assert (bench.resolution, bench.shard.leads, bench.shard.has_data) == ("superseded", False, True)
     assert bench.state.owners[1] is bench.e
@@ -412,7 +422,7 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
 ) -> None:
     bench, parent = Harness(my_child(), "leads"), SHARD_CONFIG._replace(position=(term, 1))
 
-    bench.gets(note(Kind.LIVES, parent, term=term))
+    bench.gets(note(MessageKind.STILL_LEADER, parent, term=term))
 
     assert (bench.resolution, bench.shard.shard_config) == ("joined", parent)
     assert (bench.shard.term, bench.shard.voted_for) == (term, voted_for)
@@ -434,20 +444,20 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
 def test_a_node_stops_when_it_hears_of_its_removal(local_node: str, shard_config: ShardConfig, resolution: str) -> None:
     bench = Harness(SHARD_CONFIG, *local_node.split())
 
-    assert bench.gets(note(Kind.REMOVED, shard_config))
+    assert bench.gets(note(MessageKind.REMOVED, shard_config))
     assert bench.resolution == resolution
 
 
 @pytest.mark.parametrize(
     ("fence_reason", "message", "goes_on"),
     [
-        ("superseded", note(Kind.LEAD), True),
-        ("superseded", note(Kind.LEAD, term=TERM - 1), False),
-        ("superseded", note(Kind.LEAD, UNRELATED), False),
-        ("superseded", note(Kind.NEWS, ENDED), False),
-        ("removed", note(Kind.NEWS, ENDED), True),
-        ("removed", note(Kind.NEWS), False),
-        ("removed", note(Kind.REQUEST, ENDED), False),
+        ("superseded", note(MessageKind.LEADER), True),
+        ("superseded", note(MessageKind.LEADER, term=TERM - 1), False),
+        ("superseded", note(MessageKind.LEADER, UNRELATED), False),
+        ("superseded", note(MessageKind.OUTDATED, ENDED), False),
+        ("removed", note(MessageKind.OUTDATED, ENDED), True),
+        ("removed", note(MessageKind.OUTDATED), False),
+        ("removed", note(MessageKind.REQUEST_VOTE, ENDED), False),
     ],
 )
 def test_a_fenced_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
@@ -460,8 +470,8 @@ def test_a_fenced_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the
 
 
 def test_a_fenced_node_acts_again_only_for_another_reason_or_another_master() -> None:
-    bench, removal = Harness(), note(Kind.REMOVED, SHARD_CONFIG._replace(removed=(ME,)))
-    bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
+    bench, removal = Harness(), note(MessageKind.REMOVED, SHARD_CONFIG._replace(removed=(ME,)))
+    bench.gets(note(MessageKind.LEADER, child(EARLIER, (E, B))))
 
     bench.gets(removal)
     assert bench.resolution == "removed"
@@ -496,7 +506,7 @@ def test_a_fenced_node_refuses_a_failover(local_node: str, is_takeover: bool, er
 @pytest.mark.parametrize("other_part", ["calls", "has stopped calling", "has no link", "is forgotten"])
 def test_a_superseded_node_may_take_over_only_when_the_other_part_is_unresponsive(other_part: str) -> None:
     bench = Harness()
-    bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
+    bench.gets(note(MessageKind.LEADER, child(EARLIER, (E, B))))
     bench.wait(2 * POLL_MS)
     match other_part:
         case "has stopped calling":

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from cluster.durability.election import COMPLAIN_MS
-from cluster.durability.records import Kind, Slots
+from cluster.durability.records import MessageKind, Slots
 from cluster.errors import CommandError
 from cluster.simulation.machines.node import Node
 from cluster.slots.hashing import SLOT_COUNT
@@ -135,10 +135,10 @@ def test_a_member_follows_its_master_to_another_id_only_if_it_has_stored_the_end
     shard.cut_all()
     if follows:
         last = master.shard.shard_config._replace(position=(master.shard.term, 1000), mode="no")
-        shard.hear(replica, master, Kind.NEWS, shard_config=last)
+        shard.hear(replica, master, MessageKind.OUTDATED, shard_config=last)
     other = master.shard.shard_config._replace(shard_id="f" * 40, members=(master.shard.my_id,))
 
-    shard.hear(replica, master, Kind.LEAD, shard_config=other)
+    shard.hear(replica, master, MessageKind.LEADER, shard_config=other)
 
     assert (replica.shard.shard_config == other, replica.shard.has_data) == (follows, not follows)
 
@@ -168,7 +168,7 @@ def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_mas
     other = master.shard.shard_config._replace(shard_id="f" * 40, members=nodes, slots=slots)
     shard.run(COMPLAIN_MS // 2)
 
-    shard.hear(replica, master, Kind.LEAD, shard_config=other)
+    shard.hear(replica, master, MessageKind.LEADER, shard_config=other)
     shard.run(2 * COMPLAIN_MS)
 
     called, alone = [line for line in replica.log if "no master can be elected" in line]

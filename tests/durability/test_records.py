@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.durability.records import (
-    Kind,
     LogIntegrity,
+    MessageKind,
     ShardConfig,
     ShardMessage,
     Slots,
@@ -23,7 +23,7 @@ from cluster.slots.ranges import SlotRange
 RANGES = (SlotRange(0, 0), SlotRange(7, 16383))
 SLOTS = Slots(RANGES, (("d" * 40, RANGES[:1]), ("e" * 40, RANGES[1:])))
 SHARD_CONFIG = ShardConfig("a" * 40, (3, 9), "yes", ("b" * 40, "c" * 40), SLOTS, (("f" * 40, (2, 7)),), ("1" * 40,))
-NOTE = ShardMessage(Kind.VOTE, 4, SHARD_CONFIG, (3, 11), LogIntegrity.INTACT, True)
+NOTE = ShardMessage(MessageKind.VOTE, 4, SHARD_CONFIG, (3, 11), LogIntegrity.INTACT, True)
 PAYLOAD = encode_shard_message(NOTE)
 
 
@@ -46,12 +46,12 @@ def test_a_damaged_message_is_refused_or_valid(at: int, length: int, text: str) 
 
 def test_the_flag_of_a_message_has_one_meaning_for_each_of_four_kinds() -> None:
     names = {
-        Kind.PRE_VOTE: "is_manual",
-        Kind.REQUEST: "has_consent",
-        Kind.LEAD: "is_restarted",
-        Kind.STATUS: "has_data",
+        MessageKind.PRE_VOTE: "is_manual",
+        MessageKind.REQUEST_VOTE: "has_consent",
+        MessageKind.LEADER: "is_restarted",
+        MessageKind.STATUS: "has_data",
     }
-    for kind in Kind:
+    for kind in MessageKind:
         for flag in (False, True):
             payload = encode_shard_message(NOTE._replace(kind=kind, flag=flag))
             meanings = [name for name in names.values() if getattr(decode_shard_message(payload), name)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.held import HeldMessages, Publication
-from cluster.durability.records import Kind, LogIntegrity, Slots, format_shard_config, parse_shard_config
+from cluster.durability.records import LogIntegrity, MessageKind, Slots, format_shard_config, parse_shard_config
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
 from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import DIR, Node
@@ -28,10 +28,10 @@ def without_promises(members: int = 3) -> ShardHarness:
 def make_candidate(shard: ShardHarness, node: Node, supporters: list[Node]) -> None:
     """Let a node that is cut off miss its master, and ask for votes."""
     term = node.shard.term
-    shard.hear(node, shard.nodes[0], Kind.PRE_VOTE)  # A master polls after its restart.
-    shard.until(lambda: Kind.PRE_VOTE in [note.kind for note in shard.notes_of(node)[-1:]])
+    shard.hear(node, shard.nodes[0], MessageKind.PRE_VOTE)  # A master polls after its restart.
+    shard.until(lambda: MessageKind.PRE_VOTE in [note.kind for note in shard.notes_of(node)[-1:]])
     for supporter in supporters:
-        shard.hear(node, supporter, Kind.PRE_VOTE_RESPONSE, term=term)
+        shard.hear(node, supporter, MessageKind.PRE_VOTE_RESPONSE, term=term)
     assert node.shard.term == term + 1
 
 
@@ -43,7 +43,7 @@ def test_a_member_acknowledges_only_the_master_of_the_greatest_term_that_it_know
     _, replica, other = shard.nodes
     term, index = replica.shard.position
     assert shard.marker(replica, term, index + 1, index) == [(term, index + 1)]
-    shard.hear(replica, other, Kind.NEWS, term=term + 1)
+    shard.hear(replica, other, MessageKind.OUTDATED, term=term + 1)
     assert shard.marker(replica, term, index + 2, index) == []
 
 
@@ -70,7 +70,7 @@ def test_a_replica_takes_markers_only_from_the_history_that_an_elected_master_ha
     shard = without_promises()
     master, replica, _ = shard.nodes
     term, index = replica.shard.position
-    shard.hear(replica, master, Kind.LEAD, replid="f" * 40)
+    shard.hear(replica, master, MessageKind.LEADER, replid="f" * 40)
     # The node has closed the link of the old history.
     replica.durability.commits.on_marker(b"%d %d %d 0" % (term, index + 1, index), replica.now_ms)
     assert replica.shard.position == (term, index)
@@ -125,7 +125,12 @@ def test_a_shard_config_is_on_disk_before_an_acknowledgement_depends_on_it() -> 
     master, replica, _ = shard.nodes
     term, index = replica.shard.position
     replica.disk.is_failing = True
-    shard.hear(replica, master, Kind.NEWS, shard_config=master.shard.shard_config._replace(position=(term, index + 1)))
+    shard.hear(
+        replica,
+        master,
+        MessageKind.OUTDATED,
+        shard_config=master.shard.shard_config._replace(position=(term, index + 1)),
+    )
     assert shard.marker(replica, term, index + 1, index) == []
 
 
@@ -134,9 +139,9 @@ def test_a_winner_has_the_votes_of_a_majority() -> None:
     _, candidate, first, second = shard.nodes
     make_candidate(shard, candidate, [first, second])
     for _ in range(2):
-        shard.hear(candidate, first, Kind.VOTE, term=candidate.shard.term)
+        shard.hear(candidate, first, MessageKind.VOTE, term=candidate.shard.term)
         assert not candidate.shard.leads
-    shard.hear(candidate, second, Kind.VOTE, term=candidate.shard.term)
+    shard.hear(candidate, second, MessageKind.VOTE, term=candidate.shard.term)
     assert candidate.shard.leads
 
 
@@ -144,9 +149,9 @@ def test_a_winner_needs_a_voter_with_intact_memory_from_each_majority() -> None:
     shard = without_promises()
     master, candidate, other = shard.nodes
     make_candidate(shard, candidate, [other])
-    shard.hear(candidate, other, Kind.VOTE, term=candidate.shard.term, integrity=LogIntegrity.LOST)
+    shard.hear(candidate, other, MessageKind.VOTE, term=candidate.shard.term, integrity=LogIntegrity.LOST)
     assert not candidate.shard.leads
-    shard.hear(candidate, master, Kind.VOTE, term=candidate.shard.term)
+    shard.hear(candidate, master, MessageKind.VOTE, term=candidate.shard.term)
     assert candidate.shard.leads
 
 
@@ -156,7 +161,7 @@ def test_a_pre_vote_changes_no_term() -> None:
     term = master.shard.term
     shard.cut_between(replica, master)
     shard.run(2 * TIMEOUT_MS)
-    assert Kind.PRE_VOTE in [note.kind for note in shard.notes_of(replica)]
+    assert MessageKind.PRE_VOTE in [note.kind for note in shard.notes_of(replica)]
     shard.repair()
     shard.settle()
     assert master.shard.leads and [node.shard.term for node in shard.nodes] == [term] * 3
@@ -201,7 +206,7 @@ def test_a_reply_of_an_earlier_term_is_dropped_when_its_index_is_committed_in_a_
     term, index = replica.shard.position
     shard.marker(replica, term, index + 1, index)
     reply = shard.read(replica)
-    shard.hear(replica, shard.nodes[0], Kind.NEWS, term=term + 1)
+    shard.hear(replica, shard.nodes[0], MessageKind.OUTDATED, term=term + 1)
     shard.marker(replica, term + 1, index + 5, index + 5)
     assert not reply.has_left
 
@@ -366,9 +371,9 @@ def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidat
     empty.kill()
     empty.start()
     term, acks = empty.shard.term, shard.acks_of(empty)
-    shard.until(lambda: Kind.PRE_VOTE in [note.kind for note in shard.notes_of(empty)[-1:]])
+    shard.until(lambda: MessageKind.PRE_VOTE in [note.kind for note in shard.notes_of(empty)[-1:]])
     for supporter in (master, other):
-        shard.hear(empty, supporter, Kind.PRE_VOTE_RESPONSE)
+        shard.hear(empty, supporter, MessageKind.PRE_VOTE_RESPONSE)
     assert empty.shard.term == term and shard.acks_of(empty) == acks
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.durability.records import Kind
+from cluster.durability.records import MessageKind
 from cluster.durability.stream_watchdog import CONFIRM_MS, SILENCE_MS
 from cluster.replication.state import LinkState
 from tests.durability.harness import ShardHarness
@@ -28,7 +28,7 @@ def test_an_unresponsive_link_ends_only_when_the_master_is_heard_again() -> None
     shard = after_silence()
     master, replica, _ = shard.nodes
     assert keeps_link(shard, is_retransmitting=True)
-    shard.hear(replica, master, Kind.LEAD)
+    shard.hear(replica, master, MessageKind.LEADER)
     assert not keeps_link(shard)
     assert replica.replication.state.cached_master is not None
 
@@ -37,14 +37,14 @@ def test_a_link_stays_if_a_new_one_would_need_a_full_synchronisation() -> None:
     shard = after_silence()
     master, replica, _ = shard.nodes
     replica.settings.repl_backlog_size = 10
-    shard.hear(replica, master, Kind.LEAD)
+    shard.hear(replica, master, MessageKind.LEADER)
     assert keeps_link(shard, is_retransmitting=True)
 
 
 def test_a_master_that_was_busy_keeps_its_link_unless_acknowledgements_do_not_arrive() -> None:
     shard = after_silence()
     master, replica, _ = shard.nodes
-    shard.hear(replica, master, Kind.LEAD)
+    shard.hear(replica, master, MessageKind.LEADER)
     link = replica.replication.state.master
     assert link is not None
     replica.state.nodes[master.shard.my_id].repl_offset = link.read_offset
@@ -57,7 +57,7 @@ def test_a_replica_without_a_link_tries_early_only_after_the_bus_has_connected_a
     master, replica, _ = shard.nodes
     stream, bus = replica.replication.state, replica.state.nodes[master.shard.my_id].link
     assert bus is not None
-    shard.hear(replica, master, Kind.LEAD)
+    shard.hear(replica, master, MessageKind.LEADER)
     stream.master, stream.link, stream.link_last_io_ms = None, LinkState.CONNECT, replica.now_ms
     states = []
     for later_ms in (-1, 1):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.records import Kind, Position
+from cluster.durability.records import MessageKind, Position
 from cluster.durability.takeover_cases import (
     Inquiry,
     Meaning,
@@ -123,15 +123,19 @@ def test_the_resolution_of_a_node_that_could_join(is_forgotten: bool, is_loading
 @pytest.mark.parametrize(
     ("is_from_parent", "has_ended", "meanings"),
     [
-        (True, False, {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}),
-        (True, True, {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}),
-        (False, False, {Kind.LEAD: Meaning.CALL, Kind.REMOVED: Meaning.CALL}),
-        (False, True, {Kind.LEAD: Meaning.CALL, Kind.REMOVED: Meaning.CALL, Kind.NEWS: Meaning.CALL}),
+        (True, False, {MessageKind.LEADER: Meaning.PARENT_CLAIMS, MessageKind.STILL_LEADER: Meaning.PARENT_LIVES}),
+        (True, True, {MessageKind.LEADER: Meaning.PARENT_CLAIMS, MessageKind.STILL_LEADER: Meaning.PARENT_LIVES}),
+        (False, False, {MessageKind.LEADER: Meaning.CALL, MessageKind.REMOVED: Meaning.CALL}),
+        (
+            False,
+            True,
+            {MessageKind.LEADER: Meaning.CALL, MessageKind.REMOVED: Meaning.CALL, MessageKind.OUTDATED: Meaning.CALL},
+        ),
     ],
 )
 def test_the_meaning_of_each_message_from_a_related_shard(
-    is_from_parent: bool, has_ended: bool, meanings: dict[Kind, Meaning]
+    is_from_parent: bool, has_ended: bool, meanings: dict[MessageKind, Meaning]
 ) -> None:
-    found = {kind: meaning_of(kind, is_from_parent=is_from_parent, has_ended=has_ended) for kind in Kind}
+    found = {kind: meaning_of(kind, is_from_parent=is_from_parent, has_ended=has_ended) for kind in MessageKind}
 
-    assert found == dict.fromkeys(Kind, Meaning.NONE) | meanings
+    assert found == dict.fromkeys(MessageKind, Meaning.NONE) | meanings

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.durability.records import FenceReason, Kind, LogIntegrity, Position, ShardMessage
+from cluster.durability.records import FenceReason, LogIntegrity, MessageKind, Position, ShardMessage
 from cluster.durability.takeover import ASK_MS, INQUIRY_MS, RECONNECT_MS, STALL_MS
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
@@ -41,7 +41,7 @@ class Initiator(MemberHarness):
 
 
 def status(position: Position = POSITION, *, has_data: bool = True) -> ShardMessage:
-    return note(Kind.STATUS, position=position, flag=has_data)
+    return note(MessageKind.STATUS, position=position, flag=has_data)
 
 
 # -- the hearing ----------------------------------------------------------------------------------
@@ -120,14 +120,20 @@ def test_a_refusal_leaves_an_ordinary_failover_alone() -> None:
         pytest.param([status(POSITION)], False, id="the same data"),
         pytest.param([status(LATER, has_data=False)], False, id="dropped data"),
         pytest.param(
-            [status(LATER), note(Kind.NEWS, position=LATER, integrity=LogIntegrity.LOST)], True, id="data, then news"
+            [status(LATER), note(MessageKind.OUTDATED, position=LATER, integrity=LogIntegrity.LOST)],
+            True,
+            id="data, then news",
         ),
-        pytest.param([status(LATER, has_data=False), note(Kind.NEWS, position=LATER)], False, id="none, then news"),
-        pytest.param([note(Kind.NEWS, position=LATER)], True, id="an old build"),
         pytest.param(
-            [note(Kind.NEWS, position=LATER, integrity=LogIntegrity.LOST)], False, id="an old build without files"
+            [status(LATER, has_data=False), note(MessageKind.OUTDATED, position=LATER)], False, id="none, then news"
         ),
-        pytest.param([note(Kind.MEMBERS, position=LATER)], False, id="the position of a charter"),
+        pytest.param([note(MessageKind.OUTDATED, position=LATER)], True, id="an old build"),
+        pytest.param(
+            [note(MessageKind.OUTDATED, position=LATER, integrity=LogIntegrity.LOST)],
+            False,
+            id="an old build without files",
+        ),
+        pytest.param([note(MessageKind.MEMBERS, position=LATER)], False, id="the position of a charter"),
     ],
 )
 def test_a_member_that_has_later_data_ends_the_command(answers: list[ShardMessage], is_richer: bool) -> None:
@@ -170,9 +176,9 @@ def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str
 @pytest.mark.parametrize(
     ("answer", "further_members", "asks_master"),
     [
-        pytest.param(note(Kind.LEAD), "", True, id="a master and a majority"),
-        pytest.param(note(Kind.LEAD), "cd", False, id="no majority"),
-        pytest.param(note(Kind.LEAD, term=TERM - 1), "", False, id="a former master"),
+        pytest.param(note(MessageKind.LEADER), "", True, id="a master and a majority"),
+        pytest.param(note(MessageKind.LEADER), "cd", False, id="no majority"),
+        pytest.param(note(MessageKind.LEADER, term=TERM - 1), "", False, id="a former master"),
         pytest.param(status(), "", False, id="no master"),
     ],
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.gossip import membership
-from cluster.history.events import Event, Kind, Party
+from cluster.history.events import Event, EventKind, Party
 from cluster.history.journal import KEPT, Journal
 from cluster.history.observer import SAME_MOVE_MS, Observer
 from tests.support.engines import EngineHarness
@@ -12,7 +12,7 @@ from tests.support.engines import EngineHarness
 def test_a_resharding_is_one_event_for_each_pair_and_displaces_no_failover() -> None:
     node, journal = EngineHarness(slots=range(300)), Journal()
     targets = [node.peer("a", slots=[300]), node.peer("b")]
-    journal.put(Event(Kind.FAILOVER, 1, Party("x")))
+    journal.put(Event(EventKind.FAILOVER, 1, Party("x")))
     observer = Observer(node.state, journal)
 
     def move(slot: int, pause_ms: int) -> None:
@@ -22,10 +22,10 @@ def test_a_resharding_is_one_event_for_each_pair_and_displaces_no_failover() -> 
 
     for slot in range(150):
         move(slot, SAME_MOVE_MS // 3)
-    assert [(event.kind, event.slot_count) for event in journal.events()[1:]] == [(Kind.SLOTS, 75)] * 2
+    assert [(event.kind, event.slot_count) for event in journal.events()[1:]] == [(EventKind.SLOTS, 75)] * 2
     for slot in range(150, 300):
         move(slot, SAME_MOVE_MS)
-    assert [event.kind for event in journal.events()] == [Kind.FAILOVER] + [Kind.SLOTS] * KEPT
+    assert [event.kind for event in journal.events()] == [EventKind.FAILOVER] + [EventKind.SLOTS] * KEPT
 
 
 def test_slots_that_have_no_owner_for_a_moment_are_still_a_failover() -> None:
@@ -42,7 +42,7 @@ def test_slots_that_have_no_owner_for_a_moment_are_still_a_failover() -> None:
     successor.config_epoch = 2
 
     (event,) = observer.look(node.now_ms)
-    assert (event.kind, event.epoch, event.slots) == (Kind.FAILOVER, 2, "1-2") and journal.events() == [event]
+    assert (event.kind, event.epoch, event.slots) == (EventKind.FAILOVER, 2, "1-2") and journal.events() == [event]
 
 
 def test_a_new_node_notes_its_own_arrival_and_not_that_of_the_old_members() -> None:
@@ -55,4 +55,4 @@ def test_a_new_node_notes_its_own_arrival_and_not_that_of_the_old_members() -> N
     observer.look(node.now_ms + 61_000)
 
     noted = [(event.kind, event.node.node_id[0]) for event in journal.events()]
-    assert noted == [(Kind.JOINED, "m"), (Kind.JOINED, "c"), (Kind.LEFT, "c")]
+    assert noted == [(EventKind.JOINED, "m"), (EventKind.JOINED, "c"), (EventKind.LEFT, "c")]

@@ -176,14 +176,14 @@ def _open_migrations() -> None:
 def _events() -> None:
     kept, node = journal.Journal(), events.Party("a" * 101)
     for at_ms in range(101):
-        kept.put(events.Event(events.Kind.FAILOVER, at_ms, node, voters=(node,) * 17))
+        kept.put(events.Event(events.EventKind.FAILOVER, at_ms, node, voters=(node,) * 17))
     oldest, *others = events.decode_all(kept.lines())
     assert (oldest.at_ms, len(others), len(oldest.voters), len(oldest.node.node_id)) == (1, 99, 16, 100)
 
 
 @row("`nodes.conf.events`")
 def _file_of_events() -> None:
-    line = events.encode(events.Event(events.Kind.STARTED, 1, events.Party("a")))
+    line = events.encode(events.Event(events.EventKind.STARTED, 1, events.Party("a")))
     with TemporaryDirectory() as directory:
         event_file.write_events(f"{directory}/file", [line, bytes(4 * MIB), line])
         assert len(capped(lambda: event_file.read_events(f"{directory}/file"), 12 * MIB)) == 1

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.sharing.messages import SharingMessage, decode_file, decode_message, encode_file, encode_message
-from cluster.sharing.records import Record, Records
+from cluster.sharing.records import Records, SharedRecord
 
 
 def changed(records: Records, origin: str, *values: bytes | None) -> Records:
@@ -66,7 +66,7 @@ def test_concurrent_changes_end_the_same_in_any_order_even_with_one_origin(chang
 
 @given(st.dictionaries(st.binary(), st.none() | st.binary()))
 def test_messages_and_files_keep_all_bytes(changes: dict[bytes, bytes | None]) -> None:
-    records: dict[bytes, Record] = Records().changed(changes, "a")
+    records: dict[bytes, SharedRecord] = Records().changed(changes, "a")
     versions = {name: record.version for name, record in records.items()}
     note = SharingMessage(True, 1, 2, "digest", "key", True, records, tuple(changes), versions)
 

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.admin.inspection import history_merge
 from cluster.causes import Cause, Loss
-from cluster.history.events import Event, Kind, decode_all
+from cluster.history.events import Event, EventKind, decode_all
 from cluster.history.observer import party_of
 from cluster.simulation import convergence
 from cluster.simulation.machines.node import PORT, Node
@@ -28,7 +28,7 @@ class Observed:
     def run_until(self, condition: Callable[[], object]) -> None:
         self.world.run_until(lambda: bool(condition()), 30_000)
 
-    def events(self, kind: Kind, *, without: Node | None = None) -> list[Event]:
+    def events(self, kind: EventKind, *, without: Node | None = None) -> list[Event]:
         event_reports = [
             history_merge.EventReport(party_of(node.state.myself), tuple(decode_all(log.journal.lines())))
             for node in self.world.nodes
@@ -37,7 +37,7 @@ class Observed:
         return [event for event in history_merge.merge(event_reports) if event.kind is kind]
 
     def causes(self) -> list[Cause]:
-        return [event.cause for event in self.events(Kind.FAILOVER)]
+        return [event.cause for event in self.events(EventKind.FAILOVER)]
 
     def wait_for_master(self, node: Node) -> None:
         self.run_until(lambda: node.state.myself.slot_count and self.world.is_converged())
@@ -51,18 +51,18 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     first.kill()
     cluster.run_until(lambda: second.state.myself.is_master)
     outage_ms = cluster.world.now_ms - killed_ms
-    cluster.run_until(lambda: cluster.events(Kind.FAILOVER, without=second))
+    cluster.run_until(lambda: cluster.events(EventKind.FAILOVER, without=second))
     first.start()
     cluster.wait_for_master(second)
 
-    (crash,) = cluster.events(Kind.FAILOVER)
-    (seen,) = cluster.events(Kind.FAILOVER, without=second)
+    (crash,) = cluster.events(EventKind.FAILOVER)
+    (seen,) = cluster.events(EventKind.FAILOVER, without=second)
     assert crash.is_account and not seen.is_account
     for event in crash, seen:
         assert (event.cause, event.former, event.slots) == (Cause.CRASH, party_of(first.state.myself), "0-5460")
         assert set(event.voters) == {party_of(node.state.myself) for node in voters}
         assert event.outage_ms is not None and abs(event.outage_ms - outage_ms) <= 200
-    assert [len(cluster.events(kind)) for kind in (Kind.FAILED, Kind.BACK, Kind.SLOTS)] == [1, 1, 0]
+    assert [len(cluster.events(kind)) for kind in (EventKind.FAILED, EventKind.BACK, EventKind.SLOTS)] == [1, 1, 0]
 
     for fault, repair, successor in ((second.stop, second.resume, first), (first.shut_down, first.start, second)):
         cluster.run_until(lambda: not convergence.lag(cluster.world))
@@ -83,7 +83,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     cluster.wait_for_master(second)
 
     assert cluster.causes() == [Cause.CRASH, Cause.SILENCE, Cause.GRACEFUL_SHUTDOWN, Cause.COMMAND, Cause.SHUTDOWN]
-    facts = [(event.votes > 0, event.loss) for event in cluster.events(Kind.FAILOVER)]
+    facts = [(event.votes > 0, event.loss) for event in cluster.events(EventKind.FAILOVER)]
     assert facts[:4] == [(True, Loss.POSSIBLE), (True, Loss.POSSIBLE), (True, Loss.NONE), (False, Loss.POSSIBLE)]
 
 
@@ -100,7 +100,7 @@ def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_unrespon
     cluster.run_until(cluster.causes)
 
     assert cluster.causes() == [Cause.CRASH]
-    assert all(event.cause is Cause.CRASH for event in cluster.events(Kind.FAILED))
+    assert all(event.cause is Cause.CRASH for event in cluster.events(EventKind.FAILED))
 
 
 def test_a_durable_master_that_returns_during_the_vote_is_not_called_unresponsive() -> None:
@@ -149,7 +149,9 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
     master()
 
     assert cluster.causes() == [Cause.SILENCE, Cause.RESTART, Cause.NO_MAJORITY]
-    assert all(event.term and event.votes == 2 and event.loss is Loss.NONE for event in cluster.events(Kind.FAILOVER))
+    assert all(
+        event.term and event.votes == 2 and event.loss is Loss.NONE for event in cluster.events(EventKind.FAILOVER)
+    )
 
 
 @pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "ordinary"])
@@ -159,7 +161,7 @@ def test_an_unresponsive_machine_is_named_also_without_the_new_master(is_durable
     world.nodes[0].cut_power()
     world.run(2000)
 
-    (account,) = cluster.events(Kind.FAILOVER)
-    (seen,) = cluster.events(Kind.FAILOVER, without=world.owner_of(0))
+    (account,) = cluster.events(EventKind.FAILOVER)
+    (seen,) = cluster.events(EventKind.FAILOVER, without=world.owner_of(0))
     assert account.cause is seen.cause is Cause.UNRESPONSIVE_MACHINE
     assert account.outage_ms is not None and account.outage_ms >= 1000

@@ -15,7 +15,7 @@ from cluster.settings import Settings
 from cluster.shard_rules import ORDINARY, ShardRules
 from cluster.slots.ledger import Entry, Peer, Phase
 from cluster.slots.migration_context import Master, Size
-from cluster.slots.migration_effects import ACK, Connect, Link, Record, Send
+from cluster.slots.migration_effects import ACK, AppendToLedger, Connect, Link, Send
 from cluster.slots.migration_engine import MigrationEngine
 from cluster.slots.migration_requests import Greeting
 
@@ -127,7 +127,7 @@ class Harness:
             while effects := self.engine.advance(self.now_ms):
                 for effect in effects:
                     match effect:
-                        case Record(entry):
+                        case AppendToLedger(entry):
                             self.stream.append(entry)
                         case Connect(link):
                             self.link, link.is_connected = link, True

@@ -33,7 +33,7 @@ _SILENCE_S: Final = 86_400
 _NODE_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
 
 
-class Record(NamedTuple):
+class MonitorEntry(NamedTuple):
     unix_us: int
     """On this machine's clock."""
     node_id: str
@@ -90,12 +90,12 @@ class _Listener:
                 case [int(node_us), bytes(action), list(peers), bytes(text)]:
                     ids = tuple(peer.decode(errors="replace") for peer in peers if isinstance(peer, bytes))
                     words = action.decode("latin-1"), ids, text.decode(errors="replace")
-                    monitor.arrived.append(Record(node_us - ahead_us, self._node_id, *words))
+                    monitor.arrived.append(MonitorEntry(node_us - ahead_us, self._node_id, *words))
                 case _:
                     raise UnexpectedReply(address, "CLUSTER MONITOR")
 
     def _notice(self, text: str) -> None:
-        self._monitor.arrived.append(Record(clock.system_unix_us(), self._node_id, "notice", (), text))
+        self._monitor.arrived.append(MonitorEntry(clock.system_unix_us(), self._node_id, "notice", (), text))
 
 
 def _explain(refusal: str) -> str:
@@ -110,12 +110,12 @@ class Monitor:
     def __init__(self, context: Context, *, with_heartbeats: bool) -> None:
         self.context, self.with_heartbeats = context, with_heartbeats
         self.addresses: dict[str, Address] = {}
-        self.arrived: deque[Record] = deque()
+        self.arrived: deque[MonitorEntry] = deque()
         self.has_ended = False
         self._names: dict[str, str] = {}
         """The address of each node that was ever listed."""
         self._listeners: dict[str, _Listener] = {}
-        self._waiting: list[tuple[int, int, Record]] = []
+        self._waiting: list[tuple[int, int, MonitorEntry]] = []
         self._count = 0
         self._discovery: Connection | None = None
 
@@ -195,7 +195,7 @@ class Monitor:
             raise self.context.console.output_error
 
 
-def format_record(record: Record, names: dict[str, str]) -> str:
+def format_record(record: MonitorEntry, names: dict[str, str]) -> str:
     """Return a line such as ``10:15:02.114 7003 -> 7001 7002  FAILOVER_AUTH_REQUEST, epoch 4``.
 
     Nodes are named by their ports if all are on one host, and otherwise by their addresses.

@@ -22,7 +22,7 @@ from cluster.admin.nodes.versions import is_hashslot, is_valkey, version_text
 from cluster.admin.nodes.view import ClusterNode, load_view, read_nodes, report_absent
 from cluster.admin.printable import printable_name
 from cluster.history import wording
-from cluster.history.events import Event, Kind, Party
+from cluster.history.events import Event, EventKind, Party
 from cluster.machine import MACHINE
 
 
@@ -46,7 +46,7 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     event_reports = [answer for answer in answers if isinstance(answer, EventReport)]
     gaps = [answer for answer in answers if isinstance(answer, Gap)]
     gaps += [Gap(Party(row.node_id, f"{row.host}:{row.port}" if row.port else ""), "does not answer") for row in absent]
-    events = [event for event in merge(event_reports) if event.kind is Kind.FAILOVER or not only_failovers]
+    events = [event for event in merge(event_reports) if event.kind is EventKind.FAILOVER or not only_failovers]
     for event in events:
         _show(console, event)
     if event_reports and not events:
@@ -101,12 +101,12 @@ def _remarks(event_reports: list[EventReport], gaps: list[Gap]) -> Iterator[str]
 
 def _show(console: Console, event: Event) -> None:
     moment = _local_time(event.at_ms)
-    show = console.info if event.kind is Kind.FAILOVER else console.line
+    show = console.info if event.kind is EventKind.FAILOVER else console.line
     span = f" (until {_local_time(event.until_ms)})" if event.until_ms - event.at_ms >= 1000 else ""
     show(printable_name(f"{moment}  {wording.headline(event)}{span}"))
     for label, text in wording.details(event).items():
         console.line(printable_name(f"    {label + ':':18}{text}"))
-    if event.kind is Kind.FAILOVER and not event.is_account:
+    if event.kind is EventKind.FAILOVER and not event.is_account:
         console.line(f"    {'source:':18}other nodes, because the new master gives no events for it")
 
 
@@ -126,17 +126,17 @@ def _as_json(event: Event) -> dict[str, object]:
         "text": printable_name(wording.summary(event)),
         "node": _party(event.node),
     }
-    if event.kind in (Kind.FAILOVER, Kind.FAILED, Kind.STARTED, Kind.STOPPED):
+    if event.kind in (EventKind.FAILOVER, EventKind.FAILED, EventKind.STARTED, EventKind.STOPPED):
         order = {"command": event.command, "user": event.user, "client": event.client}
         fields |= {"cause": event.cause.value} | {name: printable_name(text) or None for name, text in order.items()}
-    if event.kind in (Kind.FAILOVER, Kind.SLOTS):
+    if event.kind in (EventKind.FAILOVER, EventKind.SLOTS):
         former = None if event.former is None else _party(event.former)
         fields |= {"from": former, "slots": printable_name(event.slots), "slot_count": event.slot_count}
-    if event.kind is Kind.KEPT:
+    if event.kind is EventKind.KEPT:
         fields |= {"file": printable_name(event.file), "missing_keys": event.missing_keys or None}
-    if event.kind is Kind.SLOTS:
+    if event.kind is EventKind.SLOTS:
         fields["until_unix_ms"] = event.until_ms
-    if event.kind is Kind.FAILOVER:
+    if event.kind is EventKind.FAILOVER:
         fields |= {
             "epoch": event.epoch,
             "term": event.term or None,

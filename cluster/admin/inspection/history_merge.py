@@ -17,12 +17,17 @@ from typing import Final, NamedTuple
 import attrs
 
 from cluster.causes import Cause
-from cluster.history.events import Event, Kind, Party, decode_all
+from cluster.history.events import Event, EventKind, Party, decode_all
 
 SKEW_MS: Final = 1000
 TIMELY_MS: Final = 5000
 """A witness that notes a failover this long after the first one was away at the time."""
-_OPPOSITES: Final = {Kind.JOINED: Kind.LEFT, Kind.LEFT: Kind.JOINED, Kind.FAILED: Kind.BACK, Kind.BACK: Kind.FAILED}
+_OPPOSITES: Final = {
+    EventKind.JOINED: EventKind.LEFT,
+    EventKind.LEFT: EventKind.JOINED,
+    EventKind.FAILED: EventKind.BACK,
+    EventKind.BACK: EventKind.FAILED,
+}
 
 
 @attrs.frozen
@@ -61,12 +66,12 @@ def merge(event_reports: Sequence[EventReport]) -> list[Event]:
     seen = [_Seen(_located(event, one), one.node.node_id) for one in event_reports for event in one.events]
     seen.sort(key=lambda one: one.event.at_ms)
     events = [
-        *(one.event for one in seen if one.event.kind in (Kind.STARTED, Kind.STOPPED, Kind.KEPT)),
+        *(one.event for one in seen if one.event.kind in (EventKind.STARTED, EventKind.STOPPED, EventKind.KEPT)),
         *_changes_of_nodes([one for one in seen if one.event.kind in _OPPOSITES]),
-        *map(_failover, _views_by_failover([one for one in seen if one.event.kind is Kind.FAILOVER])),
+        *map(_failover, _views_by_failover([one for one in seen if one.event.kind is EventKind.FAILOVER])),
         *_moves(seen),
     ]
-    return sorted(events, key=lambda event: (event.at_ms, event.kind is Kind.STOPPED))
+    return sorted(events, key=lambda event: (event.at_ms, event.kind is EventKind.STOPPED))
 
 
 def _located(event: Event, event_report: EventReport) -> Event:
@@ -81,7 +86,7 @@ def _located(event: Event, event_report: EventReport) -> Event:
 
 def _changes_of_nodes(seen: list[_Seen]) -> Iterator[Event]:
     """Yield the first report of each change. A change ends when it is reversed, or the same node reports it again."""
-    witnesses: dict[tuple[str, Kind], set[str]] = {}
+    witnesses: dict[tuple[str, EventKind], set[str]] = {}
     for event, witness_id in seen:
         key = event.node.node_id, event.kind
         if key not in witnesses or witness_id in witnesses[key]:
@@ -143,7 +148,7 @@ def _moves(seen: list[_Seen]) -> Iterator[Event]:
     since_ms = {one.witness_id: one.event.at_ms for one in reversed(seen)}
     reports: defaultdict[tuple[str, str], defaultdict[str, list[Event]]] = defaultdict(lambda: defaultdict(list))
     for event, witness_id in seen:
-        if event.kind is not Kind.SLOTS:
+        if event.kind is not EventKind.SLOTS:
             continue
         target_id = event.node.node_id
         if witness_id == target_id:

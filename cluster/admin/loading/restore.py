@@ -25,7 +25,7 @@ from cluster.admin.loading.key_loader import KeyLoader, Presence
 from cluster.admin.loading.libraries import compare_libraries, load_libraries
 from cluster.admin.loading.replicas import open_target
 from cluster.admin.loading.restore_capacity import free_bytes, is_cache
-from cluster.admin.loading.restore_files import Files, Unreadable, find_files
+from cluster.admin.loading.restore_files import RestoreFiles, Unreadable, find_files
 from cluster.admin.loading.restore_plan import UNCHANGED, Plan, RestoreOptions, batches, check_files, check_target
 from cluster.admin.loading.restore_users import create_users, names_of
 from cluster.admin.loading.selection import Selection, selected_keys
@@ -69,7 +69,7 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
         return _conclude(console, f"Restored {written} keys to {contact}.")
 
 
-def _secure(console: Console, files: Files) -> None:
+def _secure(console: Console, files: RestoreFiles) -> None:
     """Copy the files before keys are deleted, because no other copy of the data may exist afterwards."""
     try:
         cause = files.make_private()
@@ -87,7 +87,7 @@ def _conclude(console: Console, text: str) -> bool:
     return not console.has_left_out
 
 
-def _show_origin(console: Console, files: Files) -> None:
+def _show_origin(console: Console, files: RestoreFiles) -> None:
     unix_ms, addresses = files.origin()
     date = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(unix_ms // 1000, 1 << 36)))
     if addresses:
@@ -127,7 +127,7 @@ def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
     )
 
 
-def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> int:
+def _load(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> int:
     """Write all keys, and return their number. Begin again after a failover, which can lose acknowledged writes."""
     router = loader.router
     if plan.keys_to_delete.total():
@@ -168,7 +168,7 @@ def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options
     return plan.keys - plan.present
 
 
-def _report_evictions(console: Console, files: Files, plan: Plan, loader: KeyLoader) -> None:
+def _report_evictions(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader) -> None:
     """Name the evictions. Only a cache that still has all restored keys has lost nothing."""
     evicted = loader.evicted_keys()
     console.result({"evicted_keys": evicted})

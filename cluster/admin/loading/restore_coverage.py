@@ -10,7 +10,7 @@ from collections.abc import Set
 from typing import Final
 
 from cluster.admin.loading.key_router import KeyRouter
-from cluster.admin.loading.restore_files import Files
+from cluster.admin.loading.restore_files import RestoreFiles
 from cluster.admin.nodes.node_table import ALL_SLOTS, slot_ranges
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -23,7 +23,7 @@ Keys with running numbers leave shorter gaps more often than random keys do.
 """
 
 
-def uncovered_slots(files: Files, router: KeyRouter, *, trusts_bare_files: bool) -> Set[int]:
+def uncovered_slots(files: RestoreFiles, router: KeyRouter, *, trusts_bare_files: bool) -> Set[int]:
     """Return the slots of which the files are known or likely to lack the keys."""
     described = {slot for file in files.files if file.owned is not None for slot in file.owned}
     if all(file.owned is not None for file in files.files):
@@ -40,7 +40,7 @@ def uncovered_slots(files: Files, router: KeyRouter, *, trusts_bare_files: bool)
     return unlikely_gaps(used) | {slot for slot in ALL_SLOTS if router.owner(slot) not in owners}
 
 
-def slots_to_spare(files: Files) -> Set[int]:
+def slots_to_spare(files: RestoreFiles) -> Set[int]:
     """Return the slots of which a skipped file has keys, or may have some."""
     if not files.skips_bare_file:
         return files.skipped_slots

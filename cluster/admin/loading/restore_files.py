@@ -1,8 +1,8 @@
 """Reads the input of ``restore``: a backup, a directory of RDB files, single files, or safety snapshots.
 
-:meth:`Files.entries` yields each key once. If several files have a key, the highest rank wins, and then the last file;
-the names of such duplicates are stored on disk. Every pass reads the files that were checked, even if they have been
-renamed or deleted (held_files.py).
+:meth:`RestoreFiles.entries` yields each key once. If several files have a key, the highest rank wins, and then the last
+file; the names of such duplicates are stored on disk. Every pass reads the files that were checked, even if they have
+been renamed or deleted (held_files.py).
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.ledger import Phase, parse_entry
 from cluster.slots.ranges import bits_to_slots
 
-__all__ = ["Files", "Unreadable", "dump_libraries", "find_files", "library_name"]
+__all__ = ["RestoreFiles", "Unreadable", "dump_libraries", "find_files", "library_name"]
 
 _NODES_NAME: Final = "nodes.json"
 _CHECKSUM_BYTES: Final = 8
@@ -67,7 +67,7 @@ class RdbFile:
     """The slots of the node that has written it. None if unknown."""
     source: tuple[Manifest, ShardFile] | None = None
     slots: set[int] = attrs.field(factory=set)
-    """The slots in which it has keys that are not ignored. ``Files.scan_files`` finds them."""
+    """The slots in which it has keys that are not ignored. ``RestoreFiles.scan_files`` finds them."""
 
     @property
     def is_safety_snapshot(self) -> bool:
@@ -76,7 +76,7 @@ class RdbFile:
 
 
 @attrs.define
-class Files:
+class RestoreFiles:
     """The data of a restore."""
 
     files: list[RdbFile]
@@ -318,10 +318,10 @@ def _reading(path: str) -> Iterator[None]:
         raise Unreadable(path, f"[ERR] Cannot use {path}: {error}") from None
 
 
-def find_files(paths: Sequence[str]) -> Files:
+def find_files(paths: Sequence[str]) -> RestoreFiles:
     """Return the files of one directory, or the named files. Raises Refused if a part of a backup is missing."""
     if not any(MACHINE.files.isdir(path) and not _is_safety_snapshot_directory(path) for path in paths):
-        return Files([_named_file(path) for path in dict.fromkeys(paths)])
+        return RestoreFiles([_named_file(path) for path in dict.fromkeys(paths)])
     if len(paths) > 1:
         raise UsageError("[ERR] Name one folder, or any number of RDB files.")
     directory = paths[0]
@@ -330,7 +330,7 @@ def find_files(paths: Sequence[str]) -> Files:
     if MANIFEST_NAME in names:
         manifest = read_manifest(directory)
         files = [_shard_file(os.path.join(directory, shard.file.name), manifest, shard) for shard in manifest.shards]
-        return Files(files, directory, manifest)
+        return RestoreFiles(files, directory, manifest)
     if any(name.endswith(".incr.aof") for name in names):
         raise Refused(
             f"[ERR] {directory} has an append-only file, whose RDB part lacks the later writes.",
@@ -347,7 +347,7 @@ def find_files(paths: Sequence[str]) -> Files:
     kept = [
         f"{name} is ignored: a node has kept it. To load it, name it." for name in names if _is_safety_snapshot(name)
     ]
-    return Files(
+    return RestoreFiles(
         [RdbFile(os.path.join(directory, name)) for name in names_of_files], directory, warnings=[warning, *kept]
     )
 
@@ -375,10 +375,10 @@ def _named_file(path: str) -> RdbFile:
     return RdbFile(path)
 
 
-def _files_of_redis_cli(directory: str, names: list[str]) -> Files:
+def _files_of_redis_cli(directory: str, names: list[str]) -> RestoreFiles:
     """Return the files of ``redis-cli --cluster backup``. Slots may have moved during it, so no key is ignored."""
     path = os.path.join(directory, _NODES_NAME)
-    found, covered = Files([], directory), set[int]()
+    found, covered = RestoreFiles([], directory), set[int]()
     try:
         with _reading(path), MACHINE.files.open_file(path, "rb") as stream:
             masters = [node for node in json.load(stream) if node["replicate"] is None]

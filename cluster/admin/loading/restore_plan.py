@@ -19,7 +19,7 @@ from cluster.admin.loading.libraries import compare_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, has_expired, is_plain, shape_of
 from cluster.admin.loading.restore_capacity import Needs, SampledShapes, require_capacity
 from cluster.admin.loading.restore_coverage import slots_to_spare, uncovered_slots
-from cluster.admin.loading.restore_files import Files, Portion, Unreadable
+from cluster.admin.loading.restore_files import Portion, RestoreFiles, Unreadable
 from cluster.admin.loading.restore_users import UserPlan, plan_users
 from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
 from cluster.admin.nodes.databases import total_keys
@@ -81,7 +81,7 @@ class Plan:
     users: UserPlan = attrs.field(factory=UserPlan)
 
 
-def check_files(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+def check_files(console: Console, files: RestoreFiles, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
     """Read all files. Raises Refused if one is unreadable, or has a value that the target cannot hold."""
     if options.slots is not None:
         files.keep_only(options.slots)
@@ -128,7 +128,7 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
     return plan
 
 
-def _scan_files(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+def _scan_files(console: Console, files: RestoreFiles, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
     files.open()
     with console.progress("Checking (KB)", files.total_bytes // _KB) as bar:
         files.verify(lambda done: bar.show(done // _KB, "checksums"))
@@ -140,7 +140,7 @@ def _scan_files(console: Console, files: Files, loader: KeyLoader | None, option
     return plan
 
 
-def _count(files: Files, portions: Iterable[Portion], loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+def _count(files: RestoreFiles, portions: Iterable[Portion], loader: KeyLoader | None, options: RestoreOptions) -> Plan:
     slots = ALL_SLOTS if options.slots is None else options.slots
     selection = Selection(slots - files.skipped_slots, options.patterns)
     plan, now_ms = Plan(selection, Needs.at(loader)), unix_ms()
@@ -183,7 +183,7 @@ def _alive(portion: Portion, now_ms: int) -> Portion:
 
 
 def batches(
-    console: Console, label: str, files: Files, selection: Selection, *, with_expired: bool = False
+    console: Console, label: str, files: RestoreFiles, selection: Selection, *, with_expired: bool = False
 ) -> Generator[list[Entry], None, None]:
     """Yield the selected keys in batches of one database, and show the progress."""
     now_ms = unix_ms()
@@ -194,7 +194,7 @@ def batches(
             yield from bounded(entries, [entry.size + len(entry.key) for entry in entries])
 
 
-def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> None:
+def check_target(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> None:
     """Complete the plan. Raises Refused if the restore would fail, or would lose keys that it must keep."""
     if plan.databases:
         loader.require_database(max(plan.databases))
@@ -218,7 +218,9 @@ def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, 
     _report_unresponsive_nodes(console, plan, loader)
 
 
-def _plan_deletion(files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> Counter[Address] | None:
+def _plan_deletion(
+    files: RestoreFiles, plan: Plan, loader: KeyLoader, options: RestoreOptions
+) -> Counter[Address] | None:
     """Count the keys that go, and return their memory on each master. Raises Refused if no file covers one."""
     router, selection = loader.router, plan.selection
     uncovered = uncovered_slots(files, router, trusts_bare_files=options.slots is not None) & selection.slots
@@ -246,7 +248,7 @@ def _plan_deletion(files: Files, plan: Plan, loader: KeyLoader, options: Restore
     return None if selection.is_everything else freed
 
 
-def _plan_additions(console: Console, files: Files, plan: Plan, loader: KeyLoader, only_missing: bool) -> None:
+def _plan_additions(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader, only_missing: bool) -> None:
     """Count only the keys that the target lacks. Raises Refused for another value, unless ``only_missing``."""
     plan.needs = Needs.at(loader)
     for batch in batches(console, "Comparing (KB)", files, plan.selection):
@@ -262,7 +264,7 @@ def _plan_additions(console: Console, files: Files, plan: Plan, loader: KeyLoade
                 plan.present += 1
 
 
-def _require_no_foreign_keys(console: Console, files: Files, plan: Plan, loader: KeyLoader) -> None:
+def _require_no_foreign_keys(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader) -> None:
     """Raise Refused unless the files have every key of the target, with the same value and expiry time."""
     router = loader.router
     persistent, expiring = _count_keys(router, router.masters)
@@ -292,7 +294,9 @@ def _count_keys(router: KeyRouter, masters: Iterable[Address]) -> tuple[int, int
     return sum(keys - expiring for keys, expiring in rows), sum(expiring for _, expiring in rows)
 
 
-def _plan_libraries(console: Console, files: Files, plan: Plan, router: KeyRouter, options: RestoreOptions) -> None:
+def _plan_libraries(
+    console: Console, files: RestoreFiles, plan: Plan, router: KeyRouter, options: RestoreOptions
+) -> None:
     plan.replaces_libraries = options.replace and not options.is_partial
     wanted, differing = compare_libraries(router, plan.libraries, replace=plan.replaces_libraries)
     if differing and not (options.replace or options.is_partial):

@@ -23,7 +23,7 @@ from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_n
 from cluster.admin.loading.libraries import compare_libraries
 from cluster.admin.loading.payloads import Entry
 from cluster.admin.loading.replicas import open_target
-from cluster.admin.loading.restore_files import Files, find_files
+from cluster.admin.loading.restore_files import RestoreFiles, find_files
 from cluster.admin.nodes.indexes import read_indexes
 from cluster.admin.nodes.node_config import shell_line
 from cluster.admin.printable import printable_name
@@ -181,7 +181,7 @@ def _origin(listing: Listing) -> str:
     return f"{listing.node} has kept these keys {listing.file.reason.words}: {listing.file.verdict}."
 
 
-def _compare_file(console: Console, files: Files, loader: KeyLoader) -> Comparison:
+def _compare_file(console: Console, files: RestoreFiles, loader: KeyLoader) -> Comparison:
     """Compare all keys, and print those that are missing or differ. Raises AdminError."""
     comparison = Comparison()
     has_database: dict[int, bool] = {}
@@ -202,7 +202,7 @@ def _compare_file(console: Console, files: Files, loader: KeyLoader) -> Comparis
     return comparison
 
 
-def _batches(console: Console, files: Files) -> Iterator[list[Entry]]:
+def _batches(console: Console, files: RestoreFiles) -> Iterator[list[Entry]]:
     with console.progress("Comparing (KB)", files.total_bytes // _KB) as bar:
         for portion in files.scan_files(lambda done: bar.show(done // _KB)):
             entries = [entry for _, entry in portion]
@@ -227,7 +227,7 @@ def _note(console: Console, keys: Keys, entry: Entry) -> None:
         console.line(f"  {quote(entry.key).decode()}{place}: {keys.word}")
 
 
-def _compare_definitions(comparison: Comparison, files: Files, loader: KeyLoader) -> None:
+def _compare_definitions(comparison: Comparison, files: RestoreFiles, loader: KeyLoader) -> None:
     router = loader.router
     lacking, differing = compare_libraries(router, files.libraries, replace=False)
     for name in sorted({name for names in lacking.values() for name in names}):

@@ -477,9 +477,9 @@ class LiveModel:
 
 def _timeline_event(event: noted.Event) -> Event:
     """Return an event of ``history`` as a line of the timeline."""
-    has_crashed = event.kind is noted.Kind.STARTED and event.cause is Cause.CRASH
-    is_bad = has_crashed or event.kind in (noted.Kind.FAILED, noted.Kind.KEPT)
-    is_good = event.kind in (noted.Kind.FAILOVER, noted.Kind.BACK)
+    has_crashed = event.kind is noted.EventKind.STARTED and event.cause is Cause.CRASH
+    is_bad = has_crashed or event.kind in (noted.EventKind.FAILED, noted.EventKind.KEPT)
+    is_good = event.kind in (noted.EventKind.FAILOVER, noted.EventKind.BACK)
     severity = Severity.BAD if is_bad else Severity.GOOD if is_good else Severity.NOTE
     return Event(event.at_ms, severity, printable_name(wording.brief(event)))
 

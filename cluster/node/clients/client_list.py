@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster.node.memory.client_eviction import ClientUsage
-from cluster.sessions.channels import Kind
+from cluster.sessions.channels import ChannelKind
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -85,4 +85,5 @@ def _subscription_counts(client: Client) -> str:
     held = client.subscriptions
     if held is None:
         return " sub=0 psub=0 ssub=0"
-    return f" sub={held.count(Kind.CHANNEL)} psub={held.count(Kind.PATTERN)} ssub={held.count(Kind.SHARD)}"
+    channels, patterns = held.count(ChannelKind.CHANNEL), held.count(ChannelKind.PATTERN)
+    return f" sub={channels} psub={patterns} ssub={held.count(ChannelKind.SHARD)}"

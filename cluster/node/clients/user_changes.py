@@ -22,7 +22,7 @@ from cluster.machine import MACHINE
 from cluster.node.config.foreign_settings import advice_on_users
 from cluster.node.config.saved_users import configured_user, ignored_password_warning, lines_to_save
 from cluster.resp.encode import OK
-from cluster.sessions.channels import Kind
+from cluster.sessions.channels import ChannelKind
 from cluster.settings import decode_text, encode_text
 
 if TYPE_CHECKING:
@@ -140,7 +140,10 @@ class UserChanges:
             held = client.subscriptions
             if client.user is user and held is not None:
                 if not all(
-                    any(selector.allows_channel(name, is_pattern=kind is Kind.PATTERN) for selector in user.selectors)
+                    any(
+                        selector.allows_channel(name, is_pattern=kind is ChannelKind.PATTERN)
+                        for selector in user.selectors
+                    )
                     for kind, names in held.names.items()
                     for name in names
                 ):

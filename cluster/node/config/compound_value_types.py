@@ -12,8 +12,8 @@ from typing import Any, Final
 from cluster.errors import ConfigError
 from cluster.net.hosts import MEMBERS_MAX, parse_member
 from cluster.node.config.value_types import (
-    Kind,
     RewriteLine,
+    ValueType,
     c_text,
     lenient_integer,
     memory_bytes,
@@ -46,7 +46,7 @@ def _word(text: str) -> bytes:
     return word if word and split_inline(word) == [word] else quote(word)
 
 
-class SavePoints(Kind):
+class SavePoints(ValueType):
     """``save <seconds> <changes> ...``, or ``save ""`` for none. The loader adds up repeated lines."""
 
     __slots__ = ()
@@ -82,7 +82,7 @@ class SavePoints(Kind):
         return [name + b"".join(line.removeprefix(name) for line in super().explicit_lines(name, value))]
 
 
-class OutputBufferLimits(Kind):
+class OutputBufferLimits(ValueType):
     """``client-output-buffer-limit <class> <hard> <soft> <seconds> ...``; other classes keep their limits."""
 
     __slots__ = ()
@@ -128,7 +128,7 @@ class OutputBufferLimits(Kind):
         return lines
 
 
-class OomScores(Kind):
+class OomScores(ValueType):
     """``oom-score-adj-values <master> <replica> <child>``."""
 
     __slots__ = ()
@@ -155,7 +155,7 @@ _EVENT_TARGETS = {"K": NOTIFY_KEYSPACE, "E": NOTIFY_KEYEVENT}
 _EVENT_LETTERS = {"A": NOTIFY_ALL, **EVENT_CLASSES, **_EVENT_TARGETS}
 
 
-class EventClasses(Kind):
+class EventClasses(ValueType):
     """``notify-keyspace-events <letters>``."""
 
     __slots__ = ()
@@ -186,7 +186,7 @@ class EventClasses(Kind):
         return [(b"%b %b" % (name, quote(letters)), value != default)]
 
 
-class Addresses(Kind):
+class Addresses(ValueType):
     """``bind <address> ...``; with one empty argument, or none, the server listens nowhere."""
 
     __slots__ = ()
@@ -209,7 +209,7 @@ class Addresses(Kind):
         return [(b"%b %b" % (name, b" ".join(map(_word, value)) or b'""'), True)]
 
 
-class Members(Kind):
+class Members(ValueType):
     """``cluster-members <host>:<port> ...``; commas separate too, and one empty argument stands for none."""
 
     __slots__ = ()
@@ -235,7 +235,7 @@ class Members(Kind):
         return [(b"%b %b" % (name, self.show(value)), True)] if value else []
 
 
-class Master(Kind):
+class Master(ValueType):
     """``replicaof <host> <port>`` or ``replicaof no one``."""
 
     __slots__ = ()
@@ -263,7 +263,7 @@ class Master(Kind):
         return super().explicit_lines(name, value) if value else [name + b" no one"]
 
 
-class Percentiles(Kind):
+class Percentiles(ValueType):
     """``latency-tracking-info-percentiles <percentile> ...``; one empty argument stands for none."""
 
     __slots__ = ()
@@ -310,7 +310,7 @@ def _double(text: bytes) -> float | None:
     return None if math.isnan(value) else value
 
 
-class Directory(Kind):
+class Directory(ValueType):
     """``dir <path>``. Config enters the directory, and refuses the value if that fails."""
 
     __slots__ = ()

@@ -37,12 +37,12 @@ from cluster.node.config.value_types import (
     Choice,
     Choices,
     ChoicesPerCompatMode,
-    Kind,
     Notation,
     Number,
     PerCompatMode,
     Switch,
     Text,
+    ValueType,
 )
 
 
@@ -77,7 +77,7 @@ class Directive:
     """A row of the table."""
 
     name: str
-    kind: Kind
+    kind: ValueType
     flags: int
     effect: Effect
     alias: str
@@ -98,7 +98,7 @@ WORKS, REMEMBERED, REFUSED = Effect.WORKS, Effect.REMEMBERED, Effect.REFUSED
 
 def _row(
     name: str,
-    kind: Kind,
+    kind: ValueType,
     flags: int = NONE,
     effect: Effect = WORKS,
     alias: str = "",

@@ -12,7 +12,7 @@ from cluster.errors import ConfigError, reason_of
 from cluster.files.text_files import normalized_text
 from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import HIDDEN
-from cluster.node.config.value_types import Kind, RewriteLine, c_text
+from cluster.node.config.value_types import RewriteLine, ValueType, c_text
 from cluster.resp.quoting import quote
 from cluster.settings import NO_TOKEN, TOKENS_MAX, Settings, TokenFile, decode_text, encode_text
 
@@ -36,7 +36,7 @@ def _tokens(text: bytes) -> tuple[bytes, ...]:
     return () if words == (NO_TOKEN,) else words
 
 
-class Tokens(Kind):
+class Tokens(ValueType):
     """One token, or two during a change. ``none`` stands for links without a token."""
 
     takes_many = True
@@ -54,7 +54,7 @@ class Tokens(Kind):
         return [(b" ".join([name, *map(quote, value)]), True)] if value else []
 
 
-class TokenPath(Kind):
+class TokenPath(ValueType):
     """The path of a file with tokens. The file is read whenever the directive is set."""
 
     label = "path"

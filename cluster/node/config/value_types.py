@@ -92,7 +92,7 @@ def signed(value: int, bits: int = 64) -> int:
     return (value + half) % (2 * half) - half
 
 
-class Kind(ABC):
+class ValueType(ABC):
     """The type of a directive's values."""
 
     __slots__ = ()
@@ -124,7 +124,7 @@ class Kind(ABC):
         return lines or [b"%b %b" % (name, quote(self.show(value)))]
 
 
-class Switch(Kind):
+class Switch(ValueType):
     """A choice of yes or no."""
 
     __slots__ = ()
@@ -150,7 +150,7 @@ class Notation(enum.Enum):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Number(Kind):
+class Number(ValueType):
     """An integer within bounds, both inclusive. A percentage is held as a negative number."""
 
     lower: int
@@ -211,7 +211,7 @@ class Number(Kind):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Choice(Kind):
+class Choice(ValueType):
     """One word of a list. Each word in ``synonyms`` is accepted and replaced by the word it stands for."""
 
     words: tuple[str, ...]
@@ -233,7 +233,7 @@ class Choice(Kind):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Choices(Kind):
+class Choices(ValueType):
     """Any number of a list's words, stored in the list's order. The first word stands for none of the others."""
 
     words: tuple[str, ...]
@@ -260,12 +260,12 @@ class Choices(Kind):
 
 
 @attrs.frozen(eq=False, repr=False)
-class PerCompatMode(Kind):
+class PerCompatMode(ValueType):
     """A single value whose words or bounds depend on the compatibility mode."""
 
-    usual: Kind
+    usual: ValueType
     compat_modes: CompatModes
-    other: Kind
+    other: ValueType
     """The kind in ``compat_modes``."""
 
     @property
@@ -291,7 +291,7 @@ def _anything(value: str, settings: Settings) -> None:
 
 
 @attrs.frozen(eq=False, repr=False)
-class Text(Kind):
+class Text(ValueType):
     """Any text. With ``unset_when_empty``, an empty text means that the directive is not set."""
 
     unset_when_empty: bool = False

@@ -29,7 +29,17 @@ from cluster.node.migration.held_replies import HeldReplies
 from cluster.node.migration.import_link import ImportLinks
 from cluster.node.migration.trimming import Trimming
 from cluster.persistence.aof_adapter import AofState
-from cluster.slots.migration_effects import Close, Connect, Effect, Link, Log, Record, Restrict, Send, SendSnapshot
+from cluster.slots.migration_effects import (
+    AppendToLedger,
+    Close,
+    Connect,
+    Effect,
+    Link,
+    Log,
+    Restrict,
+    Send,
+    SendSnapshot,
+)
 from cluster.slots.migration_engine import TICK_MS, MigrationEngine
 from cluster.slots.ranges import bits_to_slots
 
@@ -182,7 +192,7 @@ class MigrationAdapter:
 
     def _perform(self, effect: Effect) -> None:
         match effect:
-            case Record(entry):
+            case AppendToLedger(entry):
                 ledger_records.record(self._server, entry)
             case Connect(link):
                 self.exports.connect(link)

@@ -17,7 +17,7 @@ from cluster import clock
 from cluster.causes import Cause, Loss, Trigger
 from cluster.errors import reason_of
 from cluster.history import wording
-from cluster.history.events import Kind
+from cluster.history.events import EventKind
 from cluster.history.journal import Journal
 from cluster.history.observer import Observer
 from cluster.housekeeping import attempt
@@ -49,7 +49,7 @@ class EventLog:
         """The failovers that this process has won."""
         try:
             earlier = [] if is_new_node else read_events(self._path)
-            if all(event.node.node_id == shard.my_id for event in earlier if event.kind is Kind.STARTED):
+            if all(event.node.node_id == shard.my_id for event in earlier if event.kind is EventKind.STARTED):
                 for event in earlier:
                     self.journal.put(event)
         except FileNotFoundError:

@@ -24,7 +24,7 @@ from cluster.node.execution import dispatch
 from cluster.node.memory.overview import overview
 from cluster.persistence.child import ChildKind
 from cluster.replication.info import info_for_sentinels, info_replication
-from cluster.sessions.channels import Kind
+from cluster.sessions.channels import ChannelKind
 from cluster.sessions.modules import MODULE_VERSION, listed_modules
 from cluster.sessions.statistics import percentile_us
 from cluster.settings import decode_text, encode_text
@@ -404,9 +404,9 @@ def _stats(server: Server, text: list[str]) -> None:
     )
     subscribers = server.channels.subscribers
     text.append(
-        f"pubsub_channels:{len(subscribers[Kind.CHANNEL])}\r\n"
-        f"pubsub_patterns:{len(subscribers[Kind.PATTERN])}\r\n"
-        f"pubsubshard_channels:{len(subscribers[Kind.SHARD])}\r\n"
+        f"pubsub_channels:{len(subscribers[ChannelKind.CHANNEL])}\r\n"
+        f"pubsub_patterns:{len(subscribers[ChannelKind.PATTERN])}\r\n"
+        f"pubsubshard_channels:{len(subscribers[ChannelKind.SHARD])}\r\n"
         f"latest_fork_usec:{server.saving.saver.last_fork_us}\r\n"
         f"total_forks:{server.saving.saver.total_forks}\r\n"
         f"migrate_cached_sockets:{len(server.migrate_connections)}\r\n"

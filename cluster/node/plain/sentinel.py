@@ -12,7 +12,7 @@ from cluster.node.plain.sentinel_clients import SentinelClients
 from cluster.node.plain.sentinel_commands import SentinelAnswers
 from cluster.node.plain.sentinel_events import NAME_BYTES_MAX, names_event
 from cluster.resp.encode import array, bulk, bulk_array, integer
-from cluster.sessions.channels import Kind
+from cluster.sessions.channels import ChannelKind
 from cluster.sessions.registry import Command
 from cluster.sessions.session import Session
 from cluster.settings import encode_text
@@ -49,7 +49,7 @@ class SentinelEmulation:
         is_open = self._server.settings.cluster_plain_open_sentinel
         if cmd.name in (b"subscribe", b"psubscribe"):
             held = client.subscriptions
-            count = len(argv) - 1 + (0 if held is None else sum(map(held.count, Kind)))
+            count = len(argv) - 1 + (0 if held is None else sum(map(held.count, ChannelKind)))
             is_pattern = cmd.name == b"psubscribe"
             is_small = count <= _ANONYMOUS_SUBSCRIPTIONS_MAX and max(map(len, argv)) <= NAME_BYTES_MAX
             is_for_sentinel = is_small and any(names_event(name, is_pattern=is_pattern) for name in argv[1:])

@@ -22,7 +22,7 @@ from cluster.node.plain.outage import ELECTION_MS
 from cluster.node.plain.roles import UNANSWERED_MS
 from cluster.node.plain.sentinel_events import Event, ShardView, encode_message, events_between, message_heads
 from cluster.node.plain.sentinel_tap import Replay, asks_sentinel, suits_sentinel
-from cluster.sessions.channels import Kind
+from cluster.sessions.channels import ChannelKind
 from cluster.sessions.registry import Command
 from cluster.sessions.session import BlockedState
 from cluster.settings import encode_text
@@ -120,7 +120,7 @@ class SentinelClients:
         def endpoint_of(node: Node) -> tuple[str, int]:
             return self._addresses.host(node, client.local_address), self._addresses.port(node)
 
-        channels, patterns = held.names[Kind.CHANNEL], held.names[Kind.PATTERN]
+        channels, patterns = held.names[ChannelKind.CHANNEL], held.names[ChannelKind.PATTERN]
         for event in events:
             for head in message_heads(event.channel, channels, patterns):
                 text = encode_text(event.text(settings.cluster_plain_name, endpoint_of))

@@ -50,7 +50,7 @@ class Ending(enum.StrEnum):
     """It was a master's SHUTDOWN NOSAVE, and the snapshot lacks writes."""
 
 
-class Record(NamedTuple):
+class FileRecord(NamedTuple):
     """The content of the record."""
 
     run_id: str = _NONE
@@ -71,7 +71,7 @@ class OwnFiles:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._record = Record()
+        self._record = FileRecord()
         self._base = self._snapshot_path = ""
         self._is_on_disk = False
         self._is_adopted = False
@@ -162,7 +162,7 @@ class OwnFiles:
         is_undecided = backup is Backup.SURE or (backup is Backup.POSSIBLE and self.of_snapshot is Provenance.DECLARED)
         if self._base and not self._is_adopted and not is_undecided:
             self._is_adopted = True
-            self._write(Record(server.run_id, snapshot=old.snapshot, branch=old.branch), fsync=True)
+            self._write(FileRecord(server.run_id, snapshot=old.snapshot, branch=old.branch), fsync=True)
 
     def note_failback(self) -> None:
         """Note that this node has become the master with a backup."""
@@ -199,7 +199,7 @@ class OwnFiles:
         base, incrs = aof.directory.manifest.base, aof.directory.manifest.incrs
         return base.number if base else 0, incrs[-1].number if incrs else 0, aof.incr_size
 
-    def _with_snapshot(self, run_id: str, number: int, digest: str) -> Record:
+    def _with_snapshot(self, run_id: str, number: int, digest: str) -> FileRecord:
         return self._record._replace(
             run_id=run_id, save_number=number, snapshot=digest, ending=Ending.NONE, branch=_NONE
         )
@@ -300,7 +300,7 @@ class OwnFiles:
         has_snapshot = self._record.snapshot != NO_CONTENT
         return self._is_on_disk or server.cluster is not None or all(signs) or (has_snapshot and any(signs))
 
-    def _write(self, record: Record, *, fsync: bool) -> None:
+    def _write(self, record: FileRecord, *, fsync: bool) -> None:
         self._record = record
         if not self._is_adopted or not self._is_needed():
             return
@@ -312,8 +312,8 @@ class OwnFiles:
             remove_quietly(self._base + sidecars.FILES.suffix)
 
 
-def _parse(words: list[str]) -> Record | None:
+def _parse(words: list[str]) -> FileRecord | None:
     with contextlib.suppress(ValueError):
         run_id, number, snapshot, ending, branch, aof, synced_aof_end, inodes, *_unused = words
-        return Record(run_id, int(number), snapshot, ending, branch, aof, synced_aof_end, inodes)
+        return FileRecord(run_id, int(number), snapshot, ending, branch, aof, synced_aof_end, inodes)
     return None

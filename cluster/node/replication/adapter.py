@@ -56,7 +56,7 @@ from cluster.replication.replica import Replica
 from cluster.replication.server_view import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD, ReplicaSession
 from cluster.replication.state import ReplicationState
 from cluster.resp.encode import integer
-from cluster.sessions.channels import Kind
+from cluster.sessions.channels import ChannelKind
 from cluster.settings import MasterAddress
 
 if TYPE_CHECKING:
@@ -288,7 +288,7 @@ class ReplicationAdapter:
 
     def sentinel_count(self) -> int:
         # A Sentinel can briefly have two connections, which have the same name.
-        clients = self._server.channels.subscribers[Kind.CHANNEL].get(_SENTINELS_CHANNEL, ())
+        clients = self._server.channels.subscribers[ChannelKind.CHANNEL].get(_SENTINELS_CHANNEL, ())
         return len({client.name for client in clients})
 
     def have_sentinels_noticed_yield(self) -> bool:
@@ -297,7 +297,7 @@ class ReplicationAdapter:
         return 0 < self.sentinel_count() <= len(names)
 
     def is_monitored(self) -> bool:
-        return _SENTINELS_CHANNEL in self._server.channels.subscribers[Kind.CHANNEL]
+        return _SENTINELS_CHANNEL in self._server.channels.subscribers[ChannelKind.CHANNEL]
 
     def writes_paused(self) -> bool:
         return self._server.pauses.holds_writes()

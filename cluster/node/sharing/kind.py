@@ -12,7 +12,7 @@ from cluster.files.atomic_files import Replacement
 from cluster.machine import MACHINE
 from cluster.sharing.engine import SharingEngine
 from cluster.sharing.messages import SharingMessage, decode_file, encode_file
-from cluster.sharing.records import Changes, LimitError, Record
+from cluster.sharing.records import Changes, LimitError, SharedRecord
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node
@@ -91,7 +91,7 @@ class SharedKind(ABC):
         else:
             engine.stored_revision = engine.records.revision
 
-    def _write(self, records: Mapping[bytes, Record]) -> None:
+    def _write(self, records: Mapping[bytes, SharedRecord]) -> None:
         with Replacement(self.path, f"{self.path}.tmp", has_secrets=True) as file:
             file.write(encode_file(records))
         if self._cannot_save:

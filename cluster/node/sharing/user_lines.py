@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from cluster.acl.access import DEFAULT_NAME
-from cluster.sharing.records import ADOPTED, PROPOSED, Record, new_record
+from cluster.sharing.records import ADOPTED, PROPOSED, SharedRecord, new_record
 
 _MARK: Final = re.compile(r"=(\d{9}):(\w+)")
 """The part of a version's origin that names the witness. Its number makes a later mark the greater version."""
@@ -38,7 +38,7 @@ class ConfiguredLines(NamedTuple):
         return [report[name] for report in known if name in report] if len(known) == len(self.reports) else None
 
 
-def followed(name: bytes, record: Record, configured: ConfiguredLines) -> Record | None:
+def followed(name: bytes, record: SharedRecord, configured: ConfiguredLines) -> SharedRecord | None:
     """Return the record with which this node replaces ``record``, if any."""
     generation, counter, origin, _ = record.version
     line, witness = configured.own.get(name), _witness(record)
@@ -59,7 +59,7 @@ def followed(name: bytes, record: Record, configured: ConfiguredLines) -> Record
     return None if line is None else new_record(generation, ADOPTED, _marked(origin, configured.my_id), line)
 
 
-def is_unconfigured(name: bytes, record: Record, configured: ConfiguredLines) -> bool:
+def is_unconfigured(name: bytes, record: SharedRecord, configured: ConfiguredLines) -> bool:
     """Return whether a user has come from a line, and stays although no node has that line."""
     verdicts = configured.verdicts(name)
     if record.value is None or verdicts is None or record.version.counter == PROPOSED:
@@ -71,7 +71,7 @@ def is_unconfigured(name: bytes, record: Record, configured: ConfiguredLines) ->
     return not any(verdicts) and not is_followed and (bool(verdicts) or name != DEFAULT_NAME)
 
 
-def _witness(record: Record) -> str:
+def _witness(record: SharedRecord) -> str:
     found = _MARK.search(record.version.origin)
     return found[2] if found else ""
 

@@ -106,23 +106,23 @@ class _Collection:
     def _ask_all(self) -> None:
         if self._client.blocked is not self._blocked:
             return
-        followed: dict[str, int] = {}
+        importing: dict[str, int] = {}
         for slot, node_id in self._targets.items():
-            followed[node_id] = followed.get(node_id, 0) | 1 << slot
-        owned = self._missing & ~sum(followed.values())
+            importing[node_id] = importing.get(node_id, 0) | 1 << slot
+        owned = self._missing & ~sum(importing.values())
         self._targets, self._retry_reason, self._meets_build, self._refusal = {}, b"", False, b""
         for node in self._state.nodes.values():
-            extra = followed.get(node.node_id, 0)
+            extra = importing.get(node.node_id, 0)
             if slots := (owned & to_bits(node.slots) if node.slot_count else 0) | extra:
                 self._ask(node, slots, extra)
         if not self._awaited:
             self._retry_reason = self._retry_reason or b"no master serves them"
             self._end_round()
 
-    def _ask(self, node: Node, slots: int, followed: int) -> None:
+    def _ask(self, node: Node, slots: int, importing: int) -> None:
         server = self._server
         request = msgspec.structs.replace(
-            self._request, slots=to_bitmap(slots), followed=to_bitmap(followed), skipped=frozenset(self._skipped)
+            self._request, slots=to_bitmap(slots), importing=to_bitmap(importing), skipped_keys=frozenset(self._skipped)
         )
         if node.is_myself:  # The requests to the other shards are sent first.
             timer = server.timers.call_at(clock.monotonic_ms(), lambda: self._answer_here(node, request))
@@ -175,19 +175,19 @@ class _Collection:
             self._send(node, request, is_express=False)
             return
         asked = to_bits(request.slots)
-        leaving = {slot: target for slot, target in found.leaving.items() if slot >= 0 and asked >> slot & 1}
+        migrating = {slot: target for slot, target in found.migrating.items() if slot >= 0 and asked >> slot & 1}
         complete = asked & to_bits(found.complete)
         self._missing &= ~complete
-        self._targets |= leaving
-        self._skipped.update(found.kept)
+        self._targets |= migrating
+        self._skipped.update(found.covered_keys)
         if found.part is not None:
             self._parts.append((asked & -asked, found.part))
         self._meets_build |= bool(found.building)
         if found.follows_load and not self._is_purge:
             self._refusal = self._refusal or found.building
-        if found.goes_on or found.building:
+        if found.has_more or found.building:
             self._renew_time()
-        if (asked & ~complete).bit_count() > len(leaving) and not (found.goes_on or found.building):
+        if (asked & ~complete).bit_count() > len(migrating) and not (found.has_more or found.building):
             self._retry_reason = self._retry_reason or b"%b %b" % (_name(node), found.obstacle)
         if not self._awaited:
             self._end_round()

@@ -15,9 +15,17 @@ from cluster.search.pieces import BATCH, listed
 from cluster.slots.ranges import BITMAP_BYTES
 
 _DECODED_AT_ONCE_BYTES: Final = 64 * 1024
+_WIRE_NAMES: Final = {
+    "importing": "followed",
+    "skipped_keys": "skipped",
+    "migrating": "leaving",
+    "covered_keys": "kept",
+    "has_more": "goes_on",
+}
+"""The fields that have another name in the encoded messages."""
 
 
-class ShardRequest(msgspec.Struct, frozen=True):
+class ShardRequest(msgspec.Struct, frozen=True, rename=_WIRE_NAMES):
     """The request for a master's partial result."""
 
     argv: list[bytes]
@@ -27,9 +35,9 @@ class ShardRequest(msgspec.Struct, frozen=True):
     patterns: None
     """Unused, but Hashslot 0.4 requires it. A request with key patterns, which Hashslot 0.2 sends, is refused."""
     slots: bytes = b""
-    followed: bytes = b""
-    """The slots among ``slots`` whose owner has answered, and has named this master as the target of their move."""
-    skipped: frozenset[bytes] = frozenset()
+    importing: bytes = b""
+    """The slots among ``slots`` whose owner has answered, and has named this master as their migration's target."""
+    skipped_keys: frozenset[bytes] = frozenset()
     """The keys for which such owners have answered."""
     needs_commit: bool = False
     """True if the client has sent CLIENT DURABLE ON. A durable shard then answers once its part is committed."""
@@ -39,18 +47,18 @@ class ShardRequest(msgspec.Struct, frozen=True):
     """True if the master is to give up after one time slice."""
 
 
-class ShardResponse(msgspec.Struct, frozen=True):
+class ShardResponse(msgspec.Struct, frozen=True, rename=_WIRE_NAMES):
     """A master's partial result, and the keys that it covers."""
 
     part: bytes | None = None
     complete: bytes = b""
     """The slots for which no other master needs to answer."""
-    leaving: dict[int, str] = {}
-    """The slots that move key by key, with the ids of their targets."""
-    kept: list[bytes] = []
+    migrating: dict[int, str] = {}
+    """The slots in a key-by-key migration, with the ids of their targets."""
+    covered_keys: list[bytes] = []
     """The keys that the part covers in slots that are not complete."""
-    goes_on: bool = False
-    """True if the master has deleted some documents, and wants the same request again."""
+    has_more: bool = False
+    """True if the master has deleted only some documents, so the coordinator must repeat the request."""
     obstacle: bytes = b""
     """The reason why the master does not answer for the other slots."""
     error: bytes = b""

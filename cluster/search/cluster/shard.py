@@ -83,7 +83,7 @@ def _served(server: Server, request: ShardRequest) -> int:
     """Return the requested slots that this node can serve now."""
     state = server.cluster
     assert state is not None
-    importing = sum(1 << slot for slot in state.importing) & to_bits(request.followed)
+    importing = sum(1 << slot for slot in state.importing) & to_bits(request.importing)
     return to_bits(request.slots) & (to_bits(state.myself.slots) | importing) & usable_slots(server)
 
 
@@ -113,7 +113,7 @@ def answer(server: Server, request: ShardRequest, budget: Budget) -> Work[ShardR
         nonlocal lost
         lost |= slots & ~_served(server, request)
 
-    def leaving_now() -> dict[int, str]:
+    def migrating_now() -> dict[int, str]:
         return {slot: target.node_id for slot, target in state.migrating.items() if (slots & ~lost) >> slot & 1}
 
     try:
@@ -122,19 +122,19 @@ def answer(server: Server, request: ShardRequest, budget: Budget) -> Work[ShardR
         else:
             definition, index = catalog_of(server).find(follower.definition.name, database)
             work = _query(
-                kind(request.argv, definition), index, database, admits, budget, lambda: lost or leaving_now()
+                kind(request.argv, definition), index, database, admits, budget, lambda: lost or migrating_now()
             )
             work = catalog_of(server).after_expiry(definition.name, work, budget)
             part, covered = yield from watched(work, note_lost_slots)
     except CommandError as failure:
         return ShardResponse(error=failure.message)
     if part is None:
-        return ShardResponse(goes_on=True)
-    leaving = leaving_now()
-    unfinished = lost | sum(1 << slot for slot in leaving)
-    kept = [key for slot in leaving for key in database.table.slot_keys(slot, -1) if key in follower.index]
-    kept += [key for slot, keys in covered.items() if unfinished >> slot & 1 for key in keys]
-    return ShardResponse(part, to_bitmap(slots & ~unfinished), leaving, kept, obstacle=obstacle)
+        return ShardResponse(has_more=True)
+    migrating = migrating_now()
+    unfinished = lost | sum(1 << slot for slot in migrating)
+    covered_keys = [key for slot in migrating for key in database.table.slot_keys(slot, -1) if key in follower.index]
+    covered_keys += [key for slot, keys in covered.items() if unfinished >> slot & 1 for key in keys]
+    return ShardResponse(part, to_bitmap(slots & ~unfinished), migrating, covered_keys, obstacle=obstacle)
 
 
 def _first_slice(work: Work[ShardResponse]) -> ShardResponse:
@@ -158,7 +158,7 @@ Admits = Callable[[bytes], bool]
 
 
 def _admits(server: Server, request: ShardRequest, slots: int) -> Admits:
-    bitmap, skipped = to_bitmap(slots), request.skipped
+    bitmap, skipped = to_bitmap(slots), request.skipped_keys
     is_visible = admits_of(server.keyspace.databases[0])
 
     def admits(key: bytes) -> bool:

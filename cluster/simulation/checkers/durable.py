@@ -12,7 +12,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.durability.lineage import is_unused
-from cluster.durability.records import Kind, LogIntegrity, decode_shard_message
+from cluster.durability.records import LogIntegrity, MessageKind, decode_shard_message
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Message, MessageType, Module
@@ -101,9 +101,9 @@ class DurableElections(Rule):
         if not isinstance(body, Module) or (body.module_id, body.type) != (MODULE_ID, 0):
             return
         shard_message = decode_shard_message(body.payload)
-        if shard_message.kind not in (Kind.VOTE, Kind.REQUEST):
+        if shard_message.kind not in (MessageKind.VOTE, MessageKind.REQUEST):
             return
-        chosen = _id_of(target, known_to=node) if shard_message.kind is Kind.VOTE else voter
+        chosen = _id_of(target, known_to=node) if shard_message.kind is MessageKind.VOTE else voter
         if (
             self._votes.setdefault((Term(shard_message.shard_config.shard_id, shard_message.term), voter), chosen)
             != chosen

@@ -207,7 +207,7 @@ class SnapshotBound:
         self.last_write = NO_GUARANTEE
 
 
-class Files(Rule):
+class FileChecker(Rule):
     """The state histories and the lower bounds of all servers."""
 
     def __init__(self, world: World) -> None:

@@ -10,7 +10,7 @@ from cluster.simulation.checkers.elections import Elections
 from cluster.simulation.checkers.exits import Exits
 from cluster.simulation.checkers.failures import Failures
 from cluster.simulation.checkers.fast_failovers import FastFailovers
-from cluster.simulation.checkers.files import Files
+from cluster.simulation.checkers.files import FileChecker
 from cluster.simulation.checkers.indexes import Indexes
 from cluster.simulation.checkers.libraries import Libraries
 from cluster.simulation.checkers.majorities import Majorities
@@ -45,7 +45,7 @@ class InvariantChecker(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.roles = Roles(world)
-        self.files: Files = Files(world)
+        self.files: FileChecker = FileChecker(world)
         self.replies = Replies(world)
         self.owners = Owners(world)
         self.fast_failovers = FastFailovers(world)

@@ -46,7 +46,7 @@ class Branch:
 
 
 @attrs.define
-class Record:
+class ItemHistory:
     """The checker's knowledge of one item."""
 
     main: Branch = attrs.field(factory=Branch)
@@ -86,7 +86,7 @@ class Replies(Rule):
         """The number of times that an item has lost writes in each window."""
         self.had_takeover = False
         """True from a takeover until the world has converged. Both sides of a partition can have a majority then."""
-        self._records: dict[Item, Record] = defaultdict(Record)
+        self._records: dict[Item, ItemHistory] = defaultdict(ItemHistory)
         self._incomplete: set[Node] = set()
         """The nodes that have restarted without complete files, until they have synchronised with an elected master."""
         self._unix_ms_max = 0
@@ -209,7 +209,7 @@ class Replies(Rule):
 
     def expect(self, item: Item, values: list[Value]) -> None:
         """Expect only these values, because an operator replaces the item. Its client must be idle."""
-        self._records[item] = Record(Branch(list(values)))
+        self._records[item] = ItemHistory(Branch(list(values)))
         for value in values:
             item.note(value)
 

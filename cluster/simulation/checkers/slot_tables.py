@@ -21,7 +21,7 @@ from cluster.slots.exports import Export, State
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-Record: TypeAlias = nodes.Node
+KnownNode: TypeAlias = nodes.Node
 """A node's record of another node, or of itself."""
 
 
@@ -37,8 +37,8 @@ class SlotTables(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._versions: dict[Node, tuple[int, int]] = {}
-        self._tables: dict[Node, dict[int, Record | None]] = {}
-        self._epochs: dict[Node, dict[Record, int]] = {}
+        self._tables: dict[Node, dict[int, KnownNode | None]] = {}
+        self._epochs: dict[Node, dict[KnownNode, int]] = {}
         """The epochs in each of those tables.
 
         One event-loop iteration can take a slot from a master, and then raise its epoch.
@@ -64,7 +64,7 @@ class SlotTables(Rule):
                 self._check_change(node, slot, former, state.owners[slot])
         self._epochs[node] = {owner: owner.config_epoch for owner in self._tables[node].values() if owner is not None}
 
-    def _check_change(self, node: Node, slot: int, former: Record, owner: Record | None) -> None:
+    def _check_change(self, node: Node, slot: int, former: KnownNode, owner: KnownNode | None) -> None:
         myself = node.state.myself
         if (
             former is myself.master
@@ -81,7 +81,7 @@ class SlotTables(Rule):
             if self._steady.get((former.node_id, former.config_epoch), 0) >> slot & 1 and self._keeps(former, slot):
                 self.world.fail(f"{node} gives slot {slot} of {former.node_id} to {owner.node_id}, at no greater epoch")
 
-    def _keeps(self, record: Record, slot: int) -> bool:
+    def _keeps(self, record: KnownNode, slot: int) -> bool:
         """Return whether this is the rightful master of a slot, and has not given the slot up."""
         owner = self.world.checker.owners.of.get(slot)
         if owner is None or not owner.node.in_cluster or owner.node.node_id != record.node_id:

@@ -8,7 +8,7 @@ from cluster.gossip.transport.token_handshake import MAGIC
 from cluster.gossip.wire.codec import SIGNATURE, decode
 from cluster.gossip.wire.messages import Message
 from cluster.simulation.machines.bus import Records, packets_in
-from cluster.simulation.recording.events import Event, Kind
+from cluster.simulation.recording.events import Event, TraceKind
 from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ class BusLink:
             if data.startswith(MAGIC):
                 self._records = Records()
         if self._is_probe:
-            return [self._event(Kind.HEARTBEAT, "probe", "A byte that only the receiver's kernel confirms.")]
+            return [self._event(TraceKind.HEARTBEAT, "probe", "A byte that only the receiver's kernel confirms.")]
         data = self._unfinished + (data if self._records is None else self._records.contents(data))
         self._unfinished, found = b"", []
         for kind, packet in packets_in(self._end, data):
@@ -41,11 +41,15 @@ class BusLink:
             elif isinstance(message := decode(packet), Message):
                 said = self._recording.bus_messages.describe(message, self._pair)
                 found.append(
-                    self._event(Kind.HEARTBEAT if said.is_heartbeat else Kind.MESSAGE, said.text, said.meaning)
+                    self._event(
+                        TraceKind.HEARTBEAT if said.is_heartbeat else TraceKind.MESSAGE,
+                        said.text,
+                        said.meaning,
+                    )
                 )
         return found
 
-    def _event(self, kind: Kind, text: str, detail: str) -> Event:
+    def _event(self, kind: TraceKind, text: str, detail: str) -> Event:
         recording = self._recording
-        text = text if kind is Kind.HEARTBEAT else recording.world.with_names(text)
+        text = text if kind is TraceKind.HEARTBEAT else recording.world.with_names(text)
         return Event(kind, recording.now_ms, self._pair[0], text, self._pair[1], detail)

@@ -17,7 +17,7 @@ from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Flag
 from cluster.simulation.application.call_sites import current_sites
 from cluster.simulation.machines.node import Node
-from cluster.simulation.recording.events import Event, Kind, Request
+from cluster.simulation.recording.events import Event, Request, TraceKind
 from cluster.simulation.recording.resp import Error, Push, Reader, Value, is_command
 from cluster.simulation.recording.texts import joined, reply_text, word_text
 from cluster.simulation.system.network import Endpoint
@@ -97,7 +97,7 @@ class Conversation:
         recording, name, request = self._recording, words[0].upper(), self._transaction
         text = recording.passwords.command_text(words)
         if request is None:
-            kind = Kind.HEARTBEAT if [word.upper() for word in words[:2]] in _INTRODUCTIONS else Kind.REQUEST
+            kind = TraceKind.HEARTBEAT if [word.upper() for word in words[:2]] in _INTRODUCTIONS else TraceKind.REQUEST
             request = Request(
                 kind, recording.now_ms, self._lane, text, self._node.name, node=self._node, connection=self
             )
@@ -176,7 +176,7 @@ class Conversation:
         for value in self._replies.values(data):
             if self._is_push(value):
                 text = self._recording.passwords.hide(reply_text(value))
-                push = Event(Kind.PUSH, self._recording.now_ms, self._node.name, text, self._lane)
+                push = Event(TraceKind.PUSH, self._recording.now_ms, self._node.name, text, self._lane)
                 self._recording.events.append(push)
                 found.append(push.arrive)
             elif (request := self._take_reply(value)) is not None:

@@ -17,7 +17,7 @@ Key: TypeAlias = tuple[int, bytes]
 """A database, and the name of a key in it."""
 
 
-class Kind(enum.StrEnum):
+class TraceKind(enum.StrEnum):
     """The kinds of events. browser/data.js has a row for each."""
 
     STEP = "step"
@@ -36,7 +36,7 @@ class Kind(enum.StrEnum):
 class Event:
     """A line of the trace, a change of a role, or with a ``target`` a message."""
 
-    kind: Kind
+    kind: TraceKind
     at_ms: int
     lane: str
     text: str

@@ -10,7 +10,7 @@ from cluster.gossip.nodes import ClusterHealth
 from cluster.simulation.machines.cli import Cli
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
-from cluster.simulation.recording.events import Event, Kind
+from cluster.simulation.recording.events import Event, TraceKind
 from cluster.simulation.recording.texts import joined
 from cluster.simulation.system.host import Host
 from cluster.slots.ranges import bits_to_ranges
@@ -56,7 +56,7 @@ class Lanes:
             now_ms = max(now_ms, bands[-1][0]) if bands else now_ms
             bands.append((now_ms, state))
             if isinstance(host, Node) or (len(bands) > 1 and not isinstance(host, Cli)):
-                self._events.append(Event(Kind.CHANGE, now_ms, name, str(state)))
+                self._events.append(Event(TraceKind.CHANGE, now_ms, name, str(state)))
         if isinstance(host, Node) and state.role in ("master", "replica"):
             if (self._roles.get(name), state.role) == ("replica", "master"):
                 self.promoted_ms[name] = now_ms

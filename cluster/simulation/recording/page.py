@@ -24,7 +24,7 @@ from cluster.simulation.application.call_sites import CallSite
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.recording.anomalies import Anomaly, most_relevant, names_key
-from cluster.simulation.recording.events import Event, Kind, Request
+from cluster.simulation.recording.events import Event, Request, TraceKind
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.recording.texts import printable, shortened, word_text
 
@@ -34,15 +34,15 @@ NEAR_MS: Final = 2000
 """The events within this time of the opening, and of the end of a failed run, are the last that a page drops."""
 _FAILURE_LENGTH_MAX: Final = 4000
 _ORDER_OF_DROPPING: Final = {
-    Kind.HEARTBEAT: 3,
-    Kind.STREAM: 2,
-    Kind.STEP: 0,
-    Kind.CHANGE: 0,
-    Kind.FAILURE: 0,
-    Kind.ENDING: 0,
+    TraceKind.HEARTBEAT: 3,
+    TraceKind.STREAM: 2,
+    TraceKind.STEP: 0,
+    TraceKind.CHANGE: 0,
+    TraceKind.FAILURE: 0,
+    TraceKind.ENDING: 0,
 }
 _SCRIPTS: Final = ("data.js", "idle.js", "place.js", "panel.js", "drawing.js", "controls.js")
-_LINES: Final = (Kind.STEP, Kind.FAILURE, Kind.LOG, Kind.ENDING)
+_LINES: Final = (TraceKind.STEP, TraceKind.FAILURE, TraceKind.LOG, TraceKind.ENDING)
 _REQUESTS_AROUND: Final = 8
 """The page of a simulated test opens with this many requests on each side of the selected event."""
 
@@ -92,7 +92,7 @@ def _hash(text: str) -> str:
 
 
 def _opening_of_failure(recording: Recording, suspects: list[Anomaly], failure: str) -> Opening:
-    verdict = next((event for event in recording.events if event.kind is Kind.FAILURE), None)
+    verdict = next((event for event in recording.events if event.kind is TraceKind.FAILURE), None)
     if verdict is None:
         if (suspect := most_relevant(suspects, failure)) is not None:
             return _opening_at(recording, suspect)
@@ -123,7 +123,9 @@ def _opening_at(recording: Recording, suspect: Anomaly) -> Opening:
 
 def _around_application(recording: Recording, suspects: list[Anomaly], opening: Opening) -> Opening:
     """Fit the initial view to the application's requests, if the run has any."""
-    requests = [each for each in recording.requests if each.lane in recording.functions and each.kind is Kind.REQUEST]
+    requests = [
+        each for each in recording.requests if each.lane in recording.functions and each.kind is TraceKind.REQUEST
+    ]
     if not requests:
         return opening
     event, times_ms = opening.event or requests[0], [each.at_ms for each in requests]

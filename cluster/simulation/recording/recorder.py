@@ -18,7 +18,7 @@ from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.recording.anomalies import Anomaly, find_anomalies
 from cluster.simulation.recording.bus_links import BusLink
 from cluster.simulation.recording.conversations import Conversation, OnArrival
-from cluster.simulation.recording.events import Event, Kind, Request
+from cluster.simulation.recording.events import Event, Request, TraceKind
 from cluster.simulation.recording.faults import Faults
 from cluster.simulation.recording.lanes import Lanes
 from cluster.simulation.recording.server_links import ServerLink
@@ -28,7 +28,7 @@ from cluster.simulation.system.network import Endpoint
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World
 
-_PREFIXES: Final = {"STEP": Kind.STEP, "FAILURE": Kind.FAILURE}
+_PREFIXES: Final = {"STEP": TraceKind.STEP, "FAILURE": TraceKind.FAILURE}
 _UNPROXIED_MAX: Final = 1000
 
 
@@ -94,16 +94,16 @@ class Recording:
         self._catch_up()
         self.passwords.note_line(text)
         first, _, rest = text.partition(" ")
-        kind = _PREFIXES.get(first, Kind.LOG) if who == "world" else Kind.LOG
-        if kind is Kind.STEP:
+        kind = _PREFIXES.get(first, TraceKind.LOG) if who == "world" else TraceKind.LOG
+        if kind is TraceKind.STEP:
             self.sample()
             self._step_ms = self.now_ms
-        text = printable(self.world.with_names(text if kind is Kind.LOG else rest))
+        text = printable(self.world.with_names(text if kind is TraceKind.LOG else rest))
         self.events.append(Event(kind, self.now_ms, who, shortened(text, 4 * TEXT_LENGTH_MAX)))
 
     def note_ending(self, lane: str, sentence: str) -> None:
         """Record the end of a worker, thread or task of the application."""
-        self.events.append(Event(Kind.ENDING, self.now_ms, lane, sentence))
+        self.events.append(Event(TraceKind.ENDING, self.now_ms, lane, sentence))
 
     def function_of(self, lane: str) -> str:
         """Return the name of an instance's function. A lambda is named after the function that it calls."""

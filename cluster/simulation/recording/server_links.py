@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from cluster.simulation.machines.sentinel import Sentinel
-from cluster.simulation.recording.events import Event, Kind
+from cluster.simulation.recording.events import Event, TraceKind
 from cluster.simulation.recording.resp import Error, Reader, Snapshot, Value, is_command
 from cluster.simulation.recording.texts import joined, reply_text
 from cluster.simulation.system.network import Endpoint
@@ -36,30 +36,36 @@ class ServerLink:
         parts = [self._describe(value) for value in self._reader.values(data)]
         if not parts:
             what = "part of a snapshot" if self._reader.awaits_snapshot else "data"
-            parts = [(Kind.STREAM, f"{what} ({len(data)} bytes)") if data.strip() else (Kind.HEARTBEAT, "empty line")]
+            parts = [
+                (TraceKind.STREAM, f"{what} ({len(data)} bytes)")
+                if data.strip()
+                else (TraceKind.HEARTBEAT, "empty line")
+            ]
         kind = next(
-            kind for kind in (Kind.MESSAGE, Kind.STREAM, Kind.HEARTBEAT) if any(kind is its for its, _ in parts)
+            kind
+            for kind in (TraceKind.MESSAGE, TraceKind.STREAM, TraceKind.HEARTBEAT)
+            if any(kind is its for its, _ in parts)
         )
         text = joined((text for its, text in parts if its is kind), "; ")
         whole = joined((text for _, text in parts), "\n")
         detail = whole if any(its is not kind for its, _ in parts) else ""
-        if kind is Kind.MESSAGE:
+        if kind is TraceKind.MESSAGE:
             text = self._recording.world.with_names(text)
         return [Event(kind, self._recording.now_ms, self._pair[0], text, self._pair[1], detail)]
 
-    def _describe(self, value: Value) -> tuple[Kind, str]:
+    def _describe(self, value: Value) -> tuple[TraceKind, str]:
         if is_command(value):
             text = self._recording.passwords.command_text(value)
             if _HEARTBEAT.match(text) or _ROUTINE.match(text):
-                return Kind.HEARTBEAT, text
+                return TraceKind.HEARTBEAT, text
             is_message = self._is_of_sentinel or _MESSAGE.match(text)
-            return Kind.MESSAGE if is_message else Kind.STREAM, text.removeprefix("CLUSTER SYNCSLOTS ")
+            return TraceKind.MESSAGE if is_message else TraceKind.STREAM, text.removeprefix("CLUSTER SYNCSLOTS ")
         text = self._recording.passwords.hide(reply_text(value))
         match value:
             case [int(is_down), bytes(leader), int(epoch)] if self._is_of_sentinel:
                 vote = "" if leader == b"*" else f", my vote in epoch {epoch} is for {leader.decode(errors='replace')}"
-                return Kind.MESSAGE, f"the master is {'down' if is_down else 'up'}{vote}"
+                return TraceKind.MESSAGE, f"the master is {'down' if is_down else 'up'}{vote}"
             case bytes() if type(value) is bytes and self._is_of_sentinel:
-                return Kind.HEARTBEAT, "reply to INFO"
+                return TraceKind.HEARTBEAT, "reply to INFO"
         is_message = isinstance(value, Error | Snapshot) or _MESSAGE.match(text)
-        return Kind.MESSAGE if is_message else Kind.HEARTBEAT, text
+        return TraceKind.MESSAGE if is_message else TraceKind.HEARTBEAT, text

@@ -9,7 +9,7 @@ import stat
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
-from cluster.machine.files import Files, Mode, Path
+from cluster.machine.files import FileSystem, Mode, Path
 from cluster.simulation.system.descriptors import Descriptor, PipeEnd, os_error
 from cluster.simulation.system.disk import Inode
 from cluster.simulation.system.failing_calls import ERRORS, Call
@@ -48,7 +48,7 @@ class OpenFile(Descriptor):
         self.inode.locks.pop(self, None)
 
 
-class SimulatedFiles(Files):
+class SimulatedFiles(FileSystem):
     """The files of one process."""
 
     def __init__(self, process: SimulatedProcess) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.simulation.application.call_sites import CallSite
-from cluster.simulation.recording.events import Kind
+from cluster.simulation.recording.events import TraceKind
 from cluster.simulation.recording.page import Opening, write_page
 from cluster.simulation.recording.texts import shortened
 from cluster.simulation.testing.endings import raising_site
@@ -54,7 +54,7 @@ def _opening(finding: Finding) -> Opening | None:
     verdict = "The recording has found no suspect." if cause is None else f"{cause.title}: {cause.detail}."
     for _, first_ms in run.triggers.values():
         for event in run.recording.events:
-            if event.kind is Kind.STEP and event.at_ms >= first_ms:
+            if event.kind is TraceKind.STEP and event.at_ms >= first_ms:
                 return Opening(event, sentence=f"The faults begin here. {verdict}")
     last = next(reversed(run.recording.requests), None)
     return Opening(last, 2400, 600, f"This is the end of the run. {verdict}")

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from cluster.simulation.application.call_sites import CallSite
 from cluster.simulation.application.refusals import CannotSimulate
-from cluster.simulation.recording.events import Kind
+from cluster.simulation.recording.events import TraceKind
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.testing import causes
 from cluster.simulation.testing.causes import Cause
@@ -69,7 +69,7 @@ def explain(run: Run, baseline: Run | None, *, passes_otherwise: bool) -> Explan
             return Explanation(run.cause)
         if worker := _stopped_worker(run, _routine_returns(run, baseline)):
             return Explanation(causes.stopped_worker(worker))
-    steps_ms = [event.at_ms for event in recording.events if event.kind is Kind.STEP]
+    steps_ms = [event.at_ms for event in recording.events if event.kind is TraceKind.STEP]
     evidence = Evidence(
         recording,
         str(run.failure),

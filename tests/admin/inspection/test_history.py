@@ -15,7 +15,7 @@ from cluster.admin.inspection.history_merge import merge, parse_event_report
 from cluster.admin.watch.live_model import LiveModel
 from cluster.admin.watch.live_poller import Poller
 from cluster.causes import Cause
-from cluster.history.events import Event, Kind, Party, encode
+from cluster.history.events import Event, EventKind, Party, encode
 from tests.support.history import history
 from tests.support.servers import OurNode, RealRedis
 from tests.support.waiting import eventually
@@ -30,7 +30,7 @@ def told(node: Party, *events: Event) -> history_merge.EventReport:
 
 
 def failover(at_ms: int, winner: Party, former: Party, epoch: int, **fields: Any) -> Event:
-    return Event(Kind.FAILOVER, at_ms, winner, former, epoch=epoch, **fields)
+    return Event(EventKind.FAILOVER, at_ms, winner, former, epoch=epoch, **fields)
 
 
 def test_views_are_matched_by_epoch_whatever_their_times() -> None:
@@ -56,27 +56,27 @@ def test_without_an_account_a_node_that_was_away_does_not_name_the_cause() -> No
 
 
 def test_a_wrong_clock_is_corrected_and_a_slow_reply_is_no_wrong_clock() -> None:
-    lines = [encode(Event(Kind.STARTED, HOUR_MS + 500, Party(A.node_id))), b"damaged", 7]
+    lines = [encode(Event(EventKind.STARTED, HOUR_MS + 500, Party(A.node_id))), b"damaged", 7]
     wrong = parse_event_report(A, [HOUR_MS + 1000, b"v", lines], 1000, 1000)
     slow = parse_event_report(A, [5000, b"v", []], 1000, 9000)
     assert wrong is not None and slow is not None and slow.ahead_ms == 0
-    assert merge([wrong]) == [Event(Kind.STARTED, 500, A)]
+    assert merge([wrong]) == [Event(EventKind.STARTED, 500, A)]
 
 
 def test_each_change_of_a_node_and_each_move_is_listed_once() -> None:
     def changes(delay_ms: int) -> list[Event]:
-        return [Event(kind, at_ms + delay_ms, D) for at_ms, kind in ((100, Kind.FAILED), (200, Kind.BACK))]
+        return [Event(kind, at_ms + delay_ms, D) for at_ms, kind in ((100, EventKind.FAILED), (200, EventKind.BACK))]
 
-    moved = Event(Kind.SLOTS, 5000, B, A, slot_count=10)
-    to_foreign_node = [Event(Kind.SLOTS, 6000, D, A, slot_count=count) for count in (3, 4)]
+    moved = Event(EventKind.SLOTS, 5000, B, A, slot_count=10)
+    to_foreign_node = [Event(EventKind.SLOTS, 6000, D, A, slot_count=count) for count in (3, 4)]
     events = merge(
         [
-            told(A, *changes(0), Event(Kind.FAILED, 300, D), to_foreign_node[0]),
+            told(A, *changes(0), Event(EventKind.FAILED, 300, D), to_foreign_node[0]),
             told(B, *changes(1), moved, to_foreign_node[1]),
-            told(C, Event(Kind.SLOTS, HOUR_MS, B, A, slot_count=10)),
+            told(C, Event(EventKind.SLOTS, HOUR_MS, B, A, slot_count=10)),
         ]
     )
-    assert events == [*changes(0), Event(Kind.FAILED, 300, D), moved, to_foreign_node[1]]
+    assert events == [*changes(0), Event(EventKind.FAILED, 300, D), moved, to_foreign_node[1]]
 
 
 def watched(port: int) -> list[str]:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from cluster.causes import Cause, Loss
-from cluster.history.events import Event, Kind, Party
+from cluster.history.events import Event, EventKind, Party
 from cluster.history.wording import brief
 
 
@@ -19,6 +19,6 @@ from cluster.history.wording import brief
     ],
 )
 def test_a_failover_has_its_duration_cause_and_loss(facts: dict[str, Any], rest: str) -> None:
-    event = Event(Kind.FAILOVER, 0, Party("new"), Party("old"), voters=(Party("voter"),), **facts)
+    event = Event(EventKind.FAILOVER, 0, Party("new"), Party("old"), voters=(Party("voter"),), **facts)
 
     assert brief(event) == f"new took over from old{rest}"

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.recording.events import Kind
+from cluster.simulation.recording.events import TraceKind
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.recording.resp import Error, Push, Reader, Snapshot
 from cluster.simulation.story import Story, steps_in, tell
 from tests.simulation.recording.runs import Run
 
 
-def texts(run: Run, kind: Kind) -> list[str]:
+def texts(run: Run, kind: TraceKind) -> list[str]:
     return [event.text for event in run.recording.events if event.kind is kind]
 
 
@@ -33,8 +33,8 @@ def test_failover_shows_its_messages_and_roles(setting: str) -> None:
     run = Run(f"set {setting}; cluster 2 1 1; kill node0; until node3 master; wait 20")
 
     election = ["FAIL node0", "FAILOVER_AUTH_REQUEST, epoch 4", "FAILOVER_AUTH_ACK, epoch 4"]
-    assert {*election, "PONG: I have slots 0-5460, epoch 4"} <= set(texts(run, Kind.MESSAGE))
-    assert {"PING", "PONG"} <= set(texts(run, Kind.HEARTBEAT))
+    assert {*election, "PONG: I have slots 0-5460, epoch 4"} <= set(texts(run, TraceKind.MESSAGE))
+    assert {"PING", "PONG"} <= set(texts(run, TraceKind.HEARTBEAT))
     bands = run.recording.lanes.bands
     assert (bands["node0"][-1][1].role, bands["node3"][-1][1][:4]) == ("down", ("master", "", "epoch 4", "0-5460"))
 
@@ -43,7 +43,7 @@ def test_failover_shows_its_messages_and_roles(setting: str) -> None:
 def test_sentinels_show_their_votes_and_orders() -> None:
     run = Run("servers 2; watch 3; kill node0; until node1 master 9000")
 
-    messages = "\n".join(texts(run, Kind.MESSAGE))
+    messages = "\n".join(texts(run, TraceKind.MESSAGE))
     assert "the master is down, my vote in epoch 1 is for sentinel" in messages
     assert "SLAVEOF NO ONE" in messages
     assert "hello" not in messages
@@ -71,7 +71,7 @@ def test_message_arrives_after_a_partition_and_never_after_a_power_cut() -> None
     link.send("SET never 1")
     run.steps("cut-power node0; mend; wait 100")
 
-    late, never = (event for event in run.recording.events if event.kind is Kind.STREAM and "SET" in event.text)
+    late, never = (event for event in run.recording.events if event.kind is TraceKind.STREAM and "SET" in event.text)
     assert late.arrived_ms is not None
     assert late.arrived_ms - late.at_ms > 200
     assert never.arrived_ms is None
@@ -98,7 +98,7 @@ def test_each_request_gets_its_own_reply(protocol: int) -> None:
         ("RPUSH q job", "1"),
         ("UNSUBSCRIBE a", '["unsubscribe", "a", 2]'),
     ]
-    assert texts(run, Kind.PUSH) == ['["message", "a", "hi"]']
+    assert texts(run, TraceKind.PUSH) == ['["message", "a", "hi"]']
 
 
 @pytest.mark.parametrize(

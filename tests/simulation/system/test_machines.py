@@ -19,7 +19,7 @@ from cluster.files.atomic_files import Replacement, sync_directory
 from cluster.gossip.transport.connecting import open_connection
 from cluster.gossip.transport.sockets import listen_on
 from cluster.machine import MACHINE
-from cluster.machine.files import Files
+from cluster.machine.files import FileSystem
 from cluster.machine.loop import Loop
 from cluster.machine.network import Network as RealNetwork
 from cluster.machine.process import Process
@@ -68,7 +68,7 @@ def append(data: bytes, *, syncs: bool = False) -> None:
 @pytest.mark.parametrize(
     ("real", "simulated", "shared"),
     [
-        (Files, SimulatedFiles, {"abspath", "exists", "isdir", "isfile"}),
+        (FileSystem, SimulatedFiles, {"abspath", "exists", "isdir", "isfile"}),
         (RealNetwork, SimulatedNetwork, {"receive", "send"}),  # Set for each process.
         (Process, SimulatedProcess, {"new_random"}),
         (Loop, SimulatedLoop, set()),

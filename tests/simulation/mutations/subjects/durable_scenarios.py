@@ -86,7 +86,7 @@ MUTATIONS = [
     Mutation(
         "durable-taker-never-returns",
         "cluster/durability/lineage.py",
-        "shard.notify([sender], Kind.LIVES)",
+        "shard.notify([sender], MessageKind.STILL_LEADER)",
         "pass",
         "a taker stays a master beside a living majority",
         "durable-splits",
@@ -148,7 +148,7 @@ MUTATIONS = [
     Mutation(
         "durable-drops-old-file",
         "cluster/durability/files.py",
-        "return not self._shard.has_data and self._shard.position != NOWHERE",
+        "return not self._shard.has_data and self._shard.position != NO_POSITION",
         "return False",
         "a member replaces its file by one without a position",
         "durable-files",

@@ -155,7 +155,7 @@ MUTATIONS = [
     Mutation(
         "replica-does-not-see-its-sentinels",
         "cluster/node/replication/adapter.py",
-        "        return _SENTINELS_CHANNEL in self._server.channels.subscribers[Kind.CHANNEL]",
+        "        return _SENTINELS_CHANNEL in self._server.channels.subscribers[ChannelKind.CHANNEL]",
         "        return False",
         "a replica with Sentinels copies a master that has come back empty",
         "sentinel-empty-master",
