@@ -15,7 +15,7 @@ from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
 from cluster.sessions.registry import Command, load_command_table, module_commands
-from tests.support.pages import REPOSITORY, cells, with_generated
+from tests.support.pages import REPOSITORY, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "commands.md"
 
@@ -129,20 +129,16 @@ def of_sentinels() -> str:
     return section("Sentinel mode", names)
 
 
-def missing() -> str:
-    """Return the table of the commands that a real server has, and that a node lacks under its setting."""
-    rows = ["| setting | commands of that server that a node lacks |", "|---|---|"]
-    for compat_mode in COMPAT_MODES:
-        names = shown(names_of_real_server(compat_mode) - set(rows_of(compat_mode)))
-        rows.append(cells(f"`{compat_mode}`", names.replace("\n", " ") or "none"))
-    return "\n".join(rows)
-
-
 def updated(document: str) -> str:
-    return with_generated(document, f"{supported()}\n\n{of_sentinels()}", missing())
+    return with_generated(document, f"{supported()}\n\n{of_sentinels()}")
 
 
 def test_the_document_lists_the_table_as_it_is() -> None:
     document = DOCUMENT.read_text()
 
     assert document == updated(document), "bring it up to date: make reference"
+
+
+def test_no_mode_lacks_a_command_of_its_server() -> None:
+    for compat_mode in COMPAT_MODES:
+        assert names_of_real_server(compat_mode) - set(rows_of(compat_mode)) == set(), compat_mode
