@@ -19,7 +19,6 @@ PAGES = [
     for name in (
         "reference/testing.md",
         "reference/simulated-tests.md",
-        "how-to/test-with-faults.md",
         "how-to/from-other-test-tools.md",
     )
 ]
@@ -33,7 +32,7 @@ WITH_REDIS_OM = "books/test_books.py"
 
 
 def test_every_example_has_a_name() -> None:
-    assert {name for name, _ in EXAMPLES} >= {"pytest.ini", "test_orders.py", "test_charge.py", *FRAMEWORKS}
+    assert {name for name, _ in EXAMPLES} >= {"pytest.ini", "test_small_cluster.py", *FRAMEWORKS}
 
 
 @pytest.mark.parametrize("name", [name for name, _ in EXAMPLES if name.endswith(".py") and name != WITH_REDIS_OM])
