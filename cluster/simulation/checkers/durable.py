@@ -101,7 +101,7 @@ class DurableElections(Rule):
         if not isinstance(body, Module) or (body.module_id, body.type) != (MODULE_ID, 0):
             return
         shard_message = decode_shard_message(body.payload)
-        if shard_message.kind not in (MessageKind.VOTE, MessageKind.REQUEST):
+        if shard_message.kind not in (MessageKind.VOTE, MessageKind.REQUEST_VOTE):
             return
         chosen = _id_of(target, known_to=node) if shard_message.kind is MessageKind.VOTE else voter
         if (
