@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.failover.failback import Failback
 from cluster.failover.lost_data_wait import LostDataWait
 from cluster.gossip.nodes import Condition, Node
 from cluster.node.persistence.snapshots import Snapshots
@@ -39,6 +40,16 @@ def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
     story = f"{PAIR}; lock-out node3; hurry 300; wait 300; kill node0; expect node3 master 4000; let-in node3"
 
     assert windows_of(story) == {"failover"}
+
+
+def test_nosave_may_roll_back_only_if_the_master_returns_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    story = f"set appendonly no; cluster 2; {WRITES}; send node0 SAVE; {UNSAVED}; stop node0 NOSAVE"
+    assert windows_of(f"{story}; start node0") == {"backup"}
+    monkeypatch.setattr(Failback, "_has_other_files_since_handover", lambda _failback: True)
+    monkeypatch.setattr(Failback, "_is_in_time", lambda *_: True)
+
+    with pytest.raises(AssertionError, match=r"node0 shows .* but it must be in"):
+        windows_of(f"{story}; wait 2500; start node0")
 
 
 def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

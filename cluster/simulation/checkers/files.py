@@ -26,7 +26,7 @@ from fnmatch import fnmatch
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.persistence.aof_adapter import AofState
-from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE
+from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import StateHistory, Versions
 from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
@@ -310,6 +310,8 @@ class FileChecker(Rule):
             state_history.is_whole, state_history.is_edited = True, False
             self.rolled_back[node] = False
             snapshot.full_sync_loaded()
+        elif text.startswith(PARTIAL_SYNC_DONE):
+            self.rolled_back[node] = False
         elif text.startswith(_SAVES) and self.shows_data(node):
             state_history.read_memory()
             snapshot.sample()

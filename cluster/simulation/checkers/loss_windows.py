@@ -85,7 +85,8 @@ def _is_backup(change: Succession) -> bool:
     """Return whether the successor has restarted from files chosen by an operator, within its failback window."""
     successor, files = change.successor, change.checker.files
     may_fail_back = successor.started_ms - successor.ended_ms <= 2 * successor.settings.cluster_node_timeout
-    is_rolled_back = files.rolled_back.get(successor, False) and not files[successor].is_whole
+    has_older_snapshot = not files[successor].is_whole and not successor.server.aof_adapter.has_loaded_aof
+    is_rolled_back = files.rolled_back.get(successor, False) and has_older_snapshot
     is_chosen = files[successor].is_edited or is_rolled_back
     return is_chosen and may_fail_back and change.checker.roles[successor].has_loaded_keys
 
