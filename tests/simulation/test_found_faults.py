@@ -14,6 +14,7 @@ from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.tables.operations import OPERATIONS
 from cluster.simulation.world import World
 from tests.support.simulated_clusters import given_cluster
 
@@ -308,3 +309,12 @@ def test_flushall_starts_no_full_sync_inside_the_command() -> None:
 
     assert b"rdb_bgsave_in_progress:0" in replies[-1][1]
     assert replica.command("GET", "n") == b"1"
+
+
+def test_the_operator_takes_over_if_one_member_is_reset_and_another_has_a_truncated_aof() -> None:
+    steps = f"""
+        set appendfsync always; cluster 3:yes; clients log; hurry 200; wait 100
+        meanwhile wait 100, kill node0, tear-file node0 5
+        {OPERATIONS["reset-member"].steps}; heal; expect nodes durable
+    """
+    tell(Story(0, steps_in(steps)))

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Callable
 from typing import Final
 
+from cluster.durability.records import LogIntegrity
 from cluster.simulation import convergence
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
@@ -148,6 +149,16 @@ def call_operator(world: World, _nodes: list[Node]) -> None:
     world.remedy = lambda: repair(world)
 
 
+def repair_weak_shard(world: World, members: list[Node]) -> None:
+    """Follow that advice now if one of these members has restarted from an AOF that was off, unsynced or truncated.
+
+    Its vote counts only if all members vote. So after CLUSTER RESET of another member, the shard needs a takeover.
+    """
+    world.run_until(lambda: all(node.is_ready for node in members))
+    if any(node.is_durable and node.shard.integrity is not LogIntegrity.INTACT for node in members):
+        repair(world)
+
+
 def examine(world: World, _nodes: list[Node]) -> None:
     """Heal the world, and follow all advice although the world has converged. ``check`` must then find no error."""
     take_advice(world, [])
@@ -157,4 +168,9 @@ def examine(world: World, _nodes: list[Node]) -> None:
         world.fail(f"check fails in a calm cluster: {world.cli.lines[-3:]}")
 
 
-STEPS: Final[Steps] = {"take-advice": take_advice, "call-operator": call_operator, "examine": examine}
+STEPS: Final[Steps] = {
+    "take-advice": take_advice,
+    "call-operator": call_operator,
+    "repair-weak-shard": repair_weak_shard,
+    "examine": examine,
+}

@@ -138,7 +138,7 @@ OPERATIONS: Final = {
     ),
     "reset-member": Operation(
         "name any-leader =m; name replica-of-m =r; hurry 400; wait 0..100; send r CLUSTER RESET SOFT; wait 100..600;"
-        "end-faults; introduce r; rejoin r m; hurry 300",
+        "end-faults; introduce r; repair-weak-shard shard-of-m; rejoin r m; hurry 300",
         needs="durable aof-always !absence !loses-files !listed",
         weight=2,
     ),
