@@ -12,6 +12,6 @@ REDIS_VERSION = "7.0.15"
 # PyPI's "cluster" (python-cluster) has the same import name, and pip merges the two directories without a warning.
 if _os.path.exists(_os.path.join(_os.path.dirname(__file__), "matrix.py")):
     raise ImportError(
-        "the package 'cluster' of Hashslot and that of PyPI's 'cluster' (python-cluster) were installed into the same "
-        "folder; use a virtual environment of its own for hashslot"
+        "the package 'cluster' of Hashslot and that of PyPI's 'cluster' (python-cluster) were installed into the "
+        "same directory; install hashslot in its own virtual environment"
     )

@@ -31,14 +31,14 @@ def likely_cause(error: AdminError, credentials: Credentials) -> str:
     if found[1] == "NOAUTH":
         return "The node needs a password. Give it with --askpass or -a, or in REDISCLI_AUTH."
     if found[1] == "WRONGPASS":
-        of_user = "" if credentials.user else " If it is not that of the user 'default', add --user."
+        of_user = "" if credentials.user else " If it is not the password of the user 'default', add --user."
         return f"The node refuses the password of -a, --askpass or REDISCLI_AUTH.{of_user}"
     return "The node has no password. Leave out -a, and unset REDISCLI_AUTH."
 
 
 def _why_no_reply(error: ConnectionLost, credentials: Credentials) -> str:
     if "alert" in error.reason:
-        return "The node wants a client certificate from an authority that it trusts. Give --cert and --key."
+        return "The node requires a client certificate from a CA that it trusts. Give --cert and --key."
     host, port = error.address
     causes = ["This may not be the client port of a node."]
     if port > BUS_PORT_OFFSET:

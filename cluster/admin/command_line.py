@@ -82,7 +82,7 @@ def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
     keeps_kind = words[:1] == ["up"]
     for first, second in itertools.pairwise(words):
         if first in ("--", "--cluster") and second.startswith(("only-", "cluster-only-")):
-            raise CommandLineError(f"[ERR] Unrecognized arguments: {first} {second}. An option has no space in it.")
+            raise CommandLineError(f"[ERR] Unrecognized arguments: {first} {second}. An option cannot contain a space.")
     start = _position(words, 0)
     late_options: list[str] = []
     for_nodes: list[str] = []
@@ -95,14 +95,14 @@ def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
     general = Parser(prog=called_name(), add_help=False, parents=[common_options()], allow_abbrev=False)
     general.add_argument("words", nargs=argparse.REMAINDER)
     before, unknown = general.parse_known_args(words)
-    _refuse_unknown(general, unknown, typed, " The options of a command stand after its name.")
+    _refuse_unknown(general, unknown, typed, " A command's options go after its name.")
     if not before.words:
         raise CommandLineError(f"[ERR] No command given. Try: {called_name()} help")
     name, *rest = before.words
     if name not in COMMANDS:
         raise CommandLineError(_unknown_command(name))
     if name == "run":
-        raise CommandLineError(f"[ERR] Options stand after run. Example: {called_name()} {COMMANDS[name].example}")
+        raise CommandLineError(f"[ERR] Options go after run. Example: {called_name()} {COMMANDS[name].example}")
     arguments = _parse_command(name, rest, typed)
     arguments.words = [*(arguments.words or ()), *literal]
     if note := _note_on_options(late_options):

@@ -103,7 +103,7 @@ def _create_options(parser: argparse.ArgumentParser) -> None:
 
 def _owners_option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--search-multiple-owners", action="store_true", help="also look for slots that several masters hold"
+        "--search-multiple-owners", action="store_true", help="also look for slots that have keys on several masters"
     )
 
 
@@ -113,7 +113,7 @@ def _check_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _key_options(
-    parser: argparse.ArgumentParser, replace_help: str = "overwrite keys that the target has with another value"
+    parser: argparse.ArgumentParser, replace_help: str = "overwrite keys that have a different value on the target"
 ) -> None:
     parser.add_argument(
         "--timeout", type=int, default=60_000, metavar="MS", help="timeout for each MIGRATE (default 60000)"
@@ -212,7 +212,7 @@ def _history_options(parser: argparse.ArgumentParser) -> None:
 
 def _monitor_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--heartbeats", action="store_true", help="also show routine messages, with their gossip")
-    parser.add_argument("--duration", type=int, metavar="SECONDS", help="end after this time (default: at Ctrl-C)")
+    parser.add_argument("--duration", type=int, metavar="SECONDS", help="stop after this time (default: at Ctrl-C)")
 
 
 def _hotkeys_options(parser: argparse.ArgumentParser) -> None:
@@ -246,7 +246,7 @@ def _copy_config_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--write-back", action="store_true", help="write back what is provably safe")
+    parser.add_argument("--write-back", action="store_true", help="replay the writes that are provably safe")
     json_option(parser)
 
 
@@ -260,7 +260,7 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
     mode.add_argument(
         "--replace", action="store_true", help="first delete the target's keys: all, or those of --slots and --match"
     )
-    add("--offline", action="store_true", help="with DIR FILE: make a stopped node start from FILE, and win with it")
+    add("--offline", action="store_true", help="with DIR FILE: make a stopped node and its replicas start from FILE")
     add("--dbfilename", metavar="NAME", help="with --offline: the node's snapshot, if it is not dump.rdb")
     add("--skip-unreadable", action="store_true", help="report and skip corrupt files and values that cannot be loaded")
     add("--check", action="store_true", help="only verify, and show the plan; without an address, only the files")
@@ -274,7 +274,7 @@ def _import_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--from", dest="from_", metavar="SOURCE", help="a server or a node of a cluster: host:port or a URL")
     add("--copy", action="store_true", help="keep the keys at the source")
-    add("--replace", action="store_true", help="overwrite keys that the target has with another value")
+    add("--replace", action="store_true", help="overwrite keys that have a different value on the target")
     add("--from-user", metavar="NAME", help="ACL user at the source")
     add("--from-pass", metavar="PASSWORD", help="password of the source")
     add("--from-askpass", action="store_true", help="ask for the password of the source")
@@ -477,7 +477,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_monitor_options,
         example="monitor 127.0.0.1:7000 --heartbeats",
-        more="Shows suspicions, elections and slot claims of all nodes, and goes on when a node dies.",
+        more="Shows suspicions, elections and slot claims of all nodes, and continues when a node dies.",
     ),
     "hotkeys": Command(
         _CONTACT,
@@ -485,7 +485,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_hotkeys_options,
         example="hotkeys 127.0.0.1:7000 --duration 10 --by net",
-        more="A master that lacks HOTKEYS, or on which someone else uses it, is left out, and the exit status is 1.",
+        more="A master that lacks HOTKEYS, or is already tracking keys, is skipped, and the exit status is 1.",
     ),
     "lost-writes": Command(
         "host:port [file ...]",
@@ -530,7 +530,7 @@ COMMANDS: dict[str, Command] = {
     ),
     "shrink": Command(
         "host:port member ...",
-        "remove members of any role, and keep all shards complete",
+        "remove masters or replicas, and rebalance the remaining shards",
         at_least=2,
         add_options=_shrink_options,
         example="shrink node-0:6379 node-6 node-7",

@@ -203,7 +203,7 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
         selections = arguments.slots, arguments.match, arguments.missing, arguments.overwrite, arguments.users
         if not arguments.offline or len(paths) != 1 or any(selections) or arguments.skip_unreadable:
             raise UsageError(
-                f"[ERR] --offline takes a whole file. Example: {PROGRAM} restore --offline data backup.rdb"
+                f"[ERR] --offline can only restore an entire file. Example: {PROGRAM} restore --offline data backup.rdb"
             )
         return restore_offline(context.console, first, paths[0], arguments.dbfilename, only_checks=arguments.check)
     options = RestoreOptions(
@@ -220,7 +220,7 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
     if arguments.check and (MACHINE.files.exists(first) or parse_address(first) is None):
         return restore(context, None, arguments.words, options)
     if not paths:
-        raise UsageError(f"[ERR] Name a node and a backup. Example: {PROGRAM} restore 127.0.0.1:7000 backups/monday")
+        raise UsageError(f"[ERR] Give a node and a backup. Example: {PROGRAM} restore 127.0.0.1:7000 backups/monday")
     return restore(context, _address(first), paths, options)
 
 
@@ -411,7 +411,7 @@ def _move_options(arguments: argparse.Namespace) -> MigrationOptions:
     from cluster.admin.slots.key_migration import MigrationOptions
 
     if arguments.timeout < 1:
-        raise UsageError("[ERR] The time-out must be at least 1 millisecond.")
+        raise UsageError("[ERR] The timeout must be at least 1 millisecond.")
     if arguments.pipeline < 1:
         raise UsageError("[ERR] The pipeline must be at least 1 key.")
     key_by_key = getattr(arguments, "key_by_key", False)

@@ -325,7 +325,7 @@ def _secure(address: Address, sock: socket.socket, options: TlsOptions) -> socke
     except OSError as error:
         sock.close()
         problem = getattr(error, "verify_message", None)  # Only an untrusted certificate has one.
-        hint = f"Its certificate: {problem}. Name the authority with --cacert." if problem else ""
+        hint = f"Its certificate: {problem}. Give the CA certificate with --cacert." if problem else ""
         raise CannotConnect(address, f"SSL_connect failed: {_reason(error)}", hint) from None
     except BaseException:
         sock.close()

@@ -209,7 +209,7 @@ class Console:
         answer = self.answers.readline()
         if not answer:
             self.line()
-            raise Aborted("*** No answer: standard input is at its end. Nothing was changed.")
+            raise Aborted("*** No answer: end of standard input. Nothing was changed.")
         return answer.strip()
 
     def confirm(self, question: str) -> bool:

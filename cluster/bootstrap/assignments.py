@@ -18,7 +18,7 @@ from cluster.bootstrap.waiting import MustWait
 from cluster.durability.bootstrap import least_mode
 
 _UNFIT: Final = {
-    Stage.OCCUPIED: "has keys or slots, and is in no cluster. Empty its directory, if you do not need them",
+    Stage.OCCUPIED: "has keys or slots but is not in a cluster. Empty its directory if you do not need them",
     Stage.REMOVED: "was reset. Empty its directory",
     Stage.REPLACED: "was replaced in a cluster. Empty its directory",
 }
@@ -49,15 +49,18 @@ def require_fit_founders(view: DiscoveryView, me: NodeInfo, replicas: int) -> No
     if masters < placement.MINIMUM_MASTERS and least_mode(count, replicas) == "no":
         # Neither the masters nor the nodes of a shard could elect a successor.
         raise MustWait(
-            f"{count} members with cluster-replicas {replicas} make no cluster. It needs {placement.MINIMUM_MASTERS} "
-            "masters, or one master with 2 replicas"
+            f"{count} members with cluster-replicas {replicas} cannot form a cluster. "
+            f"It needs {placement.MINIMUM_MASTERS} masters, or one master with 2 replicas"
         )
     for entry, answer in view.answers.items():
         if answer.node_info.stage is not Stage.EMPTY:  # As a replica, it would lose its data.
-            raise MustWait(f"{entry} {_UNFIT.get(answer.node_info.stage, 'is in a cluster that has another list')}")
+            raise MustWait(
+                f"{entry} {_UNFIT.get(answer.node_info.stage, 'is in a cluster with a different member list')}"
+            )
         if answer.node_info.terms != me.terms:  # Another list could have another founder.
             raise MustWait(
-                f"{entry} has other values of cluster-members or cluster-replicas, or another number of databases"
+                f"{entry} has different values of cluster-members or cluster-replicas, or a different number of "
+                "databases"
             )
     if gaps := view.gaps():  # An unresponsive member may be in a cluster that has data.
         raise MustWait(gaps)
@@ -141,7 +144,7 @@ def _require_no_other_replacement(view: DiscoveryView, source: NodeInfo, mine: R
         may_have_my_slots = not mine.slots and bool(row.slots) and row.shard_id == row.node_id[::-1]
         can_tell = row.entry in view.contacts and row.node_id not in lost
         if has_just_joined or (may_have_my_slots and can_tell and row.node_id not in own_rows):
-            raise MustWait(f"waiting for {row.entry or row.node_id} to name its shard, which may be mine")
+            raise MustWait(f"waiting for {row.entry or row.node_id} to report its shard, which may be this node's")
 
 
 def _require_sound_bootstrap(view: DiscoveryView, source: NodeInfo, me: NodeInfo) -> None:
@@ -152,7 +155,7 @@ def _require_sound_bootstrap(view: DiscoveryView, source: NodeInfo, me: NodeInfo
         raise MustWait(gaps)
     is_complete = all(row.node_id in view.node_infos for row in source.rows)
     if not (is_complete and source.knows(me.node_id)):
-        raise MustWait("a member has lost its disk during the founding, which begins anew")
+        raise MustWait("a member lost its disk during the bootstrap, which starts over")
 
 
 def _table_with(mine: Row, source: NodeInfo, gone: tuple[str, ...]) -> tuple[Row, ...]:

@@ -21,9 +21,11 @@ def require_own_cluster(view: DiscoveryView, source: NodeInfo, callers: Collecti
     absent = [row for row in listed if row.node_id not in view.node_infos]
     if 2 * len(absent) < len(listed):
         return
-    doubt = f"{source.entry} may lead into another cluster with the same list"
+    doubt = f"{source.entry} may belong to another cluster with the same member list"
     for row in absent:
         if row.is_heard and row.entry in view.answers:
-            raise MustWait(f"{doubt}: that cluster hears another node than the one that answers at {row.entry}")
+            raise MustWait(
+                f"{doubt}: that cluster is connected to a different node from the one that answers at {row.entry}"
+            )
     if not any(map(source.knows, callers)):
-        raise MustWait(f"{doubt}: most nodes of that cluster do not answer here, and none has called this node")
+        raise MustWait(f"{doubt}: most nodes of that cluster do not answer here, and none has connected to this node")

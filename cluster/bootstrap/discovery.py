@@ -55,7 +55,7 @@ class Contact:
     member: Member
     addresses: tuple[str, ...] = ()
     is_name: bool = True
-    problem: str = "its name has no address yet"
+    problem: str = "its name does not resolve yet"
     """Why it has no answer."""
     answer: Answer | None = None
     link: Link | None = None
@@ -114,9 +114,12 @@ class Discovery:
         if link.is_open and self._ctx.age_ms(contact.requested_ms) < (ANSWER_MS if link.peer_ip else CONNECT_MS):
             return
         if link.is_accepted:
-            contact.problem = "it does not answer: it loads its data, has no list, or has another token or TLS setting"
+            contact.problem = (
+                "it does not answer: it is loading its data, has no cluster-members, or has a different token or TLS "
+                "setting"
+            )
         else:
-            contact.problem = f"its bus port {contact.member.bus_port} accepts no connection"
+            contact.problem = f"its bus port {contact.member.bus_port} does not accept connections"
         links.close_link(self._ctx, link)
         contact.link = contact.answer = None
         contact.failures += 1
@@ -134,7 +137,7 @@ class Discovery:
         since_ms = last.since_ms if last is not None and last.node_info.node_id == node_info.node_id else now_ms
         address = (membership.sender_address(link, header), header.port, header.plain_port, header.bus_port)
         contact.answer = Answer(node_info, link.peer_ip, address, contact.requested_ms, now_ms, since_ms)
-        contact.link, contact.problem = None, "its answer is due"
+        contact.link, contact.problem = None, "it has not answered yet"
         links.close_link(self._ctx, link)
         return True
 
@@ -145,7 +148,7 @@ class Discovery:
                 if not set(addresses) & set(contact.addresses):
                     self._drop(contact)
                 contact.addresses, contact.failures = addresses, 0
-                contact.problem = "its answer is due" if addresses else "its name has no address"
+                contact.problem = "it has not answered yet" if addresses else "its name does not resolve"
 
     def query_soon(self, entry: str) -> None:
         """Resolve and query an entry without waiting for the rest of a long interval."""
@@ -175,4 +178,4 @@ def _new_contact(member: Member) -> Contact:
         ipaddress.ip_address(member.host)
     except ValueError:
         return Contact(member)
-    return Contact(member, (member.host,), is_name=False, problem="its answer is due")
+    return Contact(member, (member.host,), is_name=False, problem="it has not answered yet")

@@ -66,7 +66,7 @@ class DiscoveryView:
             return f"waiting for {name_some([f'{entry} ({self.contacts[entry].problem})' for entry in unresponsive])}"
         if len(self.node_infos) < len(self.answers):
             entries = max(map(self.entries_of, self.node_infos), key=len)
-            return f"{entries[0]} and {entries[1]} lead to the same node"
+            return f"{entries[0]} and {entries[1]} resolve to the same node"
         return ""
 
     def are_void(self, node_ids: Sequence[str]) -> bool:

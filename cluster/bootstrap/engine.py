@@ -57,11 +57,11 @@ LOG_MS: Final = 2000
 """The minimum time between two reasons in the log."""
 
 _OUTSIDE: Final = {
-    Stage.OCCUPIED: "this node has keys or slots, and is in no cluster. Copy its files if you need them, and empty "
+    Stage.OCCUPIED: "this node has keys or slots but is not in a cluster. Copy its files if you need them, and empty "
     "its directory",
     Stage.REMOVED: "this node was reset. Add it with redis-cluster-cli add-node, or empty its directory",
-    Stage.REPLACED: "an empty node has replaced this one, which keeps its data and does not serve. Copy its files if "
-    "you need them, and empty its directory",
+    Stage.REPLACED: "an empty node has replaced this one, which keeps its data but serves no clients. Copy its files "
+    "if you need them, and empty its directory",
 }
 
 
@@ -74,7 +74,7 @@ class BootstrapEngine:
         self._operations = operations
         self.own = own
         self.discovery = Discovery(ctx)
-        self.reason = "this node has not yet called the members"
+        self.reason = "this node has not yet contacted the members"
         """Why this node waits, or the cluster does; empty if there is none."""
         self._reconciler: Reconciler | None = None
         """The work of a node that is in a cluster, or has been."""
@@ -288,20 +288,20 @@ class BootstrapEngine:
                 self._spare_since_ms = spare_since_ms or self._ctx.now_ms
         entries = view.entries_of(me.node_id)
         if len(entries) > 1:
-            raise MustWait(f"{entries[0]} and {entries[1]} both lead to this node")
+            raise MustWait(f"{entries[0]} and {entries[1]} both resolve to this node")
         if not entries:
-            raise MustWait(view.gaps() or "no entry of cluster-members leads to this node")
+            raise MustWait(view.gaps() or "no entry of cluster-members resolves to this node")
         if has_cluster:
             return assignments.find_assignment(view, me, replicas)
 
         assignments.require_fit_founders(view, me, replicas)
         founder = min(view.contacts)
         if me.entry != founder:
-            raise MustWait(f"waiting for {founder} to found the cluster; it must reach all members")
+            raise MustWait(f"waiting for {founder} to bootstrap the cluster; it must reach all members")
         ids = tuple(view.node_infos)
         self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
         if any(answer.asked_ms < self._round[1] for answer in view.answers.values()):
-            raise MustWait("waiting for all members to confirm the founding")
+            raise MustWait("waiting for all members to confirm the bootstrap")
         return assignments.found(view, replicas, self.own.shard.wanted_mode)
 
     def _enter(self, assignment: Assignment, view: DiscoveryView) -> None:
@@ -317,7 +317,7 @@ class BootstrapEngine:
         ctx.log(LogLevel.WARNING, f"Cluster members: {assignment.stage.value} as {self.entry}, {role}{formers}.")
         if assignment.lost_master_id:
             text = (
-                f"master {assignment.lost_master_id} has lost its disk, and no replica has a copy. "
+                f"master {assignment.lost_master_id} has lost its disk, and no replica has its data. "
                 "All its keys are lost."
             )
             ctx.log(LogLevel.WARNING, f"Cluster members: {text}")
@@ -327,7 +327,7 @@ class BootstrapEngine:
         ctx, state = self._ctx, self._ctx.state
         is_removed = self.stage is Stage.REMOVED and ctx.local_node.is_database_empty()
         if is_removed and rejoin.is_dropped(view, self.entry):
-            ctx.log(LogLevel.WARNING, "Cluster members: this node was removed, and begins anew as an empty one.")
+            ctx.log(LogLevel.WARNING, "Cluster members: this node was removed, and starts over as an empty node.")
             state.rename_node(state.myself, new_node_id(ctx.rng))  # The members may still refuse the old id.
             state.myself.own_shard_id = ""
             state.current_epoch = state.last_vote_epoch = state.myself.config_epoch = 0
@@ -341,7 +341,7 @@ class BootstrapEngine:
 
     def _begin_anew(self) -> None:
         ctx = self._ctx
-        ctx.log(LogLevel.WARNING, "Cluster members: a member has lost its disk during the founding. It begins anew.")
+        ctx.log(LogLevel.WARNING, "Cluster members: a member lost its disk during the bootstrap. Starting over.")
         self._operations.leave_cluster()
         self.own.give_up()
         self._reconciler, ctx.state.members_record, ctx.state.is_held = None, "", False

@@ -27,7 +27,7 @@ def cause_of_outage(ctx: Context, record: MemberState, contacts: Mapping[str, Co
     if vacant := SLOT_COUNT - sum(node.slot_count for node in needed):
         return f"{vacant} slots have no master. Run redis-cluster-cli fix"
     if state.restart.backup is Backup.SURE:
-        return "this node has started from a backup, and waits for the votes of the masters"
+        return "this node has started from a backup and is waiting for the votes of the masters"
     return "waiting for the masters to confirm the owners of the slots"
 
 

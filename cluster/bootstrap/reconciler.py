@@ -212,7 +212,7 @@ class Reconciler:
         if peers and not any(node_info.knows(my_id) for node_info in peers):
             return FORGOTTEN
         is_unlisted = self.record.entries.get(my_id) not in entries and entries <= self.heard_entries()
-        return "no entry of cluster-members leads to this node" if is_unlisted else ""
+        return "no entry of cluster-members resolves to this node" if is_unlisted else ""
 
     # -- the beginning ------------------------------------------------------------------------------
 
@@ -236,7 +236,7 @@ class Reconciler:
             return f"waiting for {record.entries.get(lacking[0].node_id, lacking[0].node_id)} to connect"
         if not copies:
             record.stage, self._settled_ms = Stage.MEMBER, ctx.now_ms
-            ctx.log(LogLevel.NOTICE, "Cluster members: this node has its place in the cluster.")
+            ctx.log(LogLevel.NOTICE, "Cluster members: this node has joined the cluster.")
         return copies
 
     def _pending_full_syncs(self) -> str:
@@ -249,7 +249,11 @@ class Reconciler:
         else:
             needed = sum(not node.is_suspected for node in replicas)
             is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
-        return "" if is_done else "waiting for the first copy to each replica of my shard. Passwords need masterauth"
+        return (
+            ""
+            if is_done
+            else "waiting for the first full sync of each replica in this shard. Passwords need masterauth"
+        )
 
     @property
     def is_void(self) -> bool:

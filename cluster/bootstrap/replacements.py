@@ -67,19 +67,21 @@ def row_of_replacement(
         raise MustWait(LOST_MASTERS)
     for row in shard.survivors:
         if _may_succeed(view.node_infos.get(row.node_id), shard):
-            raise MustWait(f"waiting for {row.entry or row.node_id} to take over from my former self. {_IF_STUCK}")
+            raise MustWait(
+                f"waiting for {row.entry or row.node_id} to take over from the node that this one replaces. {_IF_STUCK}"
+            )
     if master.slots and shard.is_durable and not _has_never_served(shard):
         # A durable shard has promised to keep its writes. Only an operator may give them up.
         raise MustWait(LOST_MEMBERS)
     if _first_replacement(shard, replacements) != me.node_id:
-        raise MustWait(f"waiting for the heir of the master of my shard, {master.entry}")
+        raise MustWait(f"waiting for the replacement of this shard's master, {master.entry}")
     return Row(me.node_id, me.entry, master.shard_id, is_master=True, epoch=source.epoch + 1, slots=master.slots)
 
 
 def _as_replica(me: NodeInfo, master: Row) -> Row:
     """Follow a master that works. The table may lack the master, or a failover may soon replace an unresponsive one."""
     if not (master.is_master and master.is_heard):
-        raise MustWait(f"waiting for the master of my shard, {master.entry or master.node_id}")
+        raise MustWait(f"waiting for this shard's master, {master.entry or master.node_id}")
     return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)
 
 

@@ -55,7 +55,8 @@ def _rule_out_replacement(
     for row in view.missing(rows):
         if row.node_id not in replacements:
             raise MustWait(
-                f"node {row.node_id} answers at no entry. Start it, or remove it with redis-cluster-cli del-node"
+                f"node {row.node_id} does not answer at any entry of cluster-members. "
+                "Start it, or remove it with redis-cluster-cli del-node"
             )
 
 

@@ -8,8 +8,8 @@ _TAKEOVER: Final = (
     "If their disks cannot return, send CLUSTER FAILOVER TAKEOVER to the shard's node with the most data, "
     "or run redis-cluster-cli fix if there is none"
 )
-LOST_MASTERS: Final = f"most masters are away or have lost their disks. {_TAKEOVER}"
-LOST_MEMBERS: Final = f"most members of the durable shard are away or have lost their disks. {_TAKEOVER}"
+LOST_MASTERS: Final = f"most masters are unreachable or have lost their disks. {_TAKEOVER}"
+LOST_MEMBERS: Final = f"most members of the durable shard are unreachable or have lost their disks. {_TAKEOVER}"
 
 
 class MustWait(Exception):

@@ -36,7 +36,7 @@ READY_MS: Final = 10_000
 RETRY_MS: Final = 15_000
 ATTEMPTS_MAX: Final = 2
 """The most failovers that a replica begins. Each pauses the writes of its master."""
-TAKING_ROLE: Final = "this replica takes the role of its master, to even the zones"
+TAKING_ROLE: Final = "this replica is taking over from its master to balance the zones"
 
 
 class EvenZones:
@@ -101,7 +101,7 @@ class EvenZones:
             master = myself.master
             assert master is not None
             self._attempts, self._tried_ms = self._attempts + 1, ctx.now_ms
-            ctx.log(LogLevel.WARNING, f"Cluster members: taking the role of {master.node_id}, to even the zones.")
+            ctx.log(LogLevel.WARNING, f"Cluster members: taking over from {master.node_id}, to balance the zones.")
             manual.start(ctx, Trigger(Cause.EVEN_ZONES))
             election.abandon(ctx)
             manual.ask_master_to_pause(ctx, master)

@@ -30,7 +30,7 @@ _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"
 _HINT_FOR_SENTINEL_CLIENTS: Final = b". Sentinel clients need the password too, or cluster-plain-open-sentinel yes"
 _HELP_OF_7_4: Final = [
     b"KILL MAXAGE <seconds>",
-    b"    Kill connections that are at least so old.",
+    b"    Kill connections that are at least this old.",
     b"SETINFO <option> <value>",
     b"    Set LIB-NAME or LIB-VER, the name and the version of the client library.",
     b"NO-TOUCH (ON|OFF)",

@@ -36,7 +36,7 @@ IN_ONE_PIECE: Final = b""
 """The result if the target does not accept this value in pieces."""
 PIECE: Final = b"PIECE"
 COMPLETE: Final = b"COMPLETE"
-OUT_OF_ORDER: Final = b"ERR The pieces of this value are not complete"
+OUT_OF_ORDER: Final = b"ERR The chunks of this value are incomplete"
 
 Steps: TypeAlias = Generator[list[Sequence[bytes]], list[bytes], bytes | None]
 """Yields requests that are each answered with one line. Returns None for success, IN_ONE_PIECE, or BUSYKEY."""

@@ -73,7 +73,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft._dropindexifx": (-2, "write", [], "commands", "Delete an index if it exists"),
     # For other nodes and the CLI.
     "ft._definitions": (1, "readonly", [], "commands", "List the commands that create the indexes"),
-    "ft._part": (2, "readonly noscript", [], "cluster.shard", "Give another node this shard's part of a result"),
+    "ft._part": (2, "readonly noscript", [], "cluster.shard", "Return this shard's part of a result to another node"),
     "ft._purge": (2, "write noscript", [], "cluster.shard", "Delete this shard's documents for FT.DROPINDEX DD"),
     # Queries.
     "ft.aggregate": (-3, "readonly", [], "result_commands", "Group, compute and sort the results of a query"),

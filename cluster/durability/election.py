@@ -46,20 +46,20 @@ RETIREMENT_MS: Final = 2000
 COMPLAIN_MS: Final = 10_000
 
 TOO_FEW_MEMBERS: Final = (
-    "too many members are away or have lost their data. Start them, unless another master serves the slots. If they "
-    "cannot return, send CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position."
+    "too many members are unreachable or have lost their data. Start them, unless another master serves the slots. "
+    "If they cannot return, send CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position."
 )
 BUSY_MASTER: Final = (
     "my master {} answers pings, but does not vote. If it runs a script, do not take over: wait for the script, or end "
     "it with SCRIPT KILL. Otherwise"
 )
 GO_ON_WITH_THE_REST: Final = (
-    "Otherwise start its other members. If they elect no master, send CLUSTER FAILOVER TAKEOVER to the member with the "
-    "greatest durable_position, which goes on with the other slots."
+    "Otherwise start its other members. If they elect no master, send CLUSTER FAILOVER TAKEOVER to the member with "
+    "the greatest durable_position, which keeps the other slots."
 )
 OTHER_SHARD: Final = (
-    "my master {} leads another durable shard now. If that master serves, copy my files, send me CLUSTER RESET and "
-    "add me again. Otherwise start the other members of my shard."
+    "my master {} now leads another durable shard. If that master is serving, copy my files, send me CLUSTER RESET "
+    "and add me again. Otherwise start the other members of my shard."
 )
 
 
@@ -263,7 +263,7 @@ class Election:
 
     def _win(self, voter_ids: list[str]) -> None:
         shard, ctx, state = self._shard, self._ctx, self._ctx.state
-        shard.log(f"I am the master of term {shard.term}.")
+        shard.log(f"this node is the master of term {shard.term}.")
         promotion = promotions.describe(ctx, self._cause(), voter_ids, self._loss(voter_ids), shard.term)
         self.lead()
         if state.turn_into_master(state.myself):
@@ -314,7 +314,7 @@ class Election:
         shard = self._shard
         shard_config, loss = lineage.new_child(shard, self.takeover.slots.settle()), self._describe_loss()
         shard.log(
-            f"taking over without a majority (user request). I begin the new shard {shard_config.shard_id}. {loss}"
+            f"taking over without a majority (user request). Starting the new shard {shard_config.shard_id}. {loss}"
         )
         shard.shard_config, shard.members_since, shard.fence_reason, shard.is_new = (
             shard_config,
@@ -355,7 +355,7 @@ class Election:
         term, index = self._shard.position
         if self._shard.has_data:
             return f"This node lacks all writes after position {term}-{index}."
-        return "This node has no position, and may lack any write."
+        return "This node has no position, so any write may be missing."
 
     # -- the voter ------------------------------------------------------------------------------------
 

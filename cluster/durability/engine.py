@@ -53,16 +53,16 @@ WARN_MS: Final = 5000
 
 NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
-BAD_DISK: Final = b"CLUSTERDOWN The master of the durable shard steps down, because its disk fails"
+BAD_DISK: Final = b"CLUSTERDOWN The master of the durable shard is stepping down because of disk errors"
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
-NOT_IN_SYNC: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
+NOT_IN_SYNC: Final = b"CLUSTERDOWN This replica is not in sync with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
-STOPPED: Final = b"CLUSTERDOWN This node takes no part in its durable shard. See durable_stopped in CLUSTER INFO"
+STOPPED: Final = b"CLUSTERDOWN This node no longer takes part in its durable shard. See durable_stopped in CLUSTER INFO"
 IGNORED: Final = (
     "my shard is not durable, so my durable-writes {0} has no effect, and a failover can lose writes. Send "
     "CONFIG SET durable-writes {0} to the master."
 )
-OPEN_SLOT: Final = "Slot {} is moving key by key. Finish that first, for example with redis-cluster-cli fix"
+OPEN_SLOT: Final = "Slot {} is being migrated key by key. Finish that first, for example with redis-cluster-cli fix"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
 
 
@@ -246,7 +246,7 @@ class Durability:
             is_ready = state.myself.is_master and has_reason and state.health is ClusterHealth.OK
             if not is_ready or shard.wanted_mode == "no" or self.mode_changes.unready_replica() is not None:
                 return
-            shard.log("this master begins durable writes.")
+            shard.log("this master is enabling durable writes.")
             shard_id = new_node_id(self._ctx.rng)
             first = ShardConfig(shard_id, (1, 0), shard.wanted_mode, (shard.my_id,), slots.describe(shard))
             shard.join(with_past(shard, first))
@@ -262,7 +262,7 @@ class Durability:
     def _on_promotion(self) -> None:
         if not self.shard.is_active and self.shard.wanted_mode != "no":
             self.dropped_mode = self.shard.wanted_mode
-            self.shard.log("my shard is not durable, so I drop my own value of durable-writes.")
+            self.shard.log("my shard is not durable, so I discard my own durable-writes setting.")
             self.shard.want_mode("no")
 
     # -- steps of the cluster engine --------------------------------------------------------------------

@@ -61,6 +61,6 @@ class FailedCommands:
     def _report(self, name: bytes, source: str, pause_ms: int) -> None:
         self._name = name[:40].lower().decode("ascii", "replace").encode("unicode_escape").decode()
         self._shard.log(
-            f"the command '{self._name}' of {source} has failed here. This node has no complete data until a full "
-            f"synchronization, for which it asks in {pause_ms // 1000} seconds."
+            f"the command '{self._name}' of {source} has failed here. "
+            f"This node's data is incomplete until a full sync, which it will request in {pause_ms // 1000} seconds."
         )

@@ -40,11 +40,11 @@ class Invariants:
         committed = self._commits.committed
         if shard.leads and self._stream.master_host is None:
             if not shard.has_data:
-                self._halt("a master has no complete data")
+                self._halt("a master has incomplete data")
             if shard.position[0] != shard.term or shard.voted_for != shard.my_id:
                 self._halt("a master was not elected in its term")
             if committed < self._committed:
-                self._halt("the committed index has fallen")
+                self._halt("the committed index has decreased")
             self._committed = committed
         if committed > shard.position[1] and shard.has_data:
             self._halt("the committed index is beyond the position")
@@ -53,7 +53,7 @@ class Invariants:
         shard = self._shard
         is_same_shard = shard.shard_config.shard_id == self._shard_id
         if is_same_shard and shard.term < self._term:
-            self._halt("the term has fallen")
+            self._halt("the term has decreased")
         if is_same_shard and shard.term == self._term and self._voted_for:
             self._halt("the vote of a term has changed")
         self._shard_id, self._term, self._voted_for = shard.shard_config.shard_id, shard.term, shard.voted_for
@@ -65,14 +65,14 @@ class Invariants:
         A peer's shard configuration may skip any number.
         """
         if len(old) > 1 and len(set(old).symmetric_difference(self._shard.shard_config.members)) > 1:
-            self._halt("a charter changes more than one member")
+            self._halt("a shard configuration changes more than one member")
 
     def _halt(self, defect: str) -> None:
         shard = self._shard
         if shard.is_halted:
             return
         shard.is_halted, shard.leads = True, False
-        shard.log(f"{defect}. This node takes no part until it is restarted. Please report this defect.")
+        shard.log(f"{defect}. This node stays out of its shard until it is restarted. Please report this bug.")
         try:
             raise InvariantError(f"{defect} (term {shard.term}, position {shard.position})")
         except InvariantError:

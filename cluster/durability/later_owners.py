@@ -22,8 +22,8 @@ LISTEN_MS: Final = 1000
 """The longest time for which a member that has started waits for the first message of a node outside its shard."""
 
 LATER_OWNER: Final = (
-    "master {} has got slot {} of this shard while this node was down, and would lose its keys to a master here. "
-    "If the shard has gone on elsewhere, stop this node, and keep its files."
+    "master {} took slot {} of this shard while this node was down, and would lose its keys to a master here. "
+    "If the shard has continued elsewhere, stop this node and keep its files."
 )
 
 

@@ -57,14 +57,14 @@ AHEAD_MS: Final = 2000
 """How long a node reports ``ahead`` after the last LEADER of a child that has less data."""
 REMEDIES: Final = {
     FenceReason.SUPERSEDED: (
-        "a takeover has split my shard, and I may have writes that the other part lacks. I keep them, and take no "
-        "part. While my CLUSTER INFO shows durable_stopped and my master serves, you can give them up: copy my files, "
-        "and send me CLUSTER REPLICATE with the id of the master. If you have removed me, send me CLUSTER RESET "
-        "instead, and add me with redis-cluster-cli add-node."
+        "a takeover has split my shard, and I may have writes that the other part lacks. I keep them and stay out of "
+        "the shard. While my CLUSTER INFO shows durable_stopped and my master is serving, you can discard them: copy "
+        "my files, and send me CLUSTER REPLICATE with the id of the master. If you have removed me, send me CLUSTER "
+        "RESET instead, and add me with redis-cluster-cli add-node."
     ),
     FenceReason.REMOVED: (
-        "I was removed from my shard, and take no part. While my CLUSTER INFO shows durable_stopped and the shard "
-        "serves, stop me, or send me CLUSTER RESET and add me with redis-cluster-cli add-node."
+        "I was removed from my shard. While my CLUSTER INFO shows durable_stopped and the shard is serving, stop me, "
+        "or send me CLUSTER RESET and add me with redis-cluster-cli add-node."
     ),
 }
 AHEAD: Final = (
@@ -192,7 +192,7 @@ class Lineage:
         if shard.fence_reason and common_id:
             self._takeover.on_shard_message(sender, message)
             if self._lifts_fence(message):
-                shard.log("my shard has a master, and I take part again.")
+                shard.log("my shard has a master, so I rejoin it.")
                 shard.fence_reason = None
                 shard.save()
         return shard.fence_reason is not None
@@ -334,7 +334,7 @@ class Lineage:
         if _rank(shard.shard_config, message.shard_config.shard_id).has_served:
             self._stop(FenceReason.SUPERSEDED, master, claimed)
             return
-        shard.log(f"the majority around node {master.node_id} lives, so I undo the takeover and return to it.")
+        shard.log(f"the majority around node {master.node_id} is alive, so I undo the takeover and return to it.")
         term = shard.term - 1  # The last term of the initiator in the parent.
         self._follow(master, claimed)
         shard.join(message.shard_config)
@@ -351,7 +351,7 @@ class Lineage:
     def _stop(self, fence_reason: FenceReason, master: Node, claimed: int) -> None:
         """Keep the data, and redirect clients to ``master``. A repeated message only renews the time."""
         shard = self._shard
-        self._takeover.refuse(f"the shard goes on at node {master.node_id}")
+        self._takeover.refuse(f"the shard continues at node {master.node_id}")
         self._stopped_ms = shard.ctx.now_ms
         if shard.fence_reason is fence_reason and shard.ctx.state.myself.master is master:
             return

@@ -111,7 +111,7 @@ class Members:
         if spare >= 0 and not set(lost) <= set(self._reported):
             self._shard.log(
                 f"no answer from {', '.join(lost)}. The shard survives the failure of {spare} more of its {count} "
-                "members. Start each silent member again, or add a new replica and remove the old one with "
+                "members. Restart each unresponsive member, or add a new replica and remove the old one with "
                 "redis-cluster-cli del-node or CLUSTER FORGET."
             )
         self._reported = lost

@@ -29,7 +29,7 @@ NOT_SERVING: Final = (
     "This master is not in step with its cluster or shard. Wait until it serves. If most members are gone for good, "
     "send CLUSTER FAILOVER TAKEOVER to the node with the greatest durable_position"
 )
-ON_MEMBER: Final = "A replica of a durable shard has the value of its master. Send this command to the master"
+ON_MEMBER: Final = "A replica of a durable shard inherits this setting from its master. Send this command to the master"
 ON_REPLICA: Final = "A replica cannot make its shard durable. Send this command to the master"
 
 

@@ -198,7 +198,7 @@ class Shard:
 
     def leave(self) -> None:
         """Leave the durable shard and return to asynchronous replication."""
-        self.log("this node takes no further part.")
+        self.log("this node no longer takes part in the shard.")
         self._forget_data()
         self.is_active = False
         self.replication.state.required_replid = None

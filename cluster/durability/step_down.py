@@ -38,8 +38,8 @@ def review(shard: Shard, commits: Commits) -> bool:
     if is_stepping_down == shard.is_stepping_down:
         return False
     shard.is_stepping_down = is_stepping_down
-    reason = "my disk fails" if shard.yields_to_successors else "no majority replicates from me"
-    shard.log(f"{reason}, so I step down." if is_stepping_down else "I go on as the master.")
+    reason = "my disk is failing" if shard.yields_to_successors else "no majority replicates from me"
+    shard.log(f"{reason}, so I step down." if is_stepping_down else "I remain the master.")
     return True
 
 
@@ -53,7 +53,7 @@ def stop_if_partitioned(shard: Shard, commits: Commits) -> None:
         ctx, ctx.age_ms(max(commits.answered_ms, shard.term_began_ms))
     ):
         if commits.partitioned_ms <= commits.answered_ms:
-            shard.log("the machines of a majority are silent, so I stop serving.")
+            shard.log("the hosts of a majority are unresponsive, so I stop serving.")
         commits.partitioned_ms = ctx.now_ms
 
 

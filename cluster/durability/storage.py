@@ -38,7 +38,7 @@ class Storage:
         shard = self._shard
         if self._directory not in (None, shard.ctx.settings.dir):
             self._directory = None
-            shard.log("dir has changed. This node counts as one without an append-only file until its next start.")
+            shard.log("dir has changed. Until its next start, this node is treated as having no append-only file.")
         self._proven = (
             LogIntegrity.LOST if self._directory is None else min(self._proven, _configured(shard.ctx.settings))
         )
@@ -63,7 +63,7 @@ class Storage:
             return False
         state.failing_files = failing_files
         if failing_files:
-            shard.log(f"my disk fails ({failing_files}). I am no candidate until it works again.")
+            shard.log(f"my disk is failing ({failing_files}). I do not stand for election until it works again.")
         elif shard.is_active:
             shard.log("my disk works again.")
         shard.ctx.todo(Todo.ANNOUNCE)

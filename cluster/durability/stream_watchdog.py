@@ -39,7 +39,7 @@ class StreamWatchdog:
             if replication.state.master is None:
                 replication.role.retry_link(now_ms)
             else:
-                self._shard.log("my master answers on the cluster bus, but not on my link to it. Connecting anew.")
+                self._shard.log("my master answers on the cluster bus, but not on the replication link. Reconnecting.")
                 replication.role.link_lost(now_ms)
 
     def _is_stuck(self, now_ms: int, is_retransmitting: bool) -> bool:

@@ -34,7 +34,7 @@ UNKNOWN_MASTER: Final = (
     "send this node CLUSTER MEET with its address, and repeat the command"
 )
 SERVED_ELSEWHERE: Final = (
-    "the shard has gone on without this node, and node {} has its data. A takeover would erase that data. "
+    "the shard has continued without this node, and node {} has its data. A takeover would erase that data. "
     "Stop this node, and copy its files if you need its writes"
 )
 UNRESPONSIVE_MASTER: Final = (
@@ -175,7 +175,7 @@ class TakeoverSlots:
         if left:
             shard.log(f"the slots {_text(left)} have moved to other shards. I delete my keys of these slots.")
         if gained:
-            shard.log(f"the slots {_text(gained)} have come to this shard in my absence. I may lack all their keys.")
+            shard.log(f"the slots {_text(gained)} moved to this shard while I was down. I may lack all their keys.")
         owned = ranges_to_bits(old.owned) & ~left | gained
         return Slots(tuple(bits_to_ranges(owned)), _without(old.migrating, left), _without(old.importing, gained))
 

@@ -19,8 +19,8 @@ from cluster.gossip.state import Todo
 
 _ATOMIC_MIGRATIONS: Final = "Use redis-cluster-cli reshard or CLUSTER MIGRATESLOTS"
 KEY_BY_KEY: Final = (
-    f"ERR Slots of a durable shard do not move key by key. {_ATOMIC_MIGRATIONS}. "
-    "If the other node lacks that command, set durable-writes no for the time of the move"
+    f"ERR Slots of a durable shard cannot be migrated key by key. {_ATOMIC_MIGRATIONS}. "
+    "If the other node lacks that command, set durable-writes no during the migration"
 ).encode()
 CLAIMED: Final = f"ERR Slot {{}} belongs to the durable shard of {{}}, which is up. {_ATOMIC_MIGRATIONS}"
 

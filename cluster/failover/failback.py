@@ -218,8 +218,8 @@ class Failback:
         if had_backup:
             ctx.log(
                 LogLevel.WARNING,
-                f"My data files were restored or rolled back, but {master.node_id} has taken my role for good, or they "
-                "are of another shard. I keep them if its data replaces them.",
+                f"My data files were restored or rolled back, but {master.node_id} has replaced me permanently, or "
+                "they belong to another shard. I keep a safety snapshot if its data replaces them.",
             )
             manual.reset(ctx)
         ctx.emit(StartReplication(master.ip, master.port))

@@ -64,11 +64,11 @@ class Event(enum.Enum):
 
 
 _GONE: Final = (
-    "This master has started without data that replica {} may have. The replica does not answer, so this master begins "
-    "to serve. After the first write, the replica will lose its data."
+    "This master has started without data that replica {} may have. The replica does not answer, so this master starts "
+    "serving. After the first write, the replica will lose its data."
 )
 _NOT_ELECTED: Final = (
-    "Replica {} has newer data, but was not elected in time. This master begins to serve its older data, and its "
+    "Replica {} has newer data, but was not elected in time. This master starts serving its older data, and its "
     "replicas resync from it."
 )
 TRANSITIONS: Final = {

@@ -49,7 +49,7 @@ class MinorityFailover:
         self._due_ms = min(self._due_ms, self._start_ms(master))
         if ctx.now_ms >= max(self._due_ms, self._retry_ms) and not ctx.state.manual.end_ms:
             self._retry_ms = ctx.now_ms + RETRY_MS
-            ctx.log(LogLevel.WARNING, f"Master {master.node_id} reaches no majority of masters. Replacing it.")
+            ctx.log(LogLevel.WARNING, f"Master {master.node_id} cannot reach a majority of masters. Replacing it.")
             manual.start(ctx, Trigger(Cause.SILENCE))
             election.abandon(ctx)
             manual.ask_master_to_pause(ctx, master)

@@ -32,10 +32,10 @@ ACKNOWLEDGEMENT_MS: Final = 2000
 """A replica that receives the stream acknowledges it within this time."""
 
 LISTENING: Final = "other nodes may stop too"
-LAST_COPY: Final = "no other node of my shard is in step"
+LAST_COPY: Final = "no other node of my shard is in sync"
 LAST_MEMBERS: Final = "my durable shard would lose its majority"
 LAST_MASTERS: Final = "the masters would lose their majority"
-MASTER_FIRST: Final = "the whole cluster stops, and my master goes first"
+MASTER_FIRST: Final = "the whole cluster is shutting down, and my master stops first"
 
 
 def limit_in_seconds(settings: Settings, *, has_working_aof: bool) -> int:
@@ -74,10 +74,10 @@ class ShutdownDelay:
         else:  # The answers of the partners, and the signals of the other nodes, may be on their way.
             reason = LISTENING if ctx.settings.cluster_stop_wait > 0 or self._reason_to_stay() else ""
         if reason and ctx.age_ms(self._began_ms) >= limit_s * 1000:
-            ctx.log(LogLevel.WARNING, f"cluster-stop-wait is over. Stopping although {reason}.")
+            ctx.log(LogLevel.WARNING, f"cluster-stop-wait has expired. Shutting down although {reason}.")
             reason = ""
         elif reason and reason != self.reason:
-            ctx.log(LogLevel.WARNING, f"Serving on before the stop: {reason}. The limit is {limit_s} seconds.")
+            ctx.log(LogLevel.WARNING, f"Delaying the shutdown: {reason}. The limit is {limit_s} seconds.")
         self.reason = reason
         ctx.state.myself.waits_to_stop = bool(reason) or self.is_cluster_shutdown
         # A PONG that reaches a closed socket resets the connection, which can discard this node's last message.

@@ -33,7 +33,7 @@ _MEANINGS: Final = {
     MessageType.FAIL: "A majority of masters has reported that node as failed.",
     MessageType.FAILOVER_AUTH_REQUEST: "A replica asks for a vote, to replace its master.",
     MessageType.FAILOVER_AUTH_ACK: "A master gives its vote.",
-    MessageType.UPDATE: "The sender corrects the receiver's outdated table of slots.",
+    MessageType.UPDATE: "The sender corrects the receiver's outdated slot map.",
     MessageType.MFSTART: "A replica asks its master to pause for a manual failover.",
 }
 _RAFT_MEANINGS: Final = {
@@ -105,7 +105,9 @@ class Describer:
         if claim != before.claim:
             is_replica = header.master_id is not None
             news += [
-                f"I follow {header.master_id}" if is_replica else f"I have {_claim(header.slots, header.config_epoch)}"
+                f"I replicate {header.master_id}"
+                if is_replica
+                else f"I have {_claim(header.slots, header.config_epoch)}"
             ]
         return "; ".join(news)
 

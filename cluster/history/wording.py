@@ -9,30 +9,30 @@ from cluster.causes import Cause, Loss
 from cluster.history.events import Event, EventKind
 
 CAUSES: Final = {
-    Cause.UNKNOWN: "not known (no node that answers saw the master fail or stop, which suggests a command)",
+    Cause.UNKNOWN: "not known (no reachable node saw the master fail or stop, which suggests a command)",
     Cause.CRASH: "crash (the master's port refused connections)",
-    Cause.SILENCE: "silence (the master hung, or was cut off)",
-    Cause.UNRESPONSIVE_MACHINE: "silent machine (the master's machine was off, frozen or cut off)",
-    Cause.GRACEFUL_SHUTDOWN: "planned stop (the master passed its role on)",
-    Cause.SHUTDOWN: "shutdown (the master stopped without passing its role on)",
+    Cause.SILENCE: "silence (the master hung or was unreachable)",
+    Cause.UNRESPONSIVE_MACHINE: "unresponsive host (the master's host was off, frozen or unreachable)",
+    Cause.GRACEFUL_SHUTDOWN: "graceful shutdown (the master handed over its role)",
+    Cause.SHUTDOWN: "shutdown (the master stopped without handing over its role)",
     Cause.COMMAND: "command",
     Cause.EMPTY_MASTER: "empty master (the master restarted without its latest data)",
     Cause.RESTORE: "restore (a former master started with a backup, and took its role back)",
-    Cause.EVEN_ZONES: "even zones (a returned node took the role, to spread the masters over the zones)",
+    Cause.EVEN_ZONES: "zone balancing (a restarted node took over, to spread the masters over the zones)",
     Cause.RESTART: "restart (the master of a durable shard restarted)",
     Cause.NO_MAJORITY: "no majority (the master reached too few members of its durable shard)",
     Cause.STEPPED_DOWN: "the master stepped down (a restart, a failing disk, or no majority in its durable shard)",
 }
 _ABSENCES: Final = {
     Cause.CRASH: "its port refused connections",
-    Cause.SILENCE: "it is silent",
-    Cause.UNRESPONSIVE_MACHINE: "its machine is silent",
+    Cause.SILENCE: "it is unresponsive",
+    Cause.UNRESPONSIVE_MACHINE: "its host is unresponsive",
     Cause.SHUTDOWN: "it was shut down",
 }
 _LOSSES: Final = {
     Loss.POSSIBLE: "not known (only a former master that returns without a restart can count them)",
     Loss.NONE_DURABLE: "none of the clients with CLIENT DURABLE ON",
-    Loss.INCOMPLETE_COPY: "all that the new master lacked, whose copy was not complete",
+    Loss.INCOMPLETE_COPY: "all that the new master lacked, because its full sync was incomplete",
     Loss.SINCE_BACKUP: "all since the backup",
 }
 _VERBS: Final = {
@@ -116,7 +116,7 @@ def _voters(event: Event) -> str:
     if not event.is_account:
         return f"{names}, and perhaps others" if names else "not known"
     if event.term and not event.votes:
-        return "none, so a new durable shard has begun"
+        return "none, so a new durable shard was started"
     unnamed = event.votes - len(event.voters)
     return f"{names} and {unnamed} more" if unnamed > 0 else names or "none"
 

@@ -51,7 +51,7 @@ class BootstrapAdapter:
 
     def reason_to_wait(self) -> str | None:
         """Return why this node is no member, or None."""
-        return None if self.engine.stage is Stage.MEMBER else self.engine.reason or "this node is in no cluster"
+        return None if self.engine.stage is Stage.MEMBER else self.engine.reason or "this node is not in a cluster"
 
     def problem(self) -> str:
         """Return why this member is not ready or does not serve, or nothing."""

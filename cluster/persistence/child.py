@@ -60,7 +60,7 @@ class ChildKind(enum.Enum):
     """Writes the keys of an atomic slot migration. It may run beside other children."""
     BACKUP = "backup"
     """Writes a snapshot for the CLI's backup. It may run beside other children."""
-    KEPT = "kept file"
+    KEPT = "safety snapshot"
     """Writes a safety snapshot of keys that the node is about to erase. It may run beside other children."""
     DEBUGGER = "lua debugger"
     """Runs a script in the debugger. Any number of these may run, beside one child of another kind."""

@@ -30,7 +30,7 @@ NO_NUMBER: Final = "sorted set with an invalid score, which is now 0"
 UNORDERED_INTSET: Final = "intset with members out of order"
 UNORDERED_STREAM: Final = "stream with ids out of order"
 WRONG_NODE_COUNTS: Final = "stream node with wrong counts"
-LOST_STREAM_ENTRIES: Final = "damaged stream node; the entries behind the damage are lost"
+LOST_STREAM_ENTRIES: Final = "damaged stream node; the entries after the damage are lost"
 
 _NODE_BYTES: Final = 4096
 _NODE_ENTRIES: Final = 100

@@ -69,7 +69,7 @@ class EmptyValue(Exception):
 PACKED_NODE: Final = 2
 PLAIN_NODE: Final = 1
 
-LOST_ENTRIES: Final = "damaged listpack; the entries behind the damage are lost"
+LOST_ENTRIES: Final = "damaged listpack; the entries after the damage are lost"
 WRONG_LENGTHS: Final = "listpack with wrong lengths or a wrong count"
 _DAMAGED_LIST_NODE: Final = "Listpack integrity check failed."
 
@@ -424,7 +424,7 @@ def _scored_pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[b
 def _score(text: bytes, cursor: Cursor) -> float:
     score = parse_double(text)
     if score is None or math.isnan(score):
-        raise cursor.error("Zset with NAN score detected") from DeepDamage("a score that is no number")
+        raise cursor.error("Zset with NAN score detected") from DeepDamage("a score that is not a number")
     return score
 
 

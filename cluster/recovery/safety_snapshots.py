@@ -48,9 +48,9 @@ class Reason(enum.Enum):
 
 _REASONS: Final = {
     Reason.LOST_SLOTS: "when the node lost slots that had keys",
-    Reason.FULL_SYNC: "before a full synchronisation replaced them",
+    Reason.FULL_SYNC: "before a full sync replaced them",
     Reason.RESET: "before CLUSTER RESET erased them",
-    Reason.IGNORED_FILE: "because the start did not load their file",
+    Reason.IGNORED_FILE: "because their file was not loaded at startup",
     Reason.NOSAVE: "from its last snapshot before SHUTDOWN NOSAVE",
     Reason.YIELDED: "as loaded at startup, before newer data replaced them",
     Reason.BACKUP: "as loaded at startup, before another node's data replaced them",
@@ -101,9 +101,9 @@ class SafetySnapshot:
         if self.state is State.QUIET:
             return "the file is only a precaution"
         if self.state is State.UNCHECKED:
-            return "the node has no verdict yet"
+            return "the node has not checked them yet"
         if self.reason is Reason.BACKUP:
-            return "they may be a backup, which the start has not applied"
+            return "they may be a backup, which was not applied at startup"
         if self.is_proven:
             lack = f", and lacks {self.missing} of these keys" if self.missing else ""
             return f"the cluster has dropped writes{lack}"

@@ -226,7 +226,7 @@ class EmptyMasterGuard:
         if now_ms >= self._yield_until_ms:
             self._handle(Event.NO_ELECTION, "The Sentinels have promoted no replica. Accepting writes again.")
         if now_ms - self._last_offer_ms > OFFER_MS:
-            self._handle(Event.OFFERS_END, "No replica waits to take over. Accepting writes again.")
+            self._handle(Event.OFFERS_END, "No replica is waiting to take over. Accepting writes again.")
         is_over = now_ms - self._started_ms >= PROTECTION_MS and not state.is_yielding
         if state.started_empty and is_over and self._server_view.has_keys():
             state.started_empty, self._loaded = False, None

@@ -105,7 +105,7 @@ def parse_commands(data: bytes) -> list[Command]:
     try:
         while (command := reader.gets()) is not INCOMPLETE:
             if not isinstance(command, list) or not command or not all(isinstance(word, bytes) for word in command):
-                raise ValueError("the replication stream has something that is no command")
+                raise ValueError("the replication stream contains data that is not a command")
             commands.append(command)
     except InvalidReply as error:
         raise ValueError(str(error)) from None

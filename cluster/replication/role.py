@@ -70,7 +70,7 @@ class Role:
         has_snapshot = state.transfer is not None and state.transfer.is_received
         state.master_host, state.master_port = host, port
         if has_snapshot and not was_master:
-            self._log("notice", f"Connecting to MASTER {host}:{port} as soon as the present snapshot is loaded")
+            self._log("notice", f"Connecting to MASTER {host}:{port} as soon as the current snapshot is loaded")
             return
         self._cache_live_link(now_ms)
         self._effects.append(UnblockClients())

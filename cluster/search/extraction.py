@@ -56,7 +56,7 @@ _FROM_HASH: Final[dict[FieldType, Callable[[bytes], object]]] = {
 
 def _vector(elements: list[Any]) -> list[Any]:
     if not {int, float}.issuperset(map(type, elements)):
-        raise CommandError(b"Invalid vector element: it is no number")
+        raise CommandError(b"Invalid vector element: it is not a number")
     return elements
 
 

@@ -74,7 +74,7 @@ class Progress:
         if not self._building:
             if self._has_logged:
                 seconds = (clock.monotonic_ms() - self._began_ms) // 1000
-                self._server.log.notice(f"The building of search indexes has ended after {seconds} s.")
+                self._server.log.notice(f"Finished building search indexes after {seconds} s.")
             self._began_ms, self._has_logged = 0, False
 
     def log(self) -> None:
@@ -87,4 +87,4 @@ class Progress:
         """Return why /ready waits, or None."""
         now_ms = clock.monotonic_ms()
         shares = [follower.progress for follower, until_ms in self._unready_until_ms.items() if now_ms < until_ms]
-        return f"the node builds its search indexes: {int(100 * min(shares))}% done" if shares else None
+        return f"the node is building its search indexes: {int(100 * min(shares))}% done" if shares else None

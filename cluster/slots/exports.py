@@ -81,7 +81,7 @@ class Export(Job):
             self._record(entry)
             self._log("begins.")
         elif entry.phase is Phase.EXPORTING:
-            self._try_again("This master has taken up the move")
+            self._try_again("This master has resumed the migration")
         elif entry.slots & ctx.owners.mine() and ctx.owners.my_epoch() > entry.epoch:
             # The entry is from an old snapshot. Slots return only with a new epoch.
             if moved := ctx.owners.claimed(entry.slots):
@@ -166,7 +166,7 @@ class Export(Job):
             return
         self.close_link(cause)
         self._name_new_attempt()
-        self._log(f"begins again. {cause}.")
+        self._log(f"is being retried. {cause}.")
         self.problem, self._connect_ms = cause, self._ctx.now_ms + RETRY_MS * self.copies
         self._goes_by_claims = False
         self._enter(State.CONNECTING)

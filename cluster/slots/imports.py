@@ -182,7 +182,7 @@ class Import(Job):
             self._send(wire.REQUEST_PAUSE)
             self._enter(State.WAITING_FOR_PAUSED)
         elif self._age_ms() > self._ctx.silence_ms:
-            self._discard("A replica of the target does not acknowledge the keys, or its disk fails")
+            self._discard("A replica of the target does not acknowledge the keys, or its disk is failing")
 
     def _waiting_for_paused(self) -> None:
         assert self.link is not None

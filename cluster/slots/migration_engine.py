@@ -227,7 +227,7 @@ class MigrationEngine:
         if slots & ctx.ledger.slots_in() or ctx.ledger.find(greeting.name):
             for job in self.jobs.values():
                 if isinstance(job, Import) and job.entry.slots & slots:
-                    job.failure = "The source has begun another move"
+                    job.failure = "The source has started another migration"
             raise CommandError(b"ERR Slot is already being imported on the target by a different migration")
         self._require_capacity(greeting)
         link = Link(greeting.name, slots, peer.node_id, greeting.size is not None, sent_ms=now_ms, heard_ms=now_ms)

@@ -66,7 +66,7 @@ def test_an_unknown_authority_is_refused_with_advice(node: Address) -> None:
         connect(node, credentials())
 
     assert str(failed.value) == f"Could not connect to Redis at {node}: SSL_connect failed: certificate verify failed"
-    assert failed.value.hint.endswith("Name the authority with --cacert.")
+    assert failed.value.hint.endswith("Give the CA certificate with --cacert.")
 
 
 def test_a_node_without_tls() -> None:

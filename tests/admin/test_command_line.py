@@ -93,7 +93,7 @@ def test_the_spellings_of_valkey_cli(line: str, name: str, value: object) -> Non
         ("create a:1 b:1 --cluster-replica 1", "--cluster-replica. Did you mean --cluster-replicas?"),
         ("rebalance a:1 --use-empty-primary", "Did you mean --use-empty-primaries?"),
         ("--pas=secret check a:1", "--pas. Did you mean --pass?"),
-        ("--replicas 1 create a:1 b:1", "stand after its name"),
+        ("--replicas 1 create a:1 b:1", "go after its name"),
         ("create a:1 b:1 --cluster-replicas many", "Argument --cluster-replicas: invalid"),
         ("run --sentinal -- true", "Did you mean --sentinel?"),
     ],

@@ -27,10 +27,10 @@ def place_of(*node_infos: NodeInfo, at: str = ME, away: str = "") -> Assignment:
 @pytest.mark.parametrize(
     ("other", "replicas", "reason"),
     [
-        (empty("b"), 1, "3 members with cluster-replicas 1 make no cluster"),
+        (empty("b"), 1, "3 members with cluster-replicas 1 cannot form a cluster"),
         (empty("b", stage=Stage.OCCUPIED), 0, "b:1 has keys or slots"),
-        (member("b"), 0, "b:1 is in a cluster that has another list"),
-        (empty("b", terms="other"), 0, "b:1 has other values"),
+        (member("b"), 0, "b:1 is in a cluster with a different member list"),
+        (empty("b", terms="other"), 0, "b:1 has different values"),
         (None, 0, "waiting for b:1"),
     ],
 )
@@ -69,9 +69,9 @@ def test_an_empty_node_stays_out_of_a_bootstrap_that_may_begin_anew() -> None:
 
     with pytest.raises(MustWait, match="waiting for b:1"):
         place_of(member("a", rows, is_void=True), away="b")
-    with pytest.raises(MustWait, match="begins anew"):
+    with pytest.raises(MustWait, match="starts over"):
         place_of(member("a", rows, is_void=True), empty("n", at="b"))
-    with pytest.raises(MustWait, match="begins anew"):
+    with pytest.raises(MustWait, match="starts over"):
         place_of(member("a", rows[:1], is_void=True))
     assert place_of(member("a", rows), away="b").stage is Stage.BOOTSTRAPPING
 
@@ -177,7 +177,7 @@ def test_a_replacement_becomes_a_master_without_slots_only_if_no_master_can_be_o
 ) -> None:
     source = member("x", (LOST_REPLICA, other, master("x", 2)), epoch=1, gone=ids(gone))
 
-    with pytest.raises(MustWait, match="n:1 to name its shard") if waits else contextlib.nullcontext():
+    with pytest.raises(MustWait, match="n:1 to report its shard") if waits else contextlib.nullcontext():
         assert place_of(source, *node_infos, at="a", away="" if node_infos else "n").rows[-1].is_master
 
 
@@ -190,5 +190,5 @@ def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_n
 def test_a_replacement_names_a_node_without_an_entry_by_its_id() -> None:
     source = member("x", (LOST_REPLICA, master("n", entry=""), master("x", 2)))
 
-    with pytest.raises(MustWait, match=f"waiting for {node_id('n')} to name its shard"):
+    with pytest.raises(MustWait, match=f"waiting for {node_id('n')} to report its shard"):
         place_of(source, empty("n"), at="a")

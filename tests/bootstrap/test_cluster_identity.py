@@ -12,8 +12,8 @@ from cluster.bootstrap.waiting import MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, silent, view_of
 
 A, B, C = master("a", 1), master("b", 2), silent(master("c", 4))
-UNCALLED = "a:1 may lead into another cluster with the same list: most nodes"
-CONTRADICTED = "hears another node than the one that answers at b:1"
+UNCALLED = "a:1 may belong to another cluster with the same member list: most nodes"
+CONTRADICTED = "connected to a different node from the one that answers at b:1"
 
 
 @pytest.mark.parametrize(

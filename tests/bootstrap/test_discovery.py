@@ -41,7 +41,7 @@ def test_a_name_is_looked_up_once_in_a_pause_and_called_when_it_has_an_address()
     node.all.note_addresses("b", (SECOND,))
     assert node.called() == []
     node.all.note_addresses("a", (FIRST,))
-    assert node.contact.problem == "its answer is due"
+    assert node.contact.problem == "it has not answered yet"
     assert node.called() == [FIRST]
 
 
@@ -68,7 +68,7 @@ def test_an_entry_has_one_call_at_a_time_and_a_pause_after_it() -> None:
 
 @pytest.mark.parametrize(
     ("is_connected", "limit_ms", "problem"),
-    [(False, CONNECT_MS, "accepts no connection"), (True, ANSWER_MS, "does not answer")],
+    [(False, CONNECT_MS, "does not accept connections"), (True, ANSWER_MS, "does not answer")],
 )
 def test_a_call_that_takes_too_long_gives_way_to_the_next_address(
     is_connected: bool, limit_ms: int, problem: str
@@ -127,7 +127,7 @@ def test_an_answer_is_dropped_when_the_name_has_none_of_its_former_addresses() -
     assert node.all.answers()
     node.all.note_addresses("a", ())
     assert not node.all.answers()
-    assert node.contact.problem == "its name has no address"
+    assert node.contact.problem == "its name does not resolve"
 
 
 def test_news_end_a_long_pause() -> None:

@@ -43,7 +43,7 @@ def test_an_unresponsive_entry_is_a_gap(away: str, reason: str) -> None:
 def test_two_entries_of_one_node_are_a_gap() -> None:
     view = view_of(member("c"), member("a"), member("a", entry="b:1"))
 
-    assert view.gaps() == "a:1 and b:1 lead to the same node"
+    assert view.gaps() == "a:1 and b:1 resolve to the same node"
 
 
 def test_a_node_that_the_cluster_hears_is_no_gap_once_the_cluster_has_checked() -> None:

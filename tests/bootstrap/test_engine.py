@@ -18,7 +18,7 @@ from tests.bootstrap.harness import ME, NodeHarness, empty, entry, ids, master, 
 from tests.support.engines import of_kind, sent, stranger
 
 A, M = ids("am")
-CONFIRM = "waiting for all members to confirm the founding"
+CONFIRM = "waiting for all members to confirm the bootstrap"
 CONNECT = "waiting for the other nodes to connect"
 
 
@@ -246,9 +246,9 @@ def test_a_damaged_node_info_gets_no_answer(node: NodeHarness) -> None:
 @pytest.mark.parametrize(
     ("node_infos", "reason"),
     [
-        ([empty(ME), empty(ME, at="a")], "a:1 and m:1 both lead to this node"),
-        ([empty("a"), empty("b")], "waiting for m:1 (its name has no address yet)"),
-        ([empty("a"), empty("b"), empty("z", at=ME)], "no entry of cluster-members leads to this node"),
+        ([empty(ME), empty(ME, at="a")], "a:1 and m:1 both resolve to this node"),
+        ([empty("a"), empty("b")], "waiting for m:1 (its name does not resolve yet)"),
+        ([empty("a"), empty("b"), empty("z", at=ME)], "no entry of cluster-members resolves to this node"),
     ],
 )
 def test_an_empty_node_needs_exactly_one_entry(node: NodeHarness, node_infos: list[NodeInfo], reason: str) -> None:
@@ -260,7 +260,7 @@ def test_an_empty_node_needs_exactly_one_entry(node: NodeHarness, node_infos: li
 def test_only_the_first_entry_founds_the_cluster(node: NodeHarness) -> None:
     node.start()
 
-    assert "waiting for a:1 to found the cluster" in reason_after(node, *empty_members(node, "abm"))
+    assert "waiting for a:1 to bootstrap the cluster" in reason_after(node, *empty_members(node, "abm"))
 
 
 def test_the_founder_needs_two_rounds_of_calls_with_the_same_nodes() -> None:
@@ -307,7 +307,7 @@ def test_a_replacement_with_one_answer_joins_when_that_cluster_has_called_it(cal
     node = NodeHarness("ab")
     node.start()
     node_infos = (empty(ME, at="a"), member("b", (silent(replica("a", "b")), master("b", 1))))
-    assert "none has called this node" in reason_after(node, *node_infos)
+    assert "none has connected to this node" in reason_after(node, *node_infos)
 
     node.asked_by(caller)
 

@@ -14,8 +14,8 @@ from tests.bootstrap.harness import NodeHarness, answer, empty, member, record_o
 @pytest.mark.parametrize(
     ("members", "node_info", "words"),
     [
-        ("am", None, "its name has no address yet"),
-        ("am", member("a"), "its name has no address yet"),
+        ("am", None, "its name does not resolve yet"),
+        ("am", member("a"), "its name does not resolve yet"),
         ("am", empty("z", at="a"), "another node answers there"),
         ("m", None, "it is not in cluster-members"),
     ],

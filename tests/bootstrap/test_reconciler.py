@@ -20,7 +20,7 @@ from tests.support.engines import START_MS, of_kind, receivers, stranger
 
 A, B, C, M = ids("abcm")
 MYSELF = member(ME)
-FIRST_COPY = "waiting for the first copy to each replica of my shard. Passwords need masterauth"
+FIRST_COPY = "waiting for the first full sync of each replica in this shard. Passwords need masterauth"
 
 
 @pytest.fixture
@@ -278,7 +278,7 @@ def test_a_node_is_outside_of_its_list_if_it_hears_others_at_all_entries(node: N
     node.heard("a")
     reconciler = node.reconciler("a")
 
-    assert reconciler.advance(view_of(away="a")) == "no entry of cluster-members leads to this node"
+    assert reconciler.advance(view_of(away="a")) == "no entry of cluster-members resolves to this node"
     assert reconciler.advance(view_of(away="ab")) == ""
     assert reconciler.advance(view_of(MYSELF, away="a")) == ""
 

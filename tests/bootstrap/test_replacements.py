@@ -18,7 +18,7 @@ from tests.support.engines import node_id
 LOST_MASTER = silent(master("a", 1))
 DURABLE_MASTER = LOST_MASTER._replace(elects=True)
 OTHER_SHARDS = (master("x", 2), master("y", 4))
-WAITS_FOR_B = "waiting for b:1 to take over from my former self"
+WAITS_FOR_B = "waiting for b:1 to take over from the node that this one replaces"
 
 
 def decide(
@@ -61,7 +61,7 @@ def test_the_replacement_of_a_replica_follows_the_master() -> None:
     [(silent(master("b", 1)), "b:1"), (silent(master("b", 1, entry="")), node_id("b")), (replica("c", "b"), "c:1")],
 )
 def test_a_replacement_follows_only_a_master_that_the_cluster_hears(head: Row, name: str) -> None:
-    assert decide([silent(replica("a", "b")), head]) == f"waiting for the master of my shard, {name}"
+    assert decide([silent(replica("a", "b")), head]) == f"waiting for this shard's master, {name}"
 
 
 @pytest.mark.parametrize(("old", "new"), [({"epoch": 5}, {"slots": 1}), ({"epoch": 5}, {})])
@@ -83,7 +83,7 @@ def test_the_replacement_of_a_master_without_replicas_takes_its_slots() -> None:
 @pytest.mark.parametrize(("row", "name"), [(replica("b", "a"), "b:1"), (replica("b", "a", entry=""), node_id("b"))])
 def test_a_replacement_waits_for_a_replica_that_is_away(row: Row, name: str) -> None:
     """Otherwise that replica would return with the only copy, and replace it with the replacement node's empty one."""
-    assert f"waiting for {name} to take over from my former self" in decide([LOST_MASTER, silent(row)])
+    assert f"waiting for {name} to take over from the node that this one replaces" in decide([LOST_MASTER, silent(row)])
 
 
 @pytest.mark.parametrize("claim", [{"has_keys": True}, {"has_data": True}, {"voters": ids("ab")}])
@@ -114,14 +114,14 @@ def test_a_replacement_takes_slots_only_beside_a_majority_of_masters() -> None:
 def test_the_replacement_of_the_master_goes_before_that_of_a_replica() -> None:
     rows = [silent(replica("a", "b")), silent(master("b", 1))]
 
-    assert decide(rows, replacements="bn") == "waiting for the heir of the master of my shard, b:1"
+    assert decide(rows, replacements="bn") == "waiting for the replacement of this shard's master, b:1"
 
 
 def test_for_a_master_without_a_replacement_the_replacement_with_the_least_id_steps_in() -> None:
     rows = [silent(replica("a", "b")), silent(master("b", 1)), silent(replica("c", "b"))]
 
     assert decide(rows, replacements="cn", gone="b") == as_master(1, shard="b")
-    assert "waiting for the heir" in decide(rows, replacements="cl", gone="b")
+    assert "waiting for the replacement" in decide(rows, replacements="cl", gone="b")
 
 
 # -- durable shards -------------------------------------------------------------------------------

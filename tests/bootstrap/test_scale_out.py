@@ -61,7 +61,7 @@ def test_the_vacancy_of_an_unresponsive_master_stays_reserved_if_it_has_slots() 
 def test_a_new_node_waits_while_it_may_be_a_replacement() -> None:
     assert decide(FULL, away="z") == "waiting for z:1 (silent)"
     assert "has my entry m:1, and still answers" in decide([*FULL, master("c", entry="m:1")])
-    assert "answers at no entry" in decide([*FULL, silent(master("c"))], member("z", entry="c:1"))
+    assert "does not answer at any entry" in decide([*FULL, silent(master("c"))], member("z", entry="c:1"))
 
 
 def test_a_node_that_has_moved_away_from_my_entry_is_no_former_self() -> None:

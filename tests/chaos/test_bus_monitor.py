@@ -93,7 +93,7 @@ def test_an_election_is_shown_after_the_contact_has_died(cluster, tmp_path):
             claim = rf"{replica.port} -> .* PONG: I have slots 0-5460, epoch \d+"
             assert eventually(lambda: re.search(claim, output.read_text()))
         master.restart()
-        assert eventually(lambda: f"{master.port} is monitored from now on" in output.read_text())
+        assert eventually(lambda: f"{master.port} is now being monitored" in output.read_text())
         monitor.send_signal(signal.SIGINT)
         assert monitor.wait(120) == 0
     finally:

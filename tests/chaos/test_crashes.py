@@ -27,7 +27,7 @@ def rule_out_the_node_timeout(cluster: ClusterFixture) -> None:
 
 def has_reported_for_replicas(master: Server) -> bool:
     """Return whether the master's last report to the other nodes says that its replicas are in sync."""
-    reports = re.findall(r"all my replicas are in step: (\w+)", master.log_text())
+    reports = re.findall(r"all my replicas are in sync: (\w+)", master.log_text())
     master.call("PING")  # The tick that has logged the report has sent it then.
     return reports[-1:] == ["yes"]
 

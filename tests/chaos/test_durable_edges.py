@@ -169,4 +169,4 @@ def test_a_replica_connects_anew_if_only_its_link_to_the_master_is_stalled() -> 
         pair.wait_in_sync()
         relay.stall()
         assert master.call("SET", "k", "1") == b"OK"
-        assert "Connecting anew" in replica.log_text()
+        assert "but not on the replication link" in replica.log_text()

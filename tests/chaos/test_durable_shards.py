@@ -187,7 +187,7 @@ def test_a_shard_without_files_survives_its_masters_but_not_the_loss_of_a_majori
         cluster.wait_in_sync()
         assert survivor.call("INCR", "k") == 4
         assert "lacks all writes after position" in survivor.log_text()
-        assert "I begin the new shard" in survivor.log_text()
+        assert "Starting the new shard" in survivor.log_text()
         assert_failover(survivor.port, cause="command", command="CLUSTER FAILOVER TAKEOVER", votes=0, loss="possible")
 
 
@@ -286,7 +286,7 @@ def test_a_slot_that_was_open_before_durable_writes_survives_the_masters_of_both
         target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.node_id(source))
         source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(target))
         source.call("MIGRATE", "127.0.0.1", target.port, "{b}moved", 0, 20_000)
-        with pytest.raises(ReplyError, match=f"Slot {slot} is moving key by key"):
+        with pytest.raises(ReplyError, match=f"Slot {slot} is being migrated key by key"):
             source.call("CONFIG", "SET", "durable-writes", "yes")
 
         source, target = (fail_over_as_durable(cluster, shard) for shard in (sources, targets))
@@ -300,7 +300,7 @@ def test_a_slot_that_was_open_before_durable_writes_survives_the_masters_of_both
         eventually(lambda: cluster.master_of(slot, on=target) is target, ignore=NOT_YET)
         assert target.call("MGET", "{b}moved", "{b}left") == [b"1", b"2"]
 
-        with pytest.raises(ReplyError, match="do not move key by key"):
+        with pytest.raises(ReplyError, match="cannot be migrated key by key"):
             target.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(source))
 
 

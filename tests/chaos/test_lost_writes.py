@@ -98,7 +98,7 @@ def test_the_replica_of_a_replica_leads_to_the_master(pair: tuple[OurNode, Serve
 
         replica.call("REPLICAOF", "127.0.0.1", master.port)
         refused = hashslot_cli("lost-writes", last.address)
-        assert refused.returncode == 1 and "in a circle" in refused.stdout + refused.stderr
+        assert refused.returncode == 1 and "in a cycle" in refused.stdout + refused.stderr
 
 
 @pytest.mark.parametrize("pair", ["ours"], indirect=True)
@@ -168,7 +168,7 @@ def test_nothing_is_written_twice_elsewhere_or_over_a_later_change(
     assert "0 writes written back" in write_back(replica, copy)
     assert "0 writes written back, 7 left out" in write_back(replica)
     master.call("REPLICAOF", "NO", "ONE")
-    assert "another set, or a failover" in write_back(master, copy)
+    assert "other servers, or a failover" in write_back(master, copy)
     assert replica.call("EXISTS", "jobs") == 0 and replica.info("stats")["sync_full"] == "1"
 
 

@@ -33,7 +33,7 @@ def test_an_ordinary_shard_keeps_its_only_copy_and_a_failed_shard_leaves_the_oth
     spare = ClusterFixture(1, 0, create="none", key_load_delay=500)
     with metrics_ports(cluster.nodes + spare.nodes), cluster, spare:
         master, replica, other = cluster.master_of(0), spare.nodes[0], cluster.master_of(16383)
-        assert get(replica, "/ready") == (503, "not ready: the cluster has not been ok since this node's start\n")
+        assert get(replica, "/ready") == (503, "not ready: the cluster has not been ok since this node started\n")
         with master.raw() as client:
             client.call("MSET", *(word for number in range(500) for word in (f"{{b}}{number}", "v")))
         replica.call("CLUSTER", "MEET", "127.0.0.1", master.port)
@@ -71,7 +71,7 @@ def test_moves_and_lost_writes_are_counted() -> None:
         (replica,) = cluster.replicas_of(target)
         replica.call("CONFIG", "SET", "masterauth", "wrong")
         target.call("CLIENT", "KILL", "TYPE", "replica")
-        eventually(lambda: get(replica, "/ready") == (503, "not ready: this replica is not in step with its master\n"))
+        eventually(lambda: get(replica, "/ready") == (503, "not ready: this replica is not in sync with its master\n"))
         target.call("SET", "a", "lost")
         replica.call("CLUSTER", "FAILOVER", "TAKEOVER")
         eventually(lambda: scrape(target)["hashslot_lost_writes_total"] == 1)

@@ -93,6 +93,6 @@ def test_debug_holds_a_move_between_full_caches_and_the_target_keeps_its_library
         eventually(lambda: states(source) == [b"success"])
 
         assert [target.call("FCALL", name, 1, "b") for name in ("shop", "new")] == [2, 3]
-        assert all("other code in the library 'shop'" in node.log_text() for node in (source, target))
+        assert all("different code in the library 'shop'" in node.log_text() for node in (source, target))
         source.call("CONFIG", "SET", "cluster-slot-migration-log-max-len", 0)
         assert states(source) == []

@@ -199,7 +199,7 @@ def test_a_master_that_was_reset_begins_no_shard_with_its_former_members(ranges:
     for node in shard.nodes[1:]:
         meet(master, node)
     shard.run(12 * TIMEOUT_MS)
-    assert sum("begins durable writes" in line for line in master.log) == 1
+    assert sum("is enabling durable writes" in line for line in master.log) == 1
     assert shard.elected(others).state.myself.slot_count
 
 

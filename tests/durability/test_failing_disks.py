@@ -173,7 +173,7 @@ def test_a_rewrite_that_has_failed_before_a_full_copy_is_no_disk_error(fails_aga
         force_copies(master)
         shard.until(lambda: aof.state is not AofState.ON)
         shard.until(lambda: aof.state is AofState.ON or member.state.failing_files)
-    assert member.has_logged("my disk fails") is fails_again
+    assert member.has_logged("my disk is failing") is fails_again
 
 
 def test_no_rewrite_begins_while_no_file_takes_the_waiting_writes() -> None:

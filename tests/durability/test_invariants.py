@@ -16,11 +16,11 @@ from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_iteration
 
 DEFECTS: dict[str, Callable[[Node], None]] = {
-    "the term has fallen": lambda node: setattr(node.shard, "term", 0),
+    "the term has decreased": lambda node: setattr(node.shard, "term", 0),
     "the vote of a term has changed": lambda node: setattr(node.shard, "voted_for", "f" * 40),
-    "the committed index has fallen": lambda node: setattr(node.durability.commits, "committed", 0),
+    "the committed index has decreased": lambda node: setattr(node.durability.commits, "committed", 0),
     "the committed index is beyond the position": lambda node: setattr(node.durability.commits, "committed", 1000),
-    "a master has no complete data": lambda node: setattr(node.shard, "data_set", -1),
+    "a master has incomplete data": lambda node: setattr(node.shard, "data_set", -1),
     "a master was not elected in its term": lambda node: setattr(node.shard, "term", 9),
 }
 

@@ -64,7 +64,7 @@ def test_a_master_that_was_elected_before_it_heard_the_owner_does_not_outbid_it(
 
     assert story.owners(SLOT, story.others) == {story.other.node_id} and story.values(story.other) == [1]
     assert story.values(leader) == [1]
-    assert leader.has_logged(f"master {story.other.node_id} has got slot {SLOT}")
+    assert leader.has_logged(f"master {story.other.node_id} took slot {SLOT}")
 
 
 def test_a_master_that_has_restarted_still_defends_its_slots_against_a_new_claim() -> None:
@@ -88,7 +88,7 @@ def test_the_old_members_go_on_with_their_other_slots_by_the_advice_of_log_and_t
     spare.kill()
     story.start(story.master, story.successor)
     story.run(12 * TIMEOUT_MS)
-    assert story.master.has_logged(f"master {story.other.node_id} has got slot {SLOT}")
+    assert story.master.has_logged(f"master {story.other.node_id} took slot {SLOT}")
     tool = story.world.cli
     assert tool.call("check", contact(story.master)) == 1
     assert "if it still elects no master" in " ".join(" ".join(tool.lines).split())

@@ -336,7 +336,7 @@ def test_no_former_member_takes_over_from_a_later_master_that_is_not_durable(rol
     meet(former, successor)
     story.run(TIMEOUT_MS)
 
-    assert f"gone on without this node, and node {successor.node_id}" in story.take_over(former)
+    assert f"continued without this node, and node {successor.node_id}" in story.take_over(former)
 
     assert successor.state.myself.is_master and story.values(former) == [1]
 
@@ -355,7 +355,7 @@ def test_no_former_member_takes_over_while_a_replica_of_a_later_master_answers(h
     if not has_begun_anew:
         successor.kill()
 
-    assert f"gone on without this node, and node {story.initiator.node_id}" in story.take_over(story.successor)
+    assert f"continued without this node, and node {story.initiator.node_id}" in story.take_over(story.successor)
 
     assert story.values(story.initiator) == [1]
 

@@ -94,7 +94,7 @@ def test_a_backup_that_comes_after_the_failback_window_is_dropped_with_a_warning
     bench = stopped()
 
     assert not takes_role_back(bench, BACKUP, failback_master=0)
-    assert any("has taken my role for good" in line for line in logged(bench.effects))
+    assert any("has replaced me permanently" in line for line in logged(bench.effects))
 
 
 @pytest.mark.parametrize("provenance", Provenance)

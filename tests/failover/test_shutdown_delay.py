@@ -182,7 +182,7 @@ def test_the_wait_ends_at_its_limit() -> None:
     assert bench.reason() == LAST_COPY
     bench.now_ms += 1
     assert bench.reason() == ""
-    assert logged(bench.do([]))[-1] == f"cluster-stop-wait is over. Stopping although {LAST_COPY}."
+    assert logged(bench.do([]))[-1] == f"cluster-stop-wait has expired. Shutting down although {LAST_COPY}."
 
 
 def test_in_a_cluster_shutdown_a_master_goes_at_once_and_keeps_its_flag() -> None:

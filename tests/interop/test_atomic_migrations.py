@@ -178,7 +178,7 @@ def test_every_type_moves_to_our_node_to_valkey_and_back_under_a_writer_with_tls
             assert found == facts(reference) | streams
             assert source.call("DEBUG", "DIGEST") == b"0" * 40
         for node in (first, second):
-            assert "begins again" not in node.log_text()
+            assert "is being retried" not in node.log_text()
 
 
 @pytest.mark.newer_servers

@@ -89,5 +89,5 @@ def test_rebalance_reads_the_costs_of_every_server(cluster: ClusterFixture) -> N
     assert planned.returncode == 0, planned.stdout + planned.stderr
     moved = [line.rpartition(" in slots ")[2] for line in planned.stdout.splitlines() if " gives " in line]
     assert {slot for text in moved for slot in text.split(",")} - {"0"} == {"3168", "3300"}
-    assert (refused.returncode, "cannot tell the requests of its slots" in refused.stderr) == (1, True)
+    assert (refused.returncode, "cannot report requests per slot" in refused.stderr) == (1, True)
     assert ours.call("EXISTS", "{b}")

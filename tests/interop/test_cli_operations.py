@@ -353,7 +353,7 @@ def test_a_failover_elsewhere_does_not_stop_a_reshard(kind: Kind) -> None:
                 eventually(lambda: cluster.master_of(16383) is not dying, message="its replica to take over")
 
         assert status == 0, out[-1000:] + err
-        assert f"Going on without {dying.address}" in err
+        assert f"Continuing without {dying.address}" in err
         cluster.wait_ok()
         assert_no_open_slots(cluster)
         assert read_back(cluster, list(written)) == written

@@ -82,7 +82,7 @@ def test_a_durable_shard_moves_to_new_nodes_but_not_to_redis() -> None:
         ):
             done = hashslot_cli(*words)
             assert done.returncode == 1
-            assert f"{foreign.address} does not know durable-writes" in done.stderr
+            assert f"{foreign.address} does not support durable-writes" in done.stderr
             assert members([foreign]) == {foreign.port}
 
         others = start(stack, "ours", 3)

@@ -87,7 +87,7 @@ def test_an_import_reports_the_indexes_that_its_user_may_not_list(start: Start) 
 
     for rules in (("resetkeys", "~shop:*"), ("allkeys", "-@search")):
         source.call("ACL", "SETUSER", "default", *rules)
-        with pytest.raises(Refused, match="left out"):
+        with pytest.raises(Refused, match="were skipped"):
             tool("import", target.address, "--from", source.address, "--copy", out=(out := io.StringIO()))
         assert "may not list all search indexes" in out.getvalue()
 

@@ -90,7 +90,7 @@ def test_a_sentinel_set_is_seen(servers: Kind) -> None:
         master.call("CONFIG", "SET", "requirepass", "unknown")
         look_until(model, lambda: model.picture.nodes[master.address].is_locked)
         master.kill9()
-        see(f"no answering master for {NAME}")
+        see(f"no reachable master for {NAME}")
 
 
 def test_a_new_page_knows_all_nodes_and_earlier_events_without_the_contact(tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_a_new_page_knows_all_nodes_and_earlier_events_without_the_contact(tmp_p
             assert f"<title>Hashslot: {contact.address}</title>" in index
             asyncio.run(read_page("serving"))
             contact.kill9()
-            asyncio.run(read_page("2 of 3 nodes", "without an answering master", f"{contact.address} does not answer"))
+            asyncio.run(read_page("2 of 3 nodes", "without a reachable master", f"{contact.address} does not answer"))
         finally:
             processes.end(server)
             lease.release()

@@ -47,7 +47,7 @@ def test_from_redis_8_to_valkey_9_and_back_under_load() -> None:
 
         direct = hashslot_cli("hand-over", "--yes", old[0].address, *(node.address for node in stages[1]))
         assert "(Valkey 9.1." in direct.stdout + direct.stderr
-        assert "nodes of Hashslot first" in direct.stdout + direct.stderr
+        assert "Hashslot nodes first" in direct.stdout + direct.stderr
 
         with ContinuousWriter([old[0].port], KEYS, key_slot, pause=0.005) as writer:
             for new in stages:

@@ -139,7 +139,7 @@ def test_types_that_only_some_servers_hold(singles: dict[Kind, Server], tmp_path
     source.call("ARSET", "array", 0, "a")
     with pytest.raises(Refused, match="an array of Redis 8 in the key 'array'"):
         tool("restore", ours.address, saved(source, file), "--replace")
-    with pytest.raises(Refused, match="left out: 1"):
+    with pytest.raises(Refused, match="skipped: 1"):
         tool("import", ours.address, "--from", source.address, "--copy")
 
 
@@ -208,5 +208,5 @@ def test_restore_follows_a_failover(singles: dict[Kind, Server], tmp_path: Path)
             master.kill9()
 
         output = tool("restore", master.address, file, before=Before(b"RESTORE", b"REPLACE", fail_over, count=1200))
-        assert "Beginning again" in output
+        assert "Starting over" in output
         assert data([replica]) == expected

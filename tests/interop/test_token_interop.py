@@ -20,7 +20,7 @@ def test_redis_joins_only_while_the_token_is_optional() -> None:
     with OurNode(cluster=True, cluster_token=TOKEN) as ours, RealRedis(cluster=True) as real:
         real.call("CLUSTER", "MEET", "127.0.0.1", ours.port, ours.bus_port)
         ours.call("CLUSTER", "MEET", "127.0.0.1", real.port, real.bus_port)
-        eventually(lambda: ours.log_text().count("it proves no cluster-token") == 2)
+        eventually(lambda: ours.log_text().count("it presented no cluster-token") == 2)
         assert real.cluster_info()["cluster_stats_messages_received"] == "0"
         assert ours.cluster_info()["cluster_stats_messages_received"] == "0"
 
@@ -29,7 +29,7 @@ def test_redis_joins_only_while_the_token_is_optional() -> None:
         eventually(lambda: ours.cluster_info().get("cluster_stats_messages_pong_received"))
         # The check sees only open links, and a node may reopen its outbound link at any time.
         eventually(lambda: {link[1] for link in ours.call("CLUSTER", "LINKS")} == {b"to", b"from"})
-        with pytest.raises(ReplyError, match=f"would cut off the node 127.0.0.1:{real.port}"):
+        with pytest.raises(ReplyError, match=f"would disconnect the node 127.0.0.1:{real.port}"):
             ours.call("CONFIG", "SET", "cluster-token", TOKEN)
 
 
@@ -56,7 +56,7 @@ def test_a_token_together_with_tls() -> None:
             second.stop()
             second.directives["cluster-token"] = OTHER
             second.start()
-            eventually(lambda: "it has another cluster-token" in first.log_text())
+            eventually(lambda: "it has a different cluster-token" in first.log_text())
     finally:
         cluster.close()
         for lease in leases:

@@ -87,7 +87,7 @@ def test_a_long_build_after_a_load_is_named_to_the_client_and_the_operator(
     finish(bench)
     assert b"search_index_build" not in ask(client, "INFO persistence")
     log = (tmp_path / "log").read_text()
-    assert "Building search indexes: 1 left" in log and "search indexes has ended" in log
+    assert "Building search indexes: 1 left" in log and "Finished building search indexes" in log
 
 
 @pytest.mark.usefixtures("building")
@@ -213,7 +213,7 @@ def test_a_load_keeps_the_node_unready_for_a_limited_time(
     bench: ServerHarness, client: HarnessClient, still_time: FakeClock
 ) -> None:
     assert ask(client, "DEBUG RELOAD") == OK
-    assert str(reason_to_wait(bench.server)).startswith("the node builds its search indexes: ")
+    assert str(reason_to_wait(bench.server)).startswith("the node is building its search indexes: ")
 
     still_time.pass_ms(progress.UNREADY_MS)
 
@@ -295,7 +295,7 @@ def test_a_load_of_another_master_gives_loading_and_blocks_no_other_index(
     assert shards.ask(second, shards.SEARCH) == refusal
     assert list(map(str, replies)) == [refusal] * 10
     world.cli.call("doctor", f"{first.ip}:{PORT}")
-    assert any(f"{second.ip}:{PORT} builds search indexes: 0% done" in line for line in world.cli.lines)
+    assert any(f"{second.ip}:{PORT} is building search indexes: 0% done" in line for line in world.cli.lines)
     Connection(first, PORT).send([shards.SEARCH], replies.extend)
     world.run(200)
     held.clear()
@@ -384,7 +384,7 @@ def test_a_node_that_starts_is_ready_only_with_its_indexes(monkeypatch: pytest.M
 
     world.run_until(lambda: not node.is_starting and unmet_condition(node.server) is None, 9000)
 
-    assert reason_to_wait(node.server) == "the node builds its search indexes: 0% done"
+    assert reason_to_wait(node.server) == "the node is building its search indexes: 0% done"
     assert shards.ask(node, ["READONLY"], shards.SEARCH) == "LOADING The index i is being built: 0% done"
     is_held = False
     world.run(50)

@@ -112,12 +112,12 @@ def test_six_members_form_the_cluster_of_create_in_spite_of_the_full_sync_delay(
 @pytest.mark.parametrize(
     ("step", "words"),
     [
-        ("nodes cluster-members node0:6379 node1:6379 late:6379", "waiting for late:6379 (its name has no address"),
-        ("nodes cluster-members node0:6379 node1:6379 node2:6379@7", "its bus port 7 accepts no connection"),
-        ("nodes cluster-members node0:6379 node1:6379 10.0.0.1:6379", "both lead to this node"),
-        ("node0 cluster-members node1:6379 node2:6379", "no entry of cluster-members leads to this node"),
-        ("node0 cluster-replicas 1", "3 members with cluster-replicas 1 make no cluster"),
-        ("node0 cluster-replicas 2", "has other values of cluster-members or cluster-replicas"),
+        ("nodes cluster-members node0:6379 node1:6379 late:6379", "waiting for late:6379 (its name does not resolve"),
+        ("nodes cluster-members node0:6379 node1:6379 node2:6379@7", "its bus port 7 does not accept connections"),
+        ("nodes cluster-members node0:6379 node1:6379 10.0.0.1:6379", "both resolve to this node"),
+        ("node0 cluster-members node1:6379 node2:6379", "no entry of cluster-members resolves to this node"),
+        ("node0 cluster-replicas 1", "3 members with cluster-replicas 1 cannot form a cluster"),
+        ("node0 cluster-replicas 2", "has different values of cluster-members or cluster-replicas"),
     ],
 )
 @pytest.mark.slow
@@ -133,12 +133,12 @@ def test_a_node_names_the_cause_for_which_no_cluster_forms(step: str, words: str
 def test_the_order_of_a_list_is_free_and_config_set_can_repair_it() -> None:
     world = machines(3, 0)
     perform(world, "set node1 cluster-members node1:6379 node2:6379; start nodes")
-    await_reason(world.nodes[0], "node1:6379 has other values")
+    await_reason(world.nodes[0], "node1:6379 has different values")
 
     world.nodes[1].command("CONFIG", "SET", "cluster-members", "NODE2:6379,node1:6379 node0:6379")
 
     perform(world, WHOLE)
-    with pytest.raises(CommandError, match="Only a restart"):
+    with pytest.raises(CommandError, match="by a restart"):
         world.nodes[1].command("CONFIG", "SET", "cluster-members", "")
 
 
@@ -429,7 +429,7 @@ def test_nodes_that_start_before_the_longer_list_do_not_block_the_update() -> No
     give_list(new, short)
     perform(world, "start nodes")
     world.run_until(lambda: all(readiness(node) == "ready" for node in new), LIMIT_MS)
-    await_reason(new[0], "no entry of cluster-members leads to this node")
+    await_reason(new[0], "no entry of cluster-members resolves to this node")
 
     give_list(new, longer)
     update(new)
@@ -465,7 +465,7 @@ def test_a_new_deployment_stays_out_of_its_neighbours_cluster_in_spite_of_an_out
     for index in started:
         second[index].start()
 
-    await_reason(second[2], "node1:6379 may lead into another cluster")
+    await_reason(second[2], "node1:6379 may belong to another cluster")
     world.run(2000)
 
     assert (field(second[2], "state"), len(first[0].state.nodes)) == ("empty", 3)
@@ -480,7 +480,7 @@ def test_a_member_names_the_master_that_it_waits_for() -> None:
 
     perform(world, "kill nodes; start node0")
 
-    words = "the cluster has not been ok since this node's start; no answer from master node1:6379 (its bus port"
+    words = "the cluster has not been ok since this node started; no answer from master node1:6379 (its bus port"
     await_reason(node, words)
     assert words in readiness(node)
     perform(world, "start node2")
@@ -495,7 +495,7 @@ def test_a_member_names_the_master_that_it_waits_for() -> None:
 def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
     world = formed(3, 2, cluster_stop_wait=60)
     node = world.nodes[0]
-    perform(world, "kill node2; terminate node0; expect-log node0 'Serving on before the stop' 2000")
+    perform(world, "kill node2; terminate node0; expect-log node0 'Delaying the shutdown' 2000")
 
     if order == "SIGINT":
         node.process.send_signal(signal.SIGINT)

@@ -146,7 +146,7 @@ def test_ways_to_start_it(command: list[str], tmp_path: Path) -> None:
         (["create", "--replicas", "many", "a:1", "b:1"], "[ERR] Argument --replicas: invalid int value: 'many'."),
         (["create", "--replicas", "-1", "a:1", "b:1"], "[ERR] The number of replicas cannot be negative."),
         (["reshard", "127.0.0.1:1", "--pipeline", "0"], "[ERR] The pipeline must be at least 1 key."),
-        (["reshard", "127.0.0.1:1", "--timeout", "0"], "[ERR] The time-out must be at least 1 millisecond."),
+        (["reshard", "127.0.0.1:1", "--timeout", "0"], "[ERR] The timeout must be at least 1 millisecond."),
         (["rebalance", "127.0.0.1:1", "--weight", "abc"], "*** invalid input abc"),
         (["set-timeout", "127.0.0.1:1", "soon"], "[ERR] Not a number of milliseconds: soon"),
         (["set-timeout", "127.0.0.1:1", "9" * 5000], "[ERR] Not a number of milliseconds: 9999"),

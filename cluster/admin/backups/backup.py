@@ -79,7 +79,7 @@ def _save(
 ) -> tuple[PointInTime, Manifest]:
     console = context.console
     with interrupted_by_signals(), NewDirectory(path) as directory:
-        console.info(f">>> Taking one moment of {contact}")
+        console.info(f">>> Taking a point-in-time backup of {contact}")
         moment = capture_point_in_time(context, contact, pause_ms)
         try:
             links = [context.connect(source.address) for _, source in moment.shards]
@@ -114,7 +114,7 @@ def _report(context: Context, contact: Address, path: str, moment: PointInTime, 
     size = sum(file.size for file in manifest.files)
     saved = f"Saved {manifest.key_count} keys of {len(shards)} shard(s) in {path}"
     if console.has_left_out:
-        console.error(f"[ERR] {saved}, but not all users. With --no-users, a backup needs none.")
+        console.error(f"[ERR] {saved}, but not all users. Use --no-users to back up without them.")
     else:
         console.ok(f"[OK] {saved}.")
     console.verbose(f"All masters had paused and forked after {moment.pause_ms} ms.")
@@ -186,7 +186,9 @@ def _users_of_masters(context: Context, links: Sequence[Link]) -> dict[str, str]
         if names := sorted(users.keys() - table.keys()):
             _warn(context, f"{link.address} lacks users of {USERS_NAME}: {', '.join(map(_shown, names))}")
         for name in differing_users(link, table, links[0], users):
-            context.console.left_out("user", _shown(name), f"{link.address} has other rules for it than {USERS_NAME}")
+            context.console.left_out(
+                "user", _shown(name), f"{link.address} has different rules for it than {USERS_NAME}"
+            )
     for name, reason in inexact.items():
         context.console.left_out("user", _shown(name), reason)
         del users[name]
@@ -203,7 +205,7 @@ def _name_users_of_other_nodes(context: Context, moment: PointInTime, saved: Map
         with contextlib.suppress(NodeError):
             for name in call(context.connect(address), "ACL", "USERS", timeout_s=2):
                 if name.decode("utf-8", "surrogateescape") not in saved:
-                    reason = f"{address} has it, but no master with slots"
+                    reason = f"{address} has it, but no master that serves slots does"
                     context.console.left_out("user", name.decode("utf-8", "replace"), reason)
 
 
@@ -270,8 +272,8 @@ def _broken_transfer(context: Context, plan: ShardPlan, failure: NodeError) -> R
         elif info_field(info, "run_id") != plan.state.info.get("run_id"):
             cause = f"{failure.address} has restarted"
         elif not isinstance(failure, ReplyError):
-            cause = f"{failure.address} has stopped sending, and its log has the reason, such as a full disk"
+            cause = f"{failure.address} stopped sending; see its log for the reason, such as a full disk"
     except AdminError as silence:
         cause = f"the master {cause_of(silence)}"
     slots = slots_text(slot for first, last in plan.slots for slot in range(first, last + 1))
-    return Refused(f"[ERR] No backup: the transfer of the slots {slots} has failed: {cause}.")
+    return Refused(f"[ERR] No backup: the transfer of slots {slots} failed: {cause}.")

@@ -31,16 +31,16 @@ class NewDirectory:
     def __enter__(self) -> Self:
         parent, name = os.path.split(self.path)
         if not self._name:
-            raise Refused("[ERR] The name of the folder is empty.")
+            raise Refused("[ERR] The directory name is empty.")
         with self._translating_os_errors():
             if MACHINE.files.exists(self.path):
                 hint = f"Name a new directory, such as {shell_line([self._unused_name()])}"
                 if not MACHINE.files.isdir(self.path):
-                    raise Refused(f"[ERR] {self._name} exists, and is not a folder.")
+                    raise Refused(f"[ERR] {self._name} exists and is not a directory.")
                 if MACHINE.files.listdir(self.path):
-                    raise Refused(f"[ERR] {self._name} exists, and is not empty.", hint)
+                    raise Refused(f"[ERR] {self._name} exists and is not empty.", hint)
                 if os.path.ismount(self.path) or os.path.samefile(self.path, os.curdir):
-                    raise Refused(f"[ERR] {self._name} is a mount point or the current folder.", hint)
+                    raise Refused(f"[ERR] {self._name} is a mount point or the current directory.", hint)
                 if not os.access(parent, os.W_OK) and os.access(self.path, os.W_OK):
                     raise Refused(f"[ERR] The backup would replace {self._name}, but {parent} is not writable.", hint)
             temporary = os.path.join(parent, f".{name[:50]}.{MACHINE.process.random_bytes(6).hex()}.partial")

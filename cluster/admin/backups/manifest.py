@@ -123,7 +123,7 @@ def verify_content(path: str, file: BinaryIO, expected: File) -> None:
     while chunk := file.read(_READ_BYTES):
         digest.update(chunk)
     if digest.hexdigest() != expected.sha256:
-        raise Refused(f"[ERR] {path} is damaged: its checksum is not that of the manifest.")
+        raise Refused(f"[ERR] {path} is damaged: its checksum does not match the manifest.")
 
 
 def _manifest(value: object) -> Manifest:
@@ -134,7 +134,7 @@ def _manifest(value: object) -> Manifest:
     shards = tuple(map(_shard, _typed(fields["shards"], list)))
     ranges = sorted(pair for shard in shards for pair in shard.slots)
     if [first for first, _ in ranges] + [SLOT_COUNT] != [0] + [last + 1 for _, last in ranges]:
-        raise ValueError("its shards do not have every slot exactly once")
+        raise ValueError("its shards do not cover every slot exactly once")
     functions, users = (None if fields[name] is None else _file(fields[name]) for name in ("functions", "users"))
     node_ids = tuple(_typed(node_id, str) for node_id in _typed(fields.get("node_ids", []), list))
     allows_shrinking = _typed(fields.get("allows_shrinking", False), bool)
@@ -165,7 +165,7 @@ def _file(value: object) -> File:
     fields = _typed(value, dict)
     name = _typed(fields["name"], str)
     if name in ("", os.curdir, os.pardir) or os.sep in name or not name.isprintable():
-        raise ValueError(f"{name!r} is not the name of a file")
+        raise ValueError(f"{name!r} is not a file name")
     return File(name, _count(fields["size"]), _typed(fields["sha256"], str))
 
 

@@ -64,7 +64,7 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
         for slot, target in state.myself.migrating.items():
             if target not in by_id:
                 raise InconsistentState(
-                    f"slot {slot} moves from {state.address} to {target}, which is no working master"
+                    f"slot {slot} moves from {state.address} to {target}, which is not a working master"
                 )
             if slot in owned[target]:  # A key-by-key migration gives the slot to the target first.
                 owned[node_id].discard(slot)
@@ -75,7 +75,7 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
     for state in states:
         if state.myself.slot_ranges and (doubt := _why_possibly_stale(state)):
             raise InconsistentState(
-                f"{state.address} may lack the keys of the slots {slots_text(state.myself.slots)}: {doubt}"
+                f"{state.address} may lack the keys of slots {slots_text(state.myself.slots)}: {doubt}"
             )
     importing = {node_id: slots - owned[node_id] for node_id, slots in importing.items()}
     open_slots = set[int]().union(*importing.values())
@@ -102,9 +102,9 @@ def _why_possibly_stale(state: MasterState) -> str:
     replicas = sum(row.is_replica and row.master_id == state.myself.node_id for row in state.rows)
     is_unwritten = not state.keys and info.get("master_repl_offset") == "0"
     signs = {
-        "it loads its data": "1" in (info.get("loading"), info.get("async_loading")),
+        "it is loading its data": "1" in (info.get("loading"), info.get("async_loading")),
         "its durable shard has no majority": lacks_majority(info),
-        "it does not serve, and a replica may have newer data": replicas and info.get("cluster_state") == "fail",
+        "it is not serving, and a replica may have newer data": replicas and info.get("cluster_state") == "fail",
         "it has started empty, and a replica is missing": is_unwritten
         and replicas > int(info.get("connected_slaves", 0)),
     }

@@ -64,7 +64,7 @@ def capture_point_in_time(context: Context, contact: Address, pause_ms: int | No
         if attempt == ATTEMPTS or (attempt >= 3 and context.now_ms() - began_ms > RETRY_TIMEOUT_MS):
             break
         context.sleep_s(_RETRY_DELAY_S)
-    hint = "Allow a longer pause with --pause, or run this tool closer to the nodes." if is_slow else hint
+    hint = "Allow a longer pause with --pause, or run this command closer to the nodes." if is_slow else hint
     raise Refused(f"[ERR] No backup after {attempt} attempts: {cause}.", hint)
 
 
@@ -84,7 +84,7 @@ def _open_sources(context: Context, contact: Address) -> list[Source]:
     if info.get("cluster_enabled") != "1":
         if info.get("role") != "master":
             master = f" It is {info['master_host']}:{info.get('master_port')}." if "master_host" in info else ""
-            raise Refused(f"[ERR] {contact} is no master. Name the master.{master}")
+            raise Refused(f"[ERR] {contact} is not a master. Give the master's address.{master}")
         sources = [open_source(context, link)]
     else:
         opened = (_open_master(context, link, row) for row in read_nodes(link) if _may_have_keys(row))

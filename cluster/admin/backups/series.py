@@ -41,7 +41,7 @@ class Series:
     def __enter__(self) -> Self:
         files = MACHINE.files
         if not self._path:
-            raise Refused("[ERR] The name of the folder is empty.")
+            raise Refused("[ERR] The directory name is empty.")
         with contextlib.ExitStack() as stack, self._translating_os_errors():
             if not files.exists(self._path):
                 with contextlib.suppress(FileExistsError):
@@ -93,19 +93,19 @@ class Series:
         verdicts = list(decide_retention(Backup(self._name, manifest), older, keep))
         in_use = next((backup.name for backup in older if self._is_in_use(backup)), None)
         if in_use is not None:
-            console.warn(f"*** WARNING: A restore reads {self._at(in_use)}, so this run deletes no backup.")
+            console.warn(f"*** WARNING: A restore is reading {self._at(in_use)}, so no backup is deleted this time.")
         kept, deleted = [self._name], []
         for backup, verdict in verdicts:
             name, path = backup.name, self._at(backup.name)
             if verdict is Verdict.FOREIGN:
                 foreign.append(name)
-                console.line(f"{path} stays: it is no backup of this cluster")
+                console.line(f"{path} was not deleted: it is not a backup of this cluster")
             elif verdict is Verdict.DISPLACED and in_use is None:
                 deleted += [name] * self._delete_old(console, name)
             elif backup.counts:
                 kept.append(name)
             elif not self._has_all_bytes(name, backup.manifest):
-                console.warn(f"*** WARNING: {path} is damaged, and does not count.")
+                console.warn(f"*** WARNING: {path} is damaged and does not count towards --keep.")
         self._explain(console, manifest, verdicts)
         console.result({"kept": kept, "deleted": deleted, "foreign": sorted(foreign, reverse=True)})
 
@@ -116,10 +116,11 @@ class Series:
             manifest = self._manifest_of(name)
             if manifest is None:
                 others.append(name)
-                console.line(f"{self._at(name)} stays: it is no backup, or has other files too")
+                console.line(f"{self._at(name)} was not deleted: it is not a backup, or contains other files too")
             elif manifest.created_unix_ms > unix_ms():  # If it counted, it would displace the recent backups.
                 console.warn(
-                    f"*** WARNING: {self._at(name)} is newer than this machine's clock. It stays, and does not count."
+                    f"*** WARNING: {self._at(name)} is newer than this machine's clock. "
+                    "It is kept and does not count towards --keep."
                 )
             else:
                 counts = not name.endswith(_INCOMPLETE) and self._has_all_bytes(name, manifest)
@@ -130,7 +131,8 @@ class Series:
         """Tell the operator of a new backup that does not continue the series."""
         if verdicts and all(verdict is Verdict.FOREIGN for _, verdict in verdicts):
             console.warn(
-                f"*** WARNING: The earlier backups in {self._path} are of other nodes. They stay until you delete them."
+                f"*** WARNING: The earlier backups in {self._path} are from other nodes. "
+                "They are kept until you delete them."
             )
         fuller = [backup for backup, verdict in verdicts if verdict is Verdict.FULLER]
         for backup in fuller:

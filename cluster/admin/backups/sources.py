@@ -132,7 +132,7 @@ class SyncSource(Source):
                 if "Unrecognized REPLCONF option" not in error.text:
                     raise
         if self._has_child():
-            context.console.line(f"Waiting for the end of a save or rewrite on {self.address}")
+            context.console.line(f"Waiting for a save or rewrite to finish on {self.address}")
             if not context.wait_until(lambda: not self._has_child(), CHILD_TIMEOUT_MS, 100):
                 raise ReplyError(self.address, "ERR Background save already in progress")
 
@@ -169,7 +169,7 @@ class SyncSource(Source):
         # A master deletes the keys of slots that it loses. Without a backlog, its offset does not show that.
         if state.rows and state.info.get("repl_backlog_active") != "1":
             if not state.myself.slots <= read_myself(self.link).slots:
-                raise InconsistentState(f"{self.address} has given slots away during the pause")
+                raise InconsistentState(f"{self.address} lost slots during the pause")
 
     def chunks(self) -> Iterator[bytes]:
         header = self._line(IDLE_TIMEOUT_S)
@@ -220,12 +220,12 @@ def check_position(state: MasterState, replid: str, offset: int, *, has_started_
     if counts_writes and (replid, offset) == (info.get("master_replid"), paused_offset):
         return
     if offset < paused_offset:
-        raise InconsistentState(f"{state.address} has offered an earlier snapshot, which it makes for a replica")
+        raise InconsistentState(f"{state.address} offered an earlier snapshot, which it is writing for a replica")
     if not has_started_in_pause:
-        raise TooSlow(f"{state.address} has not begun its snapshot within the pause")
+        raise TooSlow(f"{state.address} did not start its snapshot during the pause")
     # During a pause, Hashslot's stream still grows by log markers and by the deletions of a completed MIGRATE.
     if counts_writes and not (is_hashslot(info) and replid == info.get("master_replid")):
-        raise InconsistentState(f"the replication stream of {state.address} has grown in spite of the pause")
+        raise InconsistentState(f"the replication stream of {state.address} advanced during the pause")
 
 
 def open_source(context: Context, link: Link) -> Source:

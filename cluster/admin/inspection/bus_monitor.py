@@ -84,7 +84,7 @@ class _Listener:
                 raise UnexpectedReply(address, "CLUSTER MONITOR")
         self.is_listening, self.has_tried, self.refusal = True, True, ""
         if is_back:
-            self._notice("is monitored from now on")
+            self._notice("is now being monitored")
         while not monitor.has_ended:
             match link.receive(_SILENCE_S):
                 case [int(node_us), bytes(action), list(peers), bytes(text)]:
@@ -148,9 +148,9 @@ class Monitor:
         if all(each.refusal for each in listeners):
             raise Refused(
                 f"[ERR] No node can be monitored: {printable_name(next(iter(listeners)).refusal)}",
-                hint="It takes Hashslot 0.5 or later without strict-compatibility, and the permission for MONITOR.",
+                hint="This needs Hashslot 0.5 or later without strict-compatibility, and the permission for MONITOR.",
             )
-        self.context.console.complain(f"Monitoring the cluster bus of {len(listeners)} nodes. Ctrl-C ends it.")
+        self.context.console.complain(f"Monitoring the cluster bus of {len(listeners)} nodes. Press Ctrl-C to stop.")
 
     def _discover(self, link: Connection) -> None:
         """Start a listener for each new node in the table of ``link``'s node."""

@@ -38,12 +38,12 @@ def copy_config(
 ) -> bool:
     """Run the command ``copy-config``. Return False if a target has refused, or a user was left out."""
     if not (settings or users or libraries):
-        raise UsageError("[ERR] Name what to copy, with --setting, --acl-user or --library.")
+        raise UsageError("[ERR] Specify what to copy with --setting, --acl-user or --library.")
     settings = [name.lower() for name in settings]
     if own := [name for name in settings if _OF_ONE_NODE.fullmatch(name)]:
         raise Refused(f"[ERR] Each node needs its own {' and '.join(own)}. Nothing was copied.")
     if "cluster-token" in settings:
-        raise Refused("[ERR] No node shows its cluster-token. Nothing was copied.", hint="Set it on each node.")
+        raise Refused("[ERR] Nodes do not reveal their cluster-token. Nothing was copied.", hint="Set it on each node.")
     link = context.connect(source)
     values = {name: value for name in settings if (value := read_setting(link, name)) is not None}
     if len(values) < len(set(settings)):
@@ -73,7 +73,7 @@ def copy_config(
             # The error for an unknown command repeats the arguments, which can be passwords.
             context.console.left_out("node", str(address), without_hashes(reason.partition(", with args")[0]))
             if copied:
-                context.console.warn(f"*** {address} has the {' and the '.join(copied)}, but has not saved that.")
+                context.console.warn(f"*** {address} has the {' and the '.join(copied)}, but has not saved the change.")
             all_well = False
         else:
             context.console.ok(f"[OK] Copied from {source} to {address}.")

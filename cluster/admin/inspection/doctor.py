@@ -77,7 +77,7 @@ def _replaced_members(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     for report in filter(_is_replaced, reports):
         yield Finding(
             Severity.ERROR,
-            f"{report.node.address} has been replaced by an empty node: it keeps its old data, and does not serve",
+            f"{report.node.address} has been replaced by an empty node: it keeps its old data but serves no clients",
             "stop it, copy its files if you need them, empty its directory and start it; then run doctor again",
         )
 
@@ -90,8 +90,8 @@ def _unassigned_members(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     for report in filter(_is_unassigned, reports):
         yield Finding(
             Severity.ERROR,
-            f"{report.node.address} has no place in a cluster yet: "
-            f"{report.text('cluster_members_waits') or 'it looks'}",
+            f"{report.node.address} has not joined a cluster yet: "
+            f"{report.text('cluster_members_waits') or 'it is looking for the other members'}",
             "if the other nodes of cluster-members are in a cluster, run doctor on one of them",
         )
 
@@ -113,10 +113,10 @@ def _agreement(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     if len({ownership(report.rows) for report in reports}) > 1:
         yield Finding(
             Severity.ERROR,
-            "the nodes name different owners for some slots",
+            "the nodes disagree about the owners of some slots",
             _MEMBERSHIP_FIRST
             if _one_sided(reports)
-            else "wait some seconds; if it stays so, look for nodes that cannot reach each other's bus port",
+            else "wait a few seconds; if this persists, look for nodes that cannot reach each other's bus port",
         )
 
 
@@ -151,7 +151,7 @@ def _links(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         advice = "start it, or let a replica take its slots" if name in owners else "start it, or del-node it"
         yield Finding(Severity.ERROR, f"{name} is marked as failed by {count} nodes", advice)
     for name, count in suspected.items():
-        yield Finding(Severity.WARNING, f"{name} is suspected by {count} nodes", "is it busy, stopped or cut off?")
+        yield Finding(Severity.WARNING, f"{name} is suspected by {count} nodes", "is it busy, stopped or unreachable?")
     for name, count in cut_off.items():
         yield Finding(
             Severity.WARNING, f"{count} nodes have no bus link to {name}", "is its bus port open to all the others?"
@@ -174,7 +174,9 @@ def _epochs(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     for epoch, count in epochs.items():
         if count > 1:
             yield Finding(
-                Severity.WARNING, f"{count} masters share the config epoch {epoch}", "it resolves itself; look again"
+                Severity.WARNING,
+                f"{count} masters share the config epoch {epoch}",
+                "this resolves itself; run doctor again",
             )
 
 
@@ -199,7 +201,7 @@ def _zones(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         return
     if "" in zones:
         unset = ", ".join(str(report.node.address) for report in reports if not report.text(ZONE_FIELD))
-        yield Finding(Severity.WARNING, f"zones are not examined, because {unset} have no availability-zone")
+        yield Finding(Severity.WARNING, f"zones are not checked, because {unset} have no availability-zone")
         return
     masters = {
         report.node: report.text(ZONE_FIELD) for report in reports if report.node.is_master and report.node.slots
@@ -217,7 +219,7 @@ def _zones(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         if (count - 1) * len(zones) >= len(masters):  # It has more than an even share.
             yield Finding(
                 Severity.WARNING,
-                f"zone {crowded} has {count} of the {len(masters)} masters: without it, the others are no majority",
+                f"zone {crowded} has {count} of the {len(masters)} masters: if it fails, the others have no majority",
                 "send CLUSTER FAILOVER to one of their replicas in another zone",
             )
 
@@ -225,7 +227,7 @@ def _zones(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 def _certificates(reports: Sequence[Diagnostics], days: int) -> Iterator[Finding]:
     for report in reports:
         if (left_s := report.certificate_left_s) is not None and left_s <= days * _DAY_S:
-            when = f"ends in {left_s / _DAY_S:.1f} days" if left_s > 0 else "has ended"
+            when = f"expires in {left_s / _DAY_S:.1f} days" if left_s > 0 else "has expired"
             advice = "renew the files, and load them with CONFIG SET tls-cert-file <path>"
             yield Finding(Severity.ERROR, f"a certificate of {report.node.address} {when}", advice)
 
@@ -257,17 +259,17 @@ def _link_down(replica: Diagnostics, reports: Sequence[Diagnostics]) -> Finding:
         return Finding(
             Severity.ERROR,
             f"{address} has not replaced its failed master {_name(failed[0])}",
-            "start that master. If it cannot return, give up the writes that this replica lacks: "
+            "start that master. If it cannot return, accept the loss of the writes that this replica lacks: "
             + redis_cli(address, "CLUSTER", "FAILOVER", "FORCE" if has_majority else "TAKEOVER"),
         )
     if durable_shards.has_lost_master(replica, reports):
-        text = f"the durable shard of {address} has no majority that replaces its failed master"
+        text = f"the durable shard of {address} has no majority to replace its failed master"
         return Finding(Severity.ERROR, text, durable_shards.NO_MAJORITY_ADVICE)
     if _awaits_first_sync(replica, reports):
         return Finding(
             Severity.WARNING,
-            f"{address} waits for its first copy of the data, and cannot take over yet",
-            "look again later; if it stays so, its log says why",
+            f"{address} is waiting for its first full sync and cannot take over yet",
+            "check again later; if this persists, its log says why",
         )
     advice = "do masterauth and requirepass match? Its log says why"
     return Finding(Severity.ERROR, f"{address} is not connected to its master", advice)
@@ -308,7 +310,9 @@ def _unexamined(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     examined = {report.node.node_id for report in reports}
     for row in reports[0].rows if reports else ():
         if row.is_replica and row.node_id not in examined and not {"fail", "fail?"} & set(row.flags):
-            yield Finding(Severity.WARNING, f"{_name(row)} was not examined", "does it run, with the same password?")
+            yield Finding(
+                Severity.WARNING, f"{_name(row)} was not examined", "is it running, and does it have the same password?"
+            )
 
 
 def _bus(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
@@ -358,23 +362,25 @@ def _erased_keys(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
                 slots = ",".join(f"{first}-{last}" for row in shard for first, last in row.slot_ranges)
                 yield Finding(
                     severity,
-                    f"{address} has kept keys in {path} {file.reason.words}: {file.verdict}",
-                    "to replace the shard's data by them, run this on that node's machine; deleting the file ends this",
+                    f"{address} saved keys to the safety snapshot {path} {file.reason.words}: {file.verdict}",
+                    "to replace the shard's data with them, run this on that node's machine; "
+                    "deleting the file clears this finding",
                     (restore_command(str(address), path, slots),),
                     (address,),
                 )
             elif file.is_on_disk:
                 yield Finding(
                     severity,
-                    f"{address} has kept keys in {path} {file.reason.words}: {file.verdict}",
-                    "on that node's machine, compare the file, and restore what you need; deleting the file ends this",
+                    f"{address} saved keys to the safety snapshot {path} {file.reason.words}: {file.verdict}",
+                    "on that node's machine, compare the file and restore what you need; "
+                    "deleting the file clears this finding",
                     (shell_line((PROGRAM, "lost-writes", str(address), path)),),
                     (address,),
                 )
             else:
                 yield Finding(
                     severity,
-                    f"{address} has discarded keys, and could not keep their safety snapshot: {file.verdict}",
+                    f"{address} discarded keys and could not write their safety snapshot: {file.verdict}",
                     f"restore them from a backup; to acknowledge this, delete {path}{NOTE_SUFFIX} on that node",
                 )
 
@@ -414,7 +420,7 @@ def examine_installation() -> list[Finding]:
     return [
         Finding(
             Severity.WARNING,
-            "crcmod was installed here without its C extension: RDB checksums are some 30 times slower",
+            "crcmod was installed here without its C extension: RDB checksums are about 30 times slower",
             "install a C compiler, then: pip install --force-reinstall --no-binary :all: crcmod",
         )
     ]

@@ -128,7 +128,7 @@ def _lacks_replicas(report: Diagnostics, value: str) -> str:
 
 def _lacks_hostname(report: Diagnostics, value: str) -> str:
     is_nameless = value == "hostname" and not report.settings.get("cluster-announce-hostname")
-    return "has no name for redirections: set cluster-announce-hostname" if is_nameless else ""
+    return "has no hostname for redirections: set cluster-announce-hostname" if is_nameless else ""
 
 
 @attrs.frozen
@@ -147,7 +147,7 @@ class Setting:
 _SAVES: Final = "some nodes lose more data in a crash"
 _ACCEPTS: Final = "the nodes accept writes under different conditions"
 _EVICTS: Final = "the nodes evict or refuse writes differently"
-_FAILS_OVER: Final = "the nodes judge failures differently"
+_FAILS_OVER: Final = "the nodes detect failures differently"
 _ONE_AT_A_TIME: Final = (
     "a running cluster upgrades one release at a time: bring the older nodes to Hashslot {}.{} first, "
     "or stop all nodes and start them with the new release"
@@ -160,7 +160,7 @@ SETTINGS: Final = (
     Setting("no-appendfsync-on-rewrite", _SAVES, _with_append_only_file),
     Setting("save", _SAVES, _by_durability, _safest, _cannot_save),
     Setting("stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save", blocker=_cannot_save),
-    Setting("shutdown-on-sigterm", "the nodes stop in different ways"),
+    Setting("shutdown-on-sigterm", "the nodes shut down differently"),
     Setting("save-lost-writes", _SAVES, choose=_safest),
     Setting("min-replicas-to-write", _ACCEPTS, _by_durability, blocker=_lacks_replicas),
     Setting("min-replicas-max-lag", _ACCEPTS, _by_durability),
@@ -176,13 +176,13 @@ SETTINGS: Final = (
     Setting("cluster-require-full-coverage", "only some nodes serve while a shard is down"),
     Setting("cluster-allow-reads-when-down", "only some nodes serve while a shard is down"),
     Setting("cluster-allow-pubsubshard-when-down", "only some nodes serve while a shard is down"),
-    Setting("cluster-preferred-endpoint-type", "redirections name different kinds of address", blocker=_lacks_hostname),
-    Setting("cluster-databases", "some nodes cannot take the keys of others", _without_plain_port, needs_restart=True),
-    Setting("databases", "some nodes cannot take the keys of others", _with_plain_port, _most, needs_restart=True),
+    Setting("cluster-preferred-endpoint-type", "redirections use different kinds of address", blocker=_lacks_hostname),
+    Setting("cluster-databases", "some nodes cannot accept keys from others", _without_plain_port, needs_restart=True),
+    Setting("databases", "some nodes cannot accept keys from others", _with_plain_port, _most, needs_restart=True),
     Setting("cluster-plain-name", "Sentinel clients fail after a failover", _with_plain_port, needs_restart=True),
-    Setting("repl-timeout", "the nodes give up replication links at different times"),
+    Setting("repl-timeout", "the nodes use different replication timeouts"),
     Setting("repl-ping-replica-period", _FAILS_OVER),
-    Setting("shutdown-timeout", "the nodes stop in different ways"),
+    Setting("shutdown-timeout", "the nodes shut down differently"),
     Setting("timeout", _CLIENTS),
     Setting("busy-reply-threshold", _CLIENTS),
     Setting("maxclients", _CLIENTS, _by_size),
@@ -278,10 +278,10 @@ def _plain_ports(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         if having and lacking:
             yield _finding(
                 f"cluster-plain-port is on for {_names(having)}, but not for "
-                f"{', '.join(str(each.node.address) for each in lacking)}: such a node cannot follow all writes of "
-                "plain clients, and serves none of them after a failover",
+                f"{', '.join(str(each.node.address) for each in lacking)}: such a node cannot replicate all writes of "
+                "standalone clients, and cannot serve those clients after a failover",
                 lacking,
-                advice="restart each as a present Hashslot with cluster-plain-port, or remove it with del-node",
+                advice="restart each on a current Hashslot with cluster-plain-port, or remove it with del-node",
             )
 
 
@@ -318,7 +318,9 @@ def _indexes(masters: Sequence[Diagnostics]) -> Iterator[Finding]:
         usual = next(report.indexes[name] for report in masters if name in report.indexes)
         if others := [report for report in masters if report.indexes.get(name) != usual]:
             text = f"search index {name.decode(errors='replace')} is missing or differs on {_names(others)}"
-            yield _finding(text, others, advice="its queries fail; upgrade these masters, or mend their cluster bus")
+            yield _finding(
+                text, others, advice="its queries fail; upgrade these masters, or repair their cluster bus connections"
+            )
 
 
 def _named_thing(
@@ -353,7 +355,7 @@ def _versions(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         older = sorted((report for group in groups[:-1] for report in group), key=lambda report: report.node.is_master)
         listed = "; ".join(f"{group[0].text(field)} on {_names(group)}" for group in groups)
         advice = (
-            f"install Hashslot {groups[-1][0].text(field)} for the older nodes, and restart one after another: "
+            f"install Hashslot {groups[-1][0].text(field)} for the older nodes, and restart them one at a time: "
             + ", ".join(str(report.node.address) for report in older)
         )
         finding = _finding(f"the nodes run different versions of Hashslot ({listed})", older, advice=advice)

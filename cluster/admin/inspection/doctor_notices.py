@@ -21,7 +21,7 @@ def lost_shards(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             yield Finding(
                 Severity.WARNING,
                 f"keys are lost: {report.node.address} took over its shard "
-                f"{age_s // 60} minutes ago without a full copy",
+                f"{age_s // 60} minutes ago without a complete data set",
                 f"'{PROGRAM} history' names the slots; restore them from a backup, with --slots and --missing",
             )
 
@@ -32,7 +32,7 @@ def index_builds(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         if (percent := build_percent(info_fields(report.info))) is not None:
             yield Finding(
                 Severity.WARNING,
-                f"{report.node.address} builds search indexes: {percent}% done",
+                f"{report.node.address} is building search indexes: {percent}% done",
                 "queries that need them wait until then, or get LOADING"
                 if report.node.is_master
                 else "wait for that before you stop its master, or let it take over",

@@ -50,13 +50,13 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     for event in events:
         _show(console, event)
     if event_reports and not events:
-        console.line("No node knows of a failover." if only_failovers else "No node knows of an event.")
+        console.line("No node has recorded a failover." if only_failovers else "No node has recorded an event.")
     for remark in _remarks(event_reports, gaps):
         console.warn(printable_name(remark))
     report_absent(context, view, given_up=False)
     for gap in gaps:
         if gap.is_refusal:
-            console.left_out("node", gap.node.address, "it refuses its events")
+            console.left_out("node", gap.node.address, "it refuses to list its events")
     console.result(
         {
             "events": [_as_json(event) for event in events],
@@ -75,7 +75,9 @@ def _ask(node: ClusterNode) -> EventReport | Gap:
         if event_report := parse_event_report(party, reply, asked_ms, clock.system_unix_ms()):
             return event_report
         if isinstance(reply, ErrorReply) and str(reply).startswith("NOPERM"):
-            return Gap(party, "refuses its events to a user without CLUSTER NODES and CLIENT LIST", is_refusal=True)
+            return Gap(
+                party, "does not show its events to a user without CLUSTER NODES and CLIENT LIST", is_refusal=True
+            )
         info = read_info(node.link, "server")
     except AdminError:
         return Gap(party, "does not answer")
@@ -83,7 +85,9 @@ def _ask(node: ClusterNode) -> EventReport | Gap:
         product = "Hashslot with strict-compatibility yes,"
     else:
         product = version_text(info) if is_valkey(info) else f"Redis {version_text(info)}"
-    return Gap(party, f"runs {product} and gives no events. It started {info.get('uptime_in_seconds', '?')} s ago")
+    return Gap(
+        party, f"runs {product} and does not report events. It started {info.get('uptime_in_seconds', '?')} s ago"
+    )
 
 
 def _remarks(event_reports: list[EventReport], gaps: list[Gap]) -> Iterator[str]:
@@ -96,7 +100,7 @@ def _remarks(event_reports: list[EventReport], gaps: list[Gap]) -> Iterator[str]
     if gaps and event_reports:
         yield "Only the new master knows all voters and a command's user, and only the former master the lost writes."
     elif gaps and not any(gap.is_refusal for gap in gaps):
-        yield "Failovers and moves of this cluster are only in the logs of its nodes."
+        yield "This cluster's failovers and slot migrations are recorded only in the logs of its nodes."
 
 
 def _show(console: Console, event: Event) -> None:
@@ -107,7 +111,7 @@ def _show(console: Console, event: Event) -> None:
     for label, text in wording.details(event).items():
         console.line(printable_name(f"    {label + ':':18}{text}"))
     if event.kind is EventKind.FAILOVER and not event.is_account:
-        console.line(f"    {'source:':18}other nodes, because the new master gives no events for it")
+        console.line(f"    {'source:':18}other nodes, because the new master has no record of it")
 
 
 def _local_time(unix_ms: int) -> str:

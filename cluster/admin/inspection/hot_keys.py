@@ -123,7 +123,7 @@ class _Sampler:
     def results(self, link: Link) -> dict[bytes, int]:
         own = self._read_own(link)
         if own is None:
-            raise Refused("its tracking was reset or replaced meanwhile")
+            raise Refused("its tracking was reset or replaced in the meantime")
         return own.weights
 
     def close(self) -> None:

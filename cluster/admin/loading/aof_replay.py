@@ -47,7 +47,7 @@ def replayed(directory: str) -> Iterator[str]:
             shutil.copyfile(os.path.join(directory, name), os.path.join(copy, name))
         if log := _load_and_save(work, manifests[0].removesuffix(_MANIFEST_SUFFIX)):
             raise Refused(
-                f"[ERR] A temporary server cannot turn {directory} into a snapshot. Its log ends with:\n{log}"
+                f"[ERR] A temporary server could not convert {directory} to a snapshot. Its log ends with:\n{log}"
             )
         changed_s = max(os.stat(os.path.join(directory, name)).st_mtime for name in os.listdir(directory))
         os.utime(snapshot, (changed_s, changed_s))

@@ -67,7 +67,7 @@ class HeldFiles:
         directory, copies = MACHINE.files.temporary_directory(), {}
         try:
             if sum(self.hold(path).size for path in paths) * _SHARE_OF_FREE_SPACE > MACHINE.files.free_bytes(directory):
-                return f"{directory} has too little room"
+                return f"{directory} has too little free space"
             with contextlib.ExitStack() as stack:
                 for path in paths:
                     copy = copies[path] = stack.enter_context(MACHINE.files.temporary_file(directory))

@@ -87,7 +87,7 @@ def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportO
     if arguments.from_ is None:
         raise UsageError("[ERR] Option '--cluster-from' is required for subcommand 'import'.")
     if arguments.timeout < 1:
-        raise UsageError("[ERR] The time-out must be at least 1 millisecond.")
+        raise UsageError("[ERR] The timeout must be at least 1 millisecond.")
     if is_url(arguments.from_):
         url = parse_url(arguments.from_)
     elif (address := parse_address(arguments.from_)) is not None:
@@ -104,7 +104,7 @@ def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportO
     login = Credentials(password, arguments.from_user or url.user, tls)
     names_database = re.search(r"://.*/\d+$", arguments.from_) is not None
     if names_database and arguments.all_databases:
-        raise UsageError("[ERR] The URL names one database, so --all-databases must be left out.")
+        raise UsageError("[ERR] The URL names one database, so --all-databases cannot be used.")
     return ImportOptions(
         url.address,
         login,
@@ -242,10 +242,12 @@ class _Import:
             wanted, differing = compare_libraries(target, libraries, replace=self._options.replace)
         except ReplyError as error:
             if libraries or not error.text.startswith("ERR unknown command"):
-                console.left_out("library", "*", f"{error.address} answers: {error.text}. --no-functions accepts that.")
+                console.left_out(
+                    "library", "*", f"{error.address} answers: {error.text}. Use --no-functions to skip them."
+                )
             return
         if not self._options.replace:
-            problems |= {name: f"{address} has other code under this name." for name, address in differing.items()}
+            problems |= {name: f"{address} has different code under this name." for name, address in differing.items()}
         for address, names in wanted.items():
             for name in names:
                 try:
@@ -271,20 +273,23 @@ class _Import:
         problems = []
         if self._options.copy:
             if layout != self._layout():
-                problems.append("Slots of the source were moving, so keys may be missing. Repeat the command.")
+                problems.append("Slots were being migrated at the source, so keys may be missing. Repeat the command.")
             if counts["left_out"]:
-                problems.append(f"Keys that were left out: {counts['left_out']}.")
+                problems.append(f"Keys that were skipped: {counts['left_out']}.")
         else:
             self._source.refresh()
             if left := sum(count for database, count in self._count_keys().items() if database in databases):
-                problems.append(f"Keys that are still at the source, left out or written meanwhile: {left}.")
+                problems.append(
+                    "Keys that are still at the source, because they were skipped or written during the import: "
+                    f"{left}."
+                )
         sources = [address for address in self._infos if self._options.copy or address in self._source.masters]
         if changed := [str(address) for address in sources if self._has_changed(address)]:
             problems.append(f"{', '.join(changed)} has restarted or loaded other data, so keys may be missing.")
         if self._evicts and (evicted := self._loader.evicted_keys()):
             problems.append(f"The target has evicted {evicted} keys, because maxmemory is too low.")
         if console.has_left_out and not problems:
-            problems.append("The parts named above are left out.")
+            problems.append("The items listed above were skipped.")
         if problems:
             raise Refused(f"[ERR] Imported {counts['imported']} keys. " + " ".join(problems))
         console.ok(f"[OK] Imported {counts['imported']} keys.")
@@ -343,10 +348,10 @@ class _Import:
             entry = next(read.entry for read in reads if read.entry.key == key)
             self._leave_out(entry, "It changes too often, or the target's master does.")
         for entry in conflicts:
-            self._leave_out(entry, "The target has another value for it.")
+            self._leave_out(entry, "The target has a different value for it.")
         if conflicts:
             raise Refused(
-                f"[ERR] The target has another value for the key {key_text(conflicts[0])}: "
+                f"[ERR] The target has a different value for the key {key_text(conflicts[0])}: "
                 "BUSYKEY Target key name already exists.",
                 hint="--replace overwrites such keys.",
             )
@@ -458,7 +463,7 @@ class _Import:
             return
         self._counts["deleted_meanwhile"] += 1
         if self._counts["deleted_meanwhile"] <= _NAMED_KEYS or self._console.is_verbose:
-            text = "was deleted at the source while it moved. The target keeps it"
+            text = "was deleted at the source during its migration. The target keeps it"
             self._console.warn(f"*** WARNING: The key {key_text(entry)} {text}.")
         elif self._counts["deleted_meanwhile"] == _NAMED_KEYS + 1:
-            self._console.warn("*** WARNING: There are more such keys. --verbose names all.")
+            self._console.warn("*** WARNING: There are more such keys. --verbose lists them all.")

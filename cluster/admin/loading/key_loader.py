@@ -131,7 +131,7 @@ class KeyLoader:
                 directive = "cluster-databases" if self.router.is_cluster else "databases"
                 raise Refused(
                     f"[ERR] There are keys for database {database}, which {address} does not have: {error.text}",
-                    hint=f"It needs '{directive} {database + 1}'. A cluster of Redis has only database 0.",
+                    hint=f"It needs '{directive} {database + 1}'. Redis Cluster has only database 0.",
                 ) from None
 
     def check(self, entry: Entry) -> None:

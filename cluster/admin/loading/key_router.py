@@ -315,7 +315,7 @@ class KeyRouter:
                 behind = [f"{found[1]}:{found[2]}" for found in online if int(found[3]) < written_offset]
                 if behind and not self._wait_for_replicas(address, len(online), written_ms):
                     reason_to_wait = (
-                        f"A replica of {address} does not confirm the keys that were written: {', '.join(behind)}"
+                        f"A replica of {address} has not acknowledged the written keys: {', '.join(behind)}"
                     )
                 else:
                     reason_to_wait = self.stale_check.reason_to_wait(address, info, len(online))

@@ -176,13 +176,13 @@ class Format:
         """Yield commands that build a large value at an unused key, without its expiry time. Raises CannotHold."""
         for command in self._small_commands(entry.key, self._value(entry)):
             if max(map(len, command)) > self.bulk_bytes or sum(map(len, command)) > self.request_bytes:
-                raise CannotHold("a value with a part above proto-max-bulk-len or client-query-buffer-limit")
+                raise CannotHold("a value with an element larger than proto-max-bulk-len or client-query-buffer-limit")
             yield command
 
     def _small_commands(self, key: bytes, value: Any) -> Iterator[Sequence[bytes]]:
         if isinstance(value, bytes):
             if len(value) > self.bulk_bytes:
-                raise CannotHold("a string above proto-max-bulk-len")
+                raise CannotHold("a string larger than proto-max-bulk-len")
             for start in range(0, len(value) + 1, _STRING_CHUNK_BYTES):
                 yield b"APPEND", key, value[start : start + _STRING_CHUNK_BYTES]
             return

@@ -70,7 +70,7 @@ def find_replicas(router: KeyRouter, infos: Mapping[Address, Mapping[str, str]])
         return [_ask(router, Replica(address, by_id.get(row.master_id or ""))) for address, row in others]
     info = infos[router.contact]
     if has_plain_port(info):
-        reason = "A plain port does not lead to it. Give the address of a client port."
+        reason = "It cannot be reached through a plain port. Give the address of a client port."
         return [Replica(address, router.contact, unreachable_reason=reason) for address in followers(info)]
     found: dict[Address, Replica] = {}
     waiting = followers(info)

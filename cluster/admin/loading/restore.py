@@ -49,7 +49,7 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
             check_target(console, files, plan, loader, options)
             _show_plan(console, plan, options)
             if options.is_partial and any(map(is_cache, loader.infos.values())):
-                console.line("The target is a cache. It evicts other keys if it lacks room.")
+                console.line("The target is a cache. It evicts other keys if it runs out of memory.")
         if loader is None or options.only_checks:
             subject = "The other files are intact" if files.skipped else "The files are intact"
             return _conclude(console, subject + (f", and can be restored to {contact}." if contact else "."))
@@ -63,7 +63,7 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
         try:
             written = _load(console, files, plan, loader, options)
         except AdminError as error:
-            error.hint = f"{error.hint} The restore is incomplete. Mend the cause, and repeat the command.".strip()
+            error.hint = f"{error.hint} The restore is incomplete. Fix the cause and repeat the command.".strip()
             raise
         console.result({"restored_keys": written})
         return _conclude(console, f"Restored {written} keys to {contact}.")
@@ -76,12 +76,15 @@ def _secure(console: Console, files: RestoreFiles) -> None:
     except Unreadable as error:
         raise Refused(str(error), UNCHANGED) from None
     if cause:
-        console.warn(f"*** WARNING: The tool has no copy of the files ({cause}). Do not overwrite them until it ends.")
+        console.warn(
+            f"*** WARNING: The files could not be copied ({cause}). "
+            "Do not overwrite them until the restore has finished."
+        )
 
 
 def _conclude(console: Console, text: str) -> bool:
     if console.has_left_out:
-        console.complain(f"[ERR] {text} The parts named above are left out.")
+        console.complain(f"[ERR] {text} The items listed above were skipped.")
     else:
         console.ok(f"[OK] {text}")
     return not console.has_left_out
@@ -93,7 +96,7 @@ def _show_origin(console: Console, files: RestoreFiles) -> None:
     if addresses:
         console.line(f"Backup of {date}, from {', '.join(addresses)}.")
     else:
-        console.line(f"The files do not tell their origin. The oldest was last changed on {date}.")
+        console.line(f"The files do not record their source. The oldest was last changed on {date}.")
     console.result({"created_unix_ms": unix_ms, "origin": addresses})
 
 
@@ -111,7 +114,7 @@ def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
         f"Function libraries {verb}": plan.differing_libraries,
         "Search indexes and aliases of the backup": set(plan.indexes),
         "Users to create": plan.users.created,
-        "Kept users that have other rules or passwords in the backup": plan.users.differing,
+        "Existing users that have different rules or passwords in the backup": plan.users.differing,
     }
     for title, names in lists.items():
         if names:
@@ -156,9 +159,9 @@ def _load(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader, 
                 loader.overwrite(chosen)
         if router.settle():
             break
-        console.warn("*** WARNING: A master has failed or was replaced, and may have lost keys. Beginning again.")
+        console.warn("*** WARNING: A master has failed or was replaced, and may have lost keys. Starting over.")
     else:
-        raise Refused(f"[ERR] A master has failed or was replaced in each of {_ROUNDS} tries.")
+        raise Refused(f"[ERR] A master has failed or was replaced in each of {_ROUNDS} attempts.")
     for address, names, error in refusals:
         for name in names:
             console.left_out("library", printable_name(name), f"{address} refuses it: {error}")

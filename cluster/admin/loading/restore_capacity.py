@@ -204,7 +204,7 @@ def capacity_error(address: Address, info: Mapping[str, str], needed: int, free:
     policy = info.get("maxmemory_policy", "noeviction")
     effect = "" if policy == "noeviction" else f" With {policy}, it would evict keys."
     return Refused(
-        f"[ERR] {'The replica ' if info.get('role') == 'slave' else ''}{address} has no room: "
+        f"[ERR] {'The replica ' if info.get('role') == 'slave' else ''}{address} has too little memory: "
         f"the keys need about {needed / _MB:.1f} MB, and maxmemory leaves {max(free, 0) / _MB:.1f} MB.{effect}",
         hint="Raise maxmemory, or add shards.",
     )

@@ -219,7 +219,8 @@ class RestoreFiles:
         (doubles,) = winners.execute("SELECT count(*) FROM copies WHERE count > 1").fetchone()
         if doubles and self.manifest is None:
             self.warnings.append(
-                f"Keys that are in several files: {doubles}. The file of the slot's owner counts, or else the last one."
+                f"Keys that are in several files: {doubles}. "
+                "The file of the slot's owner is used, or else the last one."
             )
 
     def _score(self, index: int, slot: int) -> int:
@@ -279,8 +280,8 @@ class RestoreFiles:
         if hidden:
             file.ranks = _ranks(ALL_SLOTS - hidden, (), _IGNORED)
             self.warnings.append(
-                f"The keys of the slots {slots_text(hidden)} in {file.path} do not count, because they are copies that "
-                "a move had hidden. restore takes them with --slots."
+                f"The keys of slots {slots_text(hidden)} in {file.path} are ignored, because they are hidden "
+                "leftovers of a slot migration. Use restore --slots to load them."
             )
 
     def _add_libraries(self, sources: Iterable[bytes]) -> None:
@@ -323,7 +324,7 @@ def find_files(paths: Sequence[str]) -> RestoreFiles:
     if not any(MACHINE.files.isdir(path) and not _is_safety_snapshot_directory(path) for path in paths):
         return RestoreFiles([_named_file(path) for path in dict.fromkeys(paths)])
     if len(paths) > 1:
-        raise UsageError("[ERR] Name one folder, or any number of RDB files.")
+        raise UsageError("[ERR] Give one directory, or any number of RDB files.")
     directory = paths[0]
     with _reading(directory):
         names = sorted(MACHINE.files.listdir(directory))
@@ -338,14 +339,16 @@ def find_files(paths: Sequence[str]) -> RestoreFiles:
         )
     names_of_files = [name for name in names if name.endswith(".rdb") and not _is_safety_snapshot(name)]
     if not names_of_files and any(map(_is_safety_snapshot, names)):
-        raise Refused(f"[ERR] {directory} has only files that a node has kept.", hint="Name one of them.")
+        raise Refused(f"[ERR] {directory} contains only safety snapshots.", hint="Pass one of them by name.")
     if not names_of_files:
         raise Refused(f"[ERR] {directory} has neither {MANIFEST_NAME} nor files whose names end with .rdb.")
     if _NODES_NAME in names:
         return _files_of_redis_cli(directory, names_of_files)
-    warning = f"{directory} has no {MANIFEST_NAME}, so nothing tells whether a file is missing."
+    warning = f"{directory} has no {MANIFEST_NAME}, so a missing file cannot be detected."
     kept = [
-        f"{name} is ignored: a node has kept it. To load it, name it." for name in names if _is_safety_snapshot(name)
+        f"{name} is ignored because it is a safety snapshot. To load it, pass it by name."
+        for name in names
+        if _is_safety_snapshot(name)
     ]
     return RestoreFiles(
         [RdbFile(os.path.join(directory, name)) for name in names_of_files], directory, warnings=[warning, *kept]
@@ -395,7 +398,7 @@ def _files_of_redis_cli(directory: str, names: list[str]) -> RestoreFiles:
     if len(covered) < SLOT_COUNT:
         raise Refused(
             f"[ERR] The backup is incomplete: in {path}, {SLOT_COUNT - len(covered)} slots have no master.",
-            hint="To load its files anyway, name them instead of the folder.",
+            hint="To load its files anyway, pass them instead of the directory.",
         )
     if len(names) > len(found.files):
         found.warnings.append(f"Files that {_NODES_NAME} does not name are ignored: {len(names) - len(found.files)}.")

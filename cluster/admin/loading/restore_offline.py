@@ -44,7 +44,7 @@ def restore_offline(
     try:
         with contextlib.closing(find_files([source])) as files, _stopped_node(root) as nodes_conf:
             if len(files.files) != 1:
-                raise Refused(f"[ERR] {source} has {len(files.files)} RDB files. Name the one of this node's shard.")
+                raise Refused(f"[ERR] {source} has {len(files.files)} RDB files. Pass the one for this node's shard.")
             files.open()
             files.verify(lambda _done: None)
             by_database = Counter(entry.database for part in files.scan_files(lambda _done: None) for _, entry in part)
@@ -64,7 +64,7 @@ def restore_offline(
     except OSError as error:
         raise Refused(f"[ERR] Cannot use {error.filename or directory}: {error.strerror or error}") from None
     for path in kept:
-        console.line(f"Kept the former data as {path}. Delete it when you no longer need it.")
+        console.line(f"Saved the previous data as {path}. Delete it when you no longer need it.")
     if nodes_conf is None and not only_checks:
         console.line(
             f"{root} has no nodes.conf, so the restore is declared for a server outside cluster mode. For a node "

@@ -242,7 +242,7 @@ def _plan_deletion(
         raise Refused(
             f"[ERR] The files {verb} cover the slots {short_slots_text(uncovered)}, "
             f"in which the target would lose {exposed} keys.",
-            f"{UNCHANGED} Add the other files, or name the slots that the files stand for"
+            f"{UNCHANGED} Add the other files, or specify the slots that the files cover"
             + (f": --slots {covered}" if is_known and covered else " with --slots."),
         )
     return None if selection.is_everything else freed
@@ -301,7 +301,9 @@ def _plan_libraries(
     wanted, differing = compare_libraries(router, plan.libraries, replace=plan.replaces_libraries)
     if differing and not (options.replace or options.is_partial):
         name, address = next(iter(differing.items()))
-        raise Refused(f"[ERR] {address} has other code in the function library '{printable_name(name)}'.", _KEEP_HINT)
+        raise Refused(
+            f"[ERR] {address} has different code in the function library '{printable_name(name)}'.", _KEEP_HINT
+        )
     plan.differing_libraries = set(differing)
     plan.new_libraries = {name for names in wanted.values() for name in names} - differing.keys()
     for name in sorted(files.disputed_libraries if plan.libraries and not options.is_partial else ()):

@@ -55,7 +55,7 @@ def plan_users(loader: KeyLoader, manifest: Manifest, lines: Sequence[bytes], *,
             present = _by_name(read_users(router.link(address)))
         except ReplyError as error:
             if plan.has_own_users:
-                console.left_out("node", str(address), f"It gets no users: {error.text}. --no-users accepts that.")
+                console.left_out("node", str(address), f"It gets no users: {error.text}. Use --no-users to skip them.")
             continue
         shared = plan.rules.keys() & present.keys()
         shares_users |= bool(shared - {b"default"})

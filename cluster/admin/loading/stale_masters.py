@@ -27,10 +27,10 @@ from cluster.admin.nodes.plain_shards import has_plain_port
 if TYPE_CHECKING:
     from cluster.admin.loading.key_router import KeyRouter
 
-NAME_THE_MASTER: Final = "Sentinels may have replaced it, so name the present master when you repeat the command."
+NAME_THE_MASTER: Final = "Sentinels may have replaced it, so give the current master when you repeat the command."
 _REACH_THE_MASTER: Final = (
     "If it is the target, repeat the command from a machine that reaches this address, or when a replica is online.\n"
-    "Otherwise name the present master when you repeat the command."
+    "Otherwise give the current master when you repeat the command."
 )
 _REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _HELLO_CHANNEL: Final = "__sentinel__:hello"
@@ -141,7 +141,7 @@ class StaleMasterCheck:
                     host, port_text = hello.decode("utf-8", "replace").split(",")[5:7]
                     if (port := parse_port(port_text)) is not None:
                         return Address(host, port)
-        raise Refused(f"[ERR] The target {target} has no replica, and its Sentinels are silent.", NAME_THE_MASTER)
+        raise Refused(f"[ERR] The target {target} has no replica, and its Sentinels do not respond.", NAME_THE_MASTER)
 
     def _require_target_at(self, named: Address) -> None:
         """Raise Refused unless the target has this address. The user may have named it by another one."""
@@ -153,7 +153,7 @@ class StaleMasterCheck:
             with contextlib.closing(router.new_link(named)) as link:
                 run_id = read_info(link, "server").get("run_id")
         except NodeError as error:
-            text += f" The tool cannot tell whether that is the target. {str(error).removeprefix('[ERR] ')}"
+            text += f" It is unclear whether that is the target. {str(error).removeprefix('[ERR] ')}"
             raise Refused(text, _REACH_THE_MASTER) from None
         if run_id != router.contact_info.get("run_id"):
             raise Refused(f"{text} That server may lack the keys.", NAME_THE_MASTER)

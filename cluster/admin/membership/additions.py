@@ -83,9 +83,9 @@ def replicate(context: Context, replica: Address, master_name: str) -> bool:
     configure_replica(context, node, master)
     if not _wait_for_sync(context, node):
         if failure := _why_no_sync(node, master):
-            raise Refused(f"[ERR] {node.address} {failure}.", hint="Its log says more.")
+            raise Refused(f"[ERR] {node.address} {failure}.", hint="See its log.")
         context.console.warn(
-            f"*** {node.address} is still copying the data of {master.address}. Follow it with:\n"
+            f"*** {node.address} is still syncing from {master.address}. Follow the progress with:\n"
             f"      redis-cli -h {node.address.host} -p {node.address.port} INFO replication"
         )
     context.console.ok(f"[OK] {node.address} replicates {master.address}.")
@@ -109,7 +109,7 @@ def _wait_for_sync(context: Context, node: ClusterNode) -> bool:
         info = read_info(node.link, "replication")
         return info.get("master_link_status") == "up" and not failure_of(info)
 
-    with context.console.progress("Copying the data", 1) as bar:
+    with context.console.progress("Syncing", 1) as bar:
         return context.wait_until(in_sync, _SYNC_SHOWN_MS, _POLL_MS, lambda _waited_ms: bar.show(0))
 
 
@@ -160,7 +160,7 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
     if not is_healthy:
         console.warn(f"*** The cluster has other problems. Next: {PROGRAM} fix {contact}")
     elif not wait_for_state_ok(context, [node]):
-        console.warn(f"*** {newcomer} has joined the cluster, but does not serve yet.")
+        console.warn(f"*** {newcomer} has joined the cluster but is not serving yet.")
     if not console.has_left_out:
         console.ok("[OK] New node added correctly.")
     return True
@@ -255,7 +255,7 @@ def _bring_users(context: Context, view: ClusterView, node: ClusterNode, master:
             context.console.complain(f"*** {node.address} gets the cluster's users {', '.join(common)}.")
         if common and not copy_config(context, donor.address, [node.address], [], common, []):
             for name in common:
-                context.console.left_out("user", name, f"{node.address} has not taken or saved it")
+                context.console.left_out("user", name, f"{node.address} has not applied or saved it")
         if rare := sorted(missing.difference(common)):
             command = copy_command(donor.address, [node.address], "--acl-user", rare)
             context.console.warn(

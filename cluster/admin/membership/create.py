@@ -47,7 +47,7 @@ from cluster.placement import (
 _STATE_OK_TIMEOUT_MS = 15_000
 _STATE_POLL_MS = 100
 _START_OVER = (
-    "The nodes may be configured in part. To start over, empty each one first:\n"
+    "The nodes may be partly configured. To start over, empty each one first:\n"
     "  redis-cli -h <host> -p <port> CLUSTER RESET"
 )
 _NOT_EMPTY = (
@@ -67,7 +67,9 @@ def create_cluster(
     needs_durability = needs_durable_shards(len(nodes), replicas_per_master) and durable_shards.can_be_durable(nodes)
     if needs_durability:
         context.console.info(">>> With fewer than 3 masters, shards elect their own master: durable-writes will be on")
-        context.console.info(">>> docs/reference/durable-shards.md has the promise of durable shards, and its limits")
+        context.console.info(
+            ">>> docs/reference/durable-shards.md describes the guarantees and limits of durable shards"
+        )
     else:
         require_enough(nodes, replicas_per_master)
     context.console.info(f">>> Performing hash slots allocation on {len(nodes)} nodes...")
@@ -91,7 +93,7 @@ def create_cluster(
     report_absent(context, view)
     is_healthy = check_cluster(context, view).is_healthy
     if not wait_for_state_ok(context, nodes) and is_healthy and has_members:
-        raise Refused("[ERR] The cluster is formed, but not all nodes serve.", hint="Their logs say more.")
+        raise Refused("[ERR] The cluster is formed, but not all nodes are serving.", hint="See their logs.")
     return is_healthy and has_members
 
 
@@ -178,7 +180,7 @@ def _show_zones(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNod
     if any(choice.master not in spread for choice in plan.replicas):
         console.warn("[WARNING] Some masters have all their replicas in their own zone")
     if len(master_zones) >= MINIMUM_MASTERS and (risky := zone_with_majority(master_zones)) is not None:
-        console.warn(f"[WARNING] Without zone {risky or '(none)'}, the other masters are no majority")
+        console.warn(f"[WARNING] Without zone {risky or '(none)'}, the other masters have no majority")
 
 
 def _describe_planned(plan: CreationPlan, new_node: NewNode, node: ClusterNode) -> str:

@@ -41,7 +41,7 @@ def require_other_copy(view: ClusterView, replica: ClusterNode) -> None:
         raise Refused(
             f"[ERR] {replica.address} may have the only copy of its shard's keys: its master {name} "
             f"{'does not answer' if master is None else 'has none'}. Nothing was changed.",
-            hint="Start the master, or let the replica take over (CLUSTER FAILOVER TAKEOVER). To give up the keys:\n"
+            hint="Start the master, or let the replica take over (CLUSTER FAILOVER TAKEOVER). To discard the keys:\n"
             f"  {redis_cli(replica.address, 'CLUSTER', 'RESET')}",
         )
 
@@ -51,7 +51,7 @@ def require_no_sole_writes(view: ClusterView, node: ClusterNode) -> None:
     if reason := sole_writes(view, node):
         hint = "To keep its data, stop the node, and keep its directory. del-node then removes it from the cluster."
         if node.is_replica:
-            hint += f"\nTo give up its data:\n  {redis_cli(node.address, 'CLUSTER', 'RESET')}"
+            hint += f"\nTo discard its data:\n  {redis_cli(node.address, 'CLUSTER', 'RESET')}"
         raise Refused(f"[ERR] {node.address} {reason}. Nothing was changed.", hint=hint)
 
 
@@ -84,7 +84,7 @@ def require_no_slot_conflicts(context: Context, view: ClusterView, newcomers: Se
             if slots := count_keys(loser, sorted(loser.slots & winner.slots)).keys():
                 raise Refused(
                     f"[ERR] {winner.address} claims {len(slots)} slots in which {loser.address} has keys. "
-                    "A meeting would delete these keys. Nothing was changed.",
+                    "Joining them would delete these keys. Nothing was changed.",
                     hint=f"To bring the keys of another cluster here, use {PROGRAM} import.",
                 )
         met.append(newcomer)

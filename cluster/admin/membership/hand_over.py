@@ -92,7 +92,7 @@ def hand_over(
             raise Refused(
                 f"[ERR] {new.address} ({version_text(new_info)}) cannot replace {old.address} "
                 f"({version_text(old_info)}): Redis and Valkey have different formats.",
-                hint="Hand the cluster over to nodes of Hashslot first, and from those to the new nodes.",
+                hint="Hand the cluster over to Hashslot nodes first, and from those to the new nodes.",
             )
         require_databases(old, new)
         for node in (old, new):
@@ -107,7 +107,7 @@ def hand_over(
         for warning in compatibility_warnings(old_info, new_info):
             console.warn(f"   [WARNING] {new.address}: {warning}")
         if has_plain_port(old_info) and not has_plain_port(new_info):
-            console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so plain clients cannot use it")
+            console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so standalone clients cannot use it")
     pairs = [(work.node(one.old_id), work.node(one.new_id)) for one in work.replacements]
     require_same_setup(context, pairs, allow_differences)
     if not accept and not console.confirm("Can I replace these nodes?"):
@@ -270,7 +270,7 @@ class HandOver:
     def _copy_shard(self, shard: ShardHandOver) -> None:
         master, new_nodes = self.node(shard.master_id), self._new_replicas(shard)
         self.context.console.info(
-            f">>> Copying the data of {master.address} to {', '.join(str(node.address) for node in new_nodes)}"
+            f">>> Syncing the data of {master.address} to {', '.join(str(node.address) for node in new_nodes)}"
         )
         for node in new_nodes:
             if read_myself(node.link).master_id != master.node_id:
@@ -304,7 +304,7 @@ class HandOver:
     def wait_for_sync(self, master: ClusterNode, replicas: Sequence[ClusterNode]) -> None:
         """Wait until each replica has reached the offset that the master had one poll earlier."""
         watches = [SyncWatch() for _ in replicas]
-        with self.context.console.progress("Copying the data", len(replicas)) as bar:
+        with self.context.console.progress("Syncing", len(replicas)) as bar:
 
             def are_in_sync() -> bool:
                 written_bytes = int(read_info(master.link).get("master_repl_offset", 0))
@@ -318,7 +318,7 @@ class HandOver:
                         _require_no_failure(node, info)
                     if watch.has_given_up:
                         raise CannotSync(
-                            f"[ERR] {node.address} cannot copy the data of {master.address}.",
+                            f"[ERR] {node.address} cannot sync from {master.address}.",
                             hint="Its log says why. Do masterauth and requirepass match? Can it read this version?",
                         )
                     watch.wanted_bytes = written_bytes
@@ -340,7 +340,7 @@ class HandOver:
                 return percent is None
 
             if not self.context.wait_until(is_built, _SYNC_TIMEOUT_MS, _POLL_MS):
-                raise Refused(f"[ERR] {node.address} still builds its search indexes.")
+                raise Refused(f"[ERR] {node.address} is still building its search indexes.")
 
     def _wait_for_voters(self, successor: ClusterNode, master: ClusterNode) -> None:
         """Wait until ``master`` and most voters know the role of ``successor``, or the time is up.
@@ -379,7 +379,7 @@ class HandOver:
                 return
             if attempt < _FAILOVER_ATTEMPTS and _current_epoch(successor) != epoch:
                 self.context.console.complain(
-                    f"*** The votes for {successor.address} were late. Next try in {pause_ms // 1000} seconds."
+                    f"*** The votes for {successor.address} came too late. Retrying in {pause_ms // 1000} seconds."
                 )
                 if self.context.wait_until(has_taken_over, pause_ms, _POLL_MS):
                     return
@@ -402,7 +402,10 @@ class HandOver:
         old_ids = {one.old_id for one in self.replacements}
         for row in (row for node in self.remaining for row in read_nodes(node.link)):
             if row.slot_ranges and row.node_id in old_ids:
-                raise Refused(f"[ERR] {self.node(row.node_id).address} has become a master meanwhile, so it stays.")
+                raise Refused(
+                    f"[ERR] {self.node(row.node_id).address} has become a master in the meantime, so it was not "
+                    "removed."
+                )
         self.context.console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
         for node in self.remaining:
             for one in self.replacements:
@@ -417,7 +420,9 @@ class HandOver:
             f"{self.node(one.old_id).address}={self.node(one.new_id).address}" for one in self.replacements
         )
         contact = self.node(self.replacements[0].old_id).address
-        return f"The cluster works with old and new nodes. To go on:\n  redis-cluster-cli hand-over {contact} {pairs}"
+        return (
+            f"The cluster works with old and new nodes. To continue:\n  redis-cluster-cli hand-over {contact} {pairs}"
+        )
 
 
 @attrs.define

@@ -66,7 +66,8 @@ def require_same_persistence(context: Context, master: ClusterNode, successor: C
     known = [name for name in ("appendonly", "appendfsync", "save") if name in before and name in after]
     if weaker := [name for name in known if _SAFETY[name](after) < _SAFETY[name](before)]:
         raise Refused(
-            f"[ERR] {successor.address} would replace {master.address}, but saves less. Nothing was changed.",
+            f"[ERR] {successor.address} would replace {master.address}, but has weaker persistence. "
+            "Nothing was changed.",
             hint=f"Make them equal:\n  {copy_command(master.address, [successor.address], '--setting', weaker)}",
         )
 
@@ -104,7 +105,7 @@ def _lost_users(context: Context, old: ClusterNode, new: ClusterNode) -> dict[st
         return {}
     lost = {name: f"lacks the user {name}" for name in before if name not in after}
     changed = differing_users(old.link, before, new.link, after)
-    return lost | {name: f"has other rules for the user {name}" for name in changed}
+    return lost | {name: f"has different rules for the user {name}" for name in changed}
 
 
 def _lost_code(old: ClusterNode, new: ClusterNode) -> Iterator[str]:

@@ -37,6 +37,6 @@ def describe_plain_ports(context: Context, addresses: Sequence[Address], master_
     else:
         console.warn("[WARNING] The nodes differ in cluster-plain-name. Sentinel clients need the same name on all.")
     if lacks_files:
-        console.line("   Acknowledged writes survive a failover, but no crash of most nodes. For that, set on all")
+        console.line("   Acknowledged writes survive a failover, but not a crash of most nodes. For that, set on all")
         console.line("   nodes: appendonly yes, appendfsync always.")
     return list(plain.values())

@@ -44,13 +44,17 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     node = members.pop(node_id, None)
     # The wait is over. As an unresponsive node it would be forgotten, and stay a replica.
     if node_id in view.loading_ids:
-        raise Refused(f"[ERR] Node {name} still loads its data.", hint="Try again after the load, or stop the node.")
+        raise Refused(
+            f"[ERR] Node {name} is still loading its data.", hint="Try again after the load, or stop the node."
+        )
     if node is not None and node.slots:
         console.hint("With --move-slots, the other masters get its slots first.")
         raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
     for job in jobs_of(view.masters) if node is not None else ():
         if job.is_open and node_id in (job.source_id, job.target_id):
-            raise Refused(f"[ERR] {describe_job(view, job)}.", hint="Try again after its end, or add --move-slots.")
+            raise Refused(
+                f"[ERR] {describe_job(view, job)}.", hint="Try again when it has finished, or add --move-slots."
+            )
     if node is None:
         _refuse_slots(node_id, rows, contact)
     _spare_sole_writes(view, node_id)
@@ -124,7 +128,7 @@ def _id_of(name: str, members: dict[str, ClusterNode], rows: list[NodeRow]) -> s
         or {node_id for node_id in ids if len(name) >= SHORTEST_ID_PREFIX and node_id.startswith(name.lower())}
     )
     if len(found) != 1:
-        hint = f"It fits several nodes. Name one by its id: {', '.join(sorted(found))}" if found else ""
+        hint = f"It matches several nodes. Give the id of one: {', '.join(sorted(found))}" if found else ""
         raise Refused(f"[ERR] No such node ID {name}", hint)
     return found.pop()
 

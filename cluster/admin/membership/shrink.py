@@ -85,7 +85,7 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
             raise
         except KeyboardInterrupt:
             raise Aborted("*** Interrupted.", hint=_AGAIN) from None
-    console.ok(f"[OK] Out of the cluster: {' '.join(request.names)}")
+    console.ok(f"[OK] Removed from the cluster: {' '.join(request.names)}")
     if members:
         console.line("Stop these nodes, and give the others this configuration:")
         console.line(f"  cluster-members {' '.join(members)}")
@@ -106,7 +106,7 @@ def _complete_view(context: Context, contact: Address) -> ClusterView:
     """
     view = load_view(context, contact)
     if _knows_no_peers(view.contact):
-        raise Refused(f"[ERR] {contact} is in no cluster.", hint="Give the address of a member that stays.")
+        raise Refused(f"[ERR] {contact} is not in a cluster.", hint="Give the address of a member that stays.")
     if others := [node for node in view.nodes[1:] if not _knows_no_peers(node)]:
         view = load_view(context, others[0].address)
     best = max(view.nodes, key=lambda node: len(read_nodes(node.link)))
@@ -222,7 +222,7 @@ class _Shrinking:
 
         self._context.wait_until(lambda: not strays(), _WAIT_TIMEOUT_MS, _POLL_MS)
         if found := strays():
-            raise Refused(f"[ERR] {found[0].address} is no replica of {master.address}, against the plan.")
+            raise Refused(f"[ERR] {found[0].address} is not a replica of {master.address}, contrary to the plan.")
         self._hand_over.wait_for_sync(master, replicas)
         durable_shards.wait_for_change(self._context, master, set(node_ids), set())
 
@@ -233,7 +233,7 @@ class _Shrinking:
         )  # It deletes the moved keys.
         now = read_myself(node.link)
         if now.slots or now.importing or _has_own_keys(node):
-            raise Refused(f"[ERR] {node.address} is a master with slots or keys, against the plan. It keeps them.")
+            raise Refused(f"[ERR] {node.address} is a master with slots or keys, contrary to the plan. It keeps them.")
         view = attrs.evolve(self._view, nodes=[read_myself(other.link) for other in self._nodes.values()])
         require_no_sole_writes(view, now)
         require_other_copy(view, now)

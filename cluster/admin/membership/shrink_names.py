@@ -26,7 +26,7 @@ def read_entries(view: ClusterView) -> dict[str, ClusterNode | None]:
     for node in view.nodes if entries else ():
         own = info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_members_entry") or ""
         if not own and read_list(node):
-            raise Refused(f"[ERR] {node.address} has not found its entry of cluster-members. Nothing was changed.")
+            raise Refused(f"[ERR] {node.address} has not found its entry in cluster-members. Nothing was changed.")
         entry = spelled.get(own, own.replace("/", ":"))
         if (twin := entries.get(entry)) is not None:
             raise Refused(f"[ERR] {twin.address} and {node.address} both have the entry {entry}. Nothing was changed.")
@@ -46,7 +46,7 @@ def entry_named(name: str, entries: Collection[str]) -> str | None:
 
     found = [name] if name in entries else [entry for entry in entries if name in spellings(entry)]
     if len(found) > 1:
-        raise Refused(f"[ERR] {name} fits several members: {', '.join(found)}. Nothing was changed.")
+        raise Refused(f"[ERR] {name} matches several members: {', '.join(found)}. Nothing was changed.")
     return found[0] if found else None
 
 

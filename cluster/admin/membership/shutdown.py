@@ -196,7 +196,7 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
                 continue
             if node in saving:
                 saving.remove(node)
-                console.verbose(f"{node.address} has ended its snapshot: {info.get('rdb_last_bgsave_status')}")
+                console.verbose(f"{node.address} has finished its snapshot: {info.get('rdb_last_bgsave_status')}")
                 if info.get("rdb_last_bgsave_status") != "ok":
                     failures[node] = "its log says why"
             elif node in waiting:
@@ -220,7 +220,7 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
             if "in progress" in error.text or "child process" in error.text:
                 return
             if error.text.startswith(("NOPERM", "ERR unknown command")):
-                console.warn(f"*** {node.address} refuses BGSAVE, so only its stop will show whether it can save.")
+                console.warn(f"*** {node.address} refuses BGSAVE, so only its shutdown will show whether it can save.")
             else:
                 failures[node] = error.text
         waiting.remove(node)
@@ -230,7 +230,7 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
             if not context.wait_until(
                 advance, _SAVE_MS, _POLL_MS, lambda _ms: bar.show(len(nodes) - len(waiting) - len(saving))
             ):
-                failures |= dict.fromkeys([*waiting, *saving], "its snapshot does not end")
+                failures |= dict.fromkeys([*waiting, *saving], "its snapshot is taking too long")
     finally:
         for node in relaxed:
             if node in failures or not _try_undo(context, node, "CONFIG", "SET", _STOPS_WRITES, "yes"):
@@ -293,7 +293,7 @@ def _stop_all(context: Context, stops: Sequence[_Stop]) -> None:
     context.console.info(">>> Saving and stopping all nodes")
     # The replicas get SHUTDOWN first, so that none of them sees its master leave.
     for stop in sorted(stops, key=lambda stop: not stop.report.myself.is_replica):
-        stop.state, stop.reason = "unknown", "it has the order to stop"
+        stop.state, stop.reason = "unknown", "SHUTDOWN was sent to it"
         with contextlib.suppress(ConnectionLost):
             stop.node.link.send(*stop.report.stop_command)
     with context.console.progress("Stopping", len(stops)) as bar:
@@ -334,7 +334,9 @@ def _end_pauses(context: Context, stops: Sequence[_Stop]) -> None:
         if stop.is_paused and stop.state != "down":
             if stop.state == "unknown" or not _try_undo(context, stop.node, "CLIENT", "UNPAUSE"):
                 seconds = _PAUSE_MS // 1000
-                context.console.warn(f"*** If {stop.node.address} goes on, its pause ends within {seconds} seconds.")
+                context.console.warn(
+                    f"*** If {stop.node.address} keeps running, its pause ends within {seconds} seconds."
+                )
 
 
 # Printing

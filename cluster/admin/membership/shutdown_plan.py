@@ -18,10 +18,10 @@ FILE_SETTINGS: Final = ("dir", "dbfilename", "cluster-config-file")
 _CHOOSE_FILES: Final = frozenset({"appendonly", "dir", "dbfilename"})
 """The directives that decide which files a start loads, and that CONFIG SET can change."""
 _BUSY: Final = (
-    ("loading", "1", "loads its data"),
-    ("async_loading", "1", "loads its data"),
+    ("loading", "1", "is loading its data"),
+    ("async_loading", "1", "is loading its data"),
     ("master_link_status", "down", "is not connected to its master"),
-    ("aof_rewrite_in_progress", "1", "rewrites its append-only file"),
+    ("aof_rewrite_in_progress", "1", "is rewriting its append-only file"),
     ("aof_rewrite_scheduled", "1", "is about to rewrite its append-only file"),
 )
 """Fields of INFO, each with a value that marks a transient state, and its meaning."""
@@ -79,14 +79,15 @@ def unsaved_changes(reports: Sequence[Report]) -> Iterator[Blocker]:
     for report in reports:
         if names := sorted(report.unsaved & _CHOOSE_FILES):
             yield Blocker(
-                f"a start of {report.address} uses another value of {' and '.join(names)}, and can load old data",
-                "Give such directives their configured values with CONFIG SET. Or save the present values, unless the "
+                f"a restart of {report.address} would use a different value of {' and '.join(names)}, and could load "
+                "old data",
+                "Give such directives their configured values with CONFIG SET. Or save the current values, unless the "
                 "command line sets them:\n"
                 f"  {call} CONFIG REWRITE\nOr change the configuration yourself, and add --allow-unsaved.",
             )
         if report.fields.get("unsaved_users") == "1":
             yield Blocker(
-                f"a start of {report.address} undoes changes of its users",
+                f"a restart of {report.address} would undo changes to its users",
                 "Save the users, with ACL SAVE if they have an aclfile, or add --allow-unsaved:\n"
                 f"  {call} CONFIG REWRITE",
             )
@@ -96,7 +97,7 @@ def cautions(reports: Sequence[Report]) -> Iterator[str]:
     """Describe the risks of the next start that do not prevent the stop."""
     without_aof = [report for report in reports if report.fields.get("aof_enabled") == "0"]
     texts = {
-        "cannot tell whether a start finds 'appendonly yes' in the configuration. It would then load old data": [
+        "cannot tell whether its configuration has 'appendonly yes'. If so, a restart would load old data": [
             report for report in without_aof if "unsaved_directives" not in report.fields
         ],
         "will not save again, so a later crash can load this old snapshot. Delete the file after the start": [
@@ -167,10 +168,10 @@ def _share_snapshot(one: Report, other: Report) -> bool:
 def _moves(reports: Sequence[Report]) -> Iterator[Blocker]:
     masters = [report.myself for report in reports if not report.myself.is_replica]
     if open_slots := {slot for row in masters for slot in (*row.migrating, *row.importing)}:
-        remedy = f"Wait for the end of the resharding. If none runs: {PROGRAM} fix {reports[0].address}"
+        remedy = f"Wait for the resharding to finish. If none is running: {PROGRAM} fix {reports[0].address}"
         yield Blocker(f"slots are open: {slots_text(open_slots)}", remedy)
     if moving := {slot for report in reports for slot in report.moving}:
-        yield Blocker(f"slots are moving as a whole: {slots_text(moving)}", is_transient=True)
+        yield Blocker(f"an atomic slot migration is in progress: {slots_text(moving)}", is_transient=True)
 
 
 def _busy_nodes(reports: Sequence[Report]) -> Iterator[Blocker]:
@@ -180,13 +181,13 @@ def _busy_nodes(reports: Sequence[Report]) -> Iterator[Blocker]:
             if report.fields.get(field) == value:
                 yield Blocker(f"{report.address} {meaning}", is_transient=True)
         if lacks_majority(report.fields) and (report.myself.master_id or report.myself.node_id) in in_use:
-            yield Blocker(f"{report.address} is in a durable shard that does not serve", is_transient=True)
+            yield Blocker(f"{report.address} is in a durable shard that is not serving", is_transient=True)
 
 
 def _opinions(reports: Sequence[Report]) -> Iterator[Blocker]:
     """Find entries of nodes.conf that could cause a failover after the start."""
     if len({ownership(report.rows) for report in reports}) > 1:
-        yield Blocker("the nodes name different owners for some slots", is_transient=True)
+        yield Blocker("the nodes disagree about the owners of some slots", is_transient=True)
     suspected = {row.node_id for report in reports for row in report.rows if {"fail", "fail?"} & set(row.flags)}
     for report in reports:
         if report.myself.node_id in suspected:

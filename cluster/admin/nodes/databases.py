@@ -81,5 +81,5 @@ def require_databases(source: ClusterNode, target: ClusterNode) -> None:
         raise Refused(
             f"[ERR] {source.address} has keys in database {highest}, which {target.address} does not have.",
             hint=f"It needs 'cluster-databases {database_count(source) or highest + 1}'. "
-            "A cluster of Redis has only database 0.",
+            "Redis Cluster has only database 0.",
         ) from None

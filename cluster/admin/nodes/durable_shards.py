@@ -39,9 +39,9 @@ _REPLACED_ADVICE = (
 )
 _OUTBID_ADVICE = (
     "start its members where they reach {}, which has some of its slots now; if it still elects no master, send "
-    "CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position, which goes on with the other slots"
+    "CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position, which keeps the other slots"
 )
-_DISK_ADVICE = "make room on its disk, or repair the disk; the node then returns by itself"
+_DISK_ADVICE = "free space on its disk, or repair the disk; the node then returns by itself"
 _AHEAD_ADVICE = "start the other members, or send CLUSTER FAILOVER TAKEOVER to this node"
 
 
@@ -111,12 +111,13 @@ def check_key_by_key(
         return
     if has_atomic_migrations:
         raise Refused(
-            f"[ERR] The shard of {node.address} is durable and needs whole moves, but {cause}.",
-            hint=f"{remedy}\nOr give up durable writes in this shard:\n"
+            f"[ERR] The shard of {node.address} is durable and needs atomic slot migration, but {cause}.",
+            hint=f"{remedy}\nOr turn off durable writes in this shard:\n"
             f"  redis-cli -h {node.address.host} -p {node.address.port} CONFIG SET durable-writes no",
         )
     context.console.complain(
-        f"*** The durable shard of {node.address} has no whole moves. A failover meanwhile can lose writes."
+        f"*** The durable shard of {node.address} does not support atomic slot migration. "
+        "A failover during the migration can lose writes."
     )
 
 
@@ -216,7 +217,7 @@ def findings(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             continue
         for node_id in filter(None, report.text("durable_silent_members").split(",")):
             if node_id not in with_bad_disk:
-                text = f"member {node_id} of {shard} does not answer, but counts for its majority"
+                text = f"member {node_id} of {shard} does not answer, but counts towards its majority"
                 yield Finding(Severity.WARNING, text, _unresponsive_member_advice(report.node, node_id))
 
 
@@ -298,8 +299,8 @@ def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
         )
     if _field(master, "writes") is not None and not can_be_durable([replica]):
         raise Refused(
-            f"[ERR] {replica.address} does not know durable-writes, and the shard of {master.address} is durable.",
-            hint="To give up durable writes in this shard:\n"
+            f"[ERR] {replica.address} does not support durable-writes, and the shard of {master.address} is durable.",
+            hint="To turn off durable writes in this shard:\n"
             f"  redis-cli -h {master.address.host} -p {master.address.port} CONFIG SET durable-writes no",
         )
 

@@ -69,7 +69,7 @@ def create_indexes(link: Link, wanted: Indexes) -> Iterator[tuple[str, str]]:
     for name, words in sorted(wanted.items(), key=lambda item: item[1][:1] != [b"FT.CREATE"]):
         if name in present:
             if words and present[name] and present[name] != words:
-                yield printable_name(name), f"{link.address} has another definition under this name, which stays."
+                yield printable_name(name), f"{link.address} has a different definition under this name, which is kept."
         elif not words:
             yield printable_name(name), "Its definition cannot be read. Send its FT.CREATE to the target."
         else:

@@ -30,13 +30,13 @@ def require_can_follow(master: ClusterNode, replica: ClusterNode) -> None:
     if not _serves_plain_clients(replica):
         raise Refused(
             f"[ERR] {master.address} has a plain port, and {replica.address} has none. "
-            "It could not replace its master for plain clients.",
+            "It could not replace its master for standalone clients.",
             hint="Start every node of the shard with cluster-plain-port.",
         )
     if 0 < database_count(replica) < database_count(master):
         raise Refused(
             f"[ERR] {master.address} has {database_count(master)} databases, "
-            f"and {replica.address} has only {database_count(replica)}. It could not follow all writes.",
+            f"and {replica.address} has only {database_count(replica)}. It could not replicate all writes.",
             hint=f"Start every node of the shard with 'databases {database_count(master)}'.",
         )
 
@@ -52,7 +52,7 @@ def require_port_unused(view: ClusterView, master: ClusterNode) -> None:
         if _serves_plain_clients(node):
             raise Refused(
                 f"[ERR] {node.address} has a plain port, which needs one shard that owns all slots. "
-                "It would refuse all its clients after a move.",
+                "It would refuse all its clients after a slot migration.",
                 hint="To use several shards, move the clients to the client ports. Then restart the nodes without "
-                "cluster-plain-port, and with cluster-databases if other databases than 0 have keys.",
+                "cluster-plain-port, and with cluster-databases if databases other than 0 have keys.",
             )

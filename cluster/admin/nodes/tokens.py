@@ -23,7 +23,7 @@ def require_one_token(context: Context, nodes: Sequence[ClusterNode]) -> None:
         context.console.line()
         raise Refused(
             f"[ERR] {one.address} and {other.address} do not have the same cluster-token.",
-            hint="Give all nodes the same token. Redis and Valkey can have none.",
+            hint="Give all nodes the same token. Redis and Valkey do not support one.",
         )
 
 

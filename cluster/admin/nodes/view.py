@@ -146,7 +146,7 @@ def require_cluster_mode(link: Link) -> str:
         is_sentinel = info_field(info, "sentinel_masters") is not None
         raise Refused(
             f"[ERR] Node {link.address} is not configured as a cluster node.",
-            hint="It is a Sentinel, which has no part in a cluster."
+            hint="It is a Sentinel, which is not part of a cluster."
             if is_sentinel
             else "Is this the right port? If so, start the node with 'cluster-enabled yes' in its redis.conf.",
         )
@@ -191,7 +191,7 @@ def report_absent(
         name = f"{row.host}:{row.port}" if row.host and row.port else row.node_id
         is_excused = not given_up and "fail" in row.flags and not row.slot_ranges
         if (replicas if row.is_replica else masters) and not is_excused:
-            context.console.left_out("node", name, "it does not answer, or refuses this tool")
+            context.console.left_out("node", name, "it does not answer, or refuses this client")
         else:
             unneeded.append(name)
     if unneeded:

@@ -60,7 +60,7 @@ def file_skip_reason(content: LostWritesFile) -> str:
     if not content.is_intact:
         return "the file is damaged or edited, or has no checksum"
     if content.history is None:
-        return "the new master could not say where the histories part"
+        return "the new master could not say where the replication histories diverge"
     return ""
 
 
@@ -110,7 +110,7 @@ def _keys_skip_reason(keys: set[Key], states: dict[Key, str], replaced: Replaced
     if any(database in replaced for database, _ in keys):
         return "the former master has flushed or swapped the database"
     if len({database for database, _ in keys}) > 1:
-        return "the writes reach into several databases"
+        return "the writes span several databases"
     if has_slots and len({key_slot(name) for _, name in keys}) > 1:
-        return "the writes reach into several slots"
+        return "the writes span several slots"
     return max(_SKIP_REASONS.get(states.get(key, ""), _UNKNOWN) for key in keys)

@@ -82,7 +82,9 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
     if not (paths or snapshots or listings or console.has_left_out):
         console.ok("No file with lost writes was found on this machine.")
         if not servers.masters:
-            console.complain("*** Only the master and its connected replicas were asked. Name the files of others.")
+            console.complain(
+                "*** Only the master and its connected replicas were asked. Pass the files of other nodes by name."
+            )
     # The text files come first, because the proof for their writes lasts only minutes.
     is_complete = _list_text_files(context, servers, paths, are_named=are_named, write_back=write_back)
     kept = SafetySnapshotReview(context, contact if servers.master is None else servers.master.address, listings)
@@ -174,7 +176,7 @@ def _chain_to_master(context: Context, link: Link) -> list[Link]:
             return chain
         address = Address(host, int(port))
         if any(address == earlier.address for earlier in chain):
-            raise Refused(f"[ERR] {link.address} has no master: the replicas follow each other in a circle.")
+            raise Refused(f"[ERR] {link.address} has no master: the replicas replicate each other in a cycle.")
         chain.append(context.connect(address))
 
 
@@ -219,7 +221,7 @@ def _review(context: Context, servers: Servers, content: LostWritesFile, streams
         if not group.skip_reason:
             link = servers.master_of(next(iter(group.keys))[1])
             if link is None:
-                group.skip_reason = "no master that answers serves the slot"
+                group.skip_reason = "no reachable master serves the slot"
             else:
                 by_master.setdefault(id(link), (link, []))[1].append(group)
     for link, groups in by_master.values():
@@ -332,7 +334,7 @@ def _write_back(console: Console, path: str, review: Review) -> bool:
     written = sum(len(group.commands) for group in review.groups if not group.skip_reason)
     left_out = sum(len(group.commands) for group in review.groups) - written
     if left_out and left_out == _written_before(review.content):  # These writes have changed their keys themselves.
-        console.line(f"{_counted(left_out)} went back in an earlier run.")
+        console.line(f"{_counted(left_out)} were written back in an earlier run.")
         left_out = 0
     (console.line if left_out else console.ok)(f"{written} writes written back, {left_out} left out.")
     if written:

@@ -97,10 +97,14 @@ class SafetySnapshotReview:
         for listing in elsewhere:
             if not listing.file.is_on_disk:
                 note = printable_name(listing.path + NOTE_SUFFIX)
-                self._pass_over(listing, f"The node could not keep the file. To acknowledge this, delete {note} there.")
+                self._pass_over(
+                    listing, f"The node could not write the file. To acknowledge this, delete {note} there."
+                )
                 continue
             place = "Another node has a file with the same path" if listing.path in paths else "It is not readable here"
-            self._pass_over(listing, f"{place}. Run the command on the node's machine, or copy the file and name it.")
+            self._pass_over(
+                listing, f"{place}. Run the command on the node's machine, or copy the file here and pass its name."
+            )
 
     def refuse_write_back(self, named: Sequence[str] | None) -> None:
         """Name the safety snapshots, which ``--write-back`` never writes. ``named`` is None after a search."""
@@ -110,7 +114,10 @@ class SafetySnapshotReview:
             files = [(path, self._owners(path)) for path in named]
         for path, owners in files:
             text = "".join(f"{_origin(owner)} " for owner in owners)
-            text += f"--write-back writes no kept keys. To compare them: {self._command('lost-writes', path)}"
+            text += (
+                "--write-back does not apply to safety snapshots. To compare them: "
+                f"{self._command('lost-writes', path)}"
+            )
             if not owners or any(owner.is_alarm for owner in owners):
                 self._console.left_out("file", path, text)
             elif named is not None:
@@ -157,14 +164,14 @@ class SafetySnapshotReview:
             f"that are equal: {comparison.equal}, that have expired: {comparison.expired}."
         )
         if comparison.adds_nothing:
-            console.ok("The file adds nothing to the present data, and may be deleted.")
+            console.ok("The file adds nothing to the current data and can be deleted.")
             return []
         steps = {}
         if missing.count or comparison.missing_definitions:
             text = "A missing key may have been deleted on purpose. To restore all that is missing (or add --match):"
             steps[text] = self._command("restore", path, "--missing")
         if key := next((entry.key for entry in differing.first if b"\0" not in entry.key), None):
-            text = "The present value may be the newer one. To take one key from the file (without --match, all keys):"
+            text = "The current value may be the newer one. To take one key from the file (without --match, all keys):"
             pattern = os.fsdecode(_GLOB_SPECIAL.sub(rb"\\\g<0>", key))
             steps[text] = self._command("restore", path, "--match", pattern, "--overwrite")
         for text, command in steps.items():
@@ -178,7 +185,7 @@ class SafetySnapshotReview:
 
 
 def _origin(listing: Listing) -> str:
-    return f"{listing.node} has kept these keys {listing.file.reason.words}: {listing.file.verdict}."
+    return f"{listing.node} saved these keys {listing.file.reason.words}: {listing.file.verdict}."
 
 
 def _compare_file(console: Console, files: RestoreFiles, loader: KeyLoader) -> Comparison:

@@ -36,7 +36,7 @@ _BATCH: Final = 500
 _KEEPALIVE_MS: Final = 1000
 _DEADLINE_MARGIN_MS: Final = 1000
 """An expiry must lie this far ahead, so that it does not pass before EXEC."""
-_OTHER_HISTORY: Final = "the file is from another set, or a failover, restart or move of slots has happened since"
+_OTHER_HISTORY: Final = "the file is from other servers, or a failover, restart or slot migration has happened since"
 
 
 class Unproven(AdminError):

@@ -55,7 +55,7 @@ def stray_keys(target: ClusterNode) -> Blocker:
 
 
 def _module_blocker(node: ClusterNode) -> Blocker:
-    return Blocker(f"a module of {node.address} does not support them", "Upgrade or unload that module.")
+    return Blocker(f"a module of {node.address} does not support it", "Upgrade or unload that module.")
 
 
 def _failed_saves(node: ClusterNode) -> list[str]:
@@ -140,7 +140,7 @@ class AtomicMigration:
                 if stop.is_requested and not self._starts and not self._name:
                     raise Cancelled("*** Stopped.") from None
                 if not self._is_waiting:
-                    context.console.complain(f"{error}\n*** Waiting for the shards, to go on with the move.")
+                    context.console.complain(f"{error}\n*** Waiting for the shards before resuming the migration.")
                 self._is_waiting = True
                 if context.now_ms() - well_ms > RETRY_TIMEOUT_MS:
                     raise OutcomeUnknown(f"[ERR] Gave up after {RETRY_TIMEOUT_MS // 1000} seconds. {error}") from None
@@ -172,7 +172,7 @@ class AtomicMigration:
         if has_target and self.slots <= self.target.master.slots:
             return True
         if not self.slots <= read_myself(source.link).slots:
-            raise NodeError(source.address, f"Neither {source.address} nor its target has all slots of the move.")
+            raise NodeError(source.address, f"Neither {source.address} nor its target has all slots of the migration.")
         if stop.is_requested:
             raise Cancelled("*** Stopped.")
         if ended is not None:
@@ -208,7 +208,7 @@ class AtomicMigration:
         source, target = self.source.master.address, self.target.master.address
         pair = f"from {source} to {target}"
         if job.state == "cancelled":
-            raise Refused(f"[ERR] The move {pair} was cancelled.")
+            raise Refused(f"[ERR] The migration {pair} was cancelled.")
         if MigrationError.NO_PERMISSION.matches(job.message):
             raise Blocker(
                 f"the masteruser of {source} lacks permissions at {target} ({job.message})",
@@ -226,20 +226,20 @@ class AtomicMigration:
             raise stray_keys(self.target.master)
         if MigrationError.NO_ROOM.matches(job.message):
             raise Refused(
-                f"[ERR] The move {pair} has failed: {job.message}",
+                f"[ERR] The migration {pair} has failed: {job.message}",
                 hint=f"Raise maxmemory of {target}, or move fewer slots at a time. "
                 "If it is a cache, --key-by-key lets it evict the keys that it gets too.",
             )
         # A source of Hashslot, which counts keys, has tried again by itself.
         if job.keys_total >= 0 or not MigrationError.LOST_PEER.matches(job.message) or self._starts >= _STARTS_MAX:
-            raise Refused(f"[ERR] The move {pair} has failed: {job.message}")
+            raise Refused(f"[ERR] The migration {pair} has failed: {job.message}")
         self._name = ""
-        raise NodeError(self.source.master.address, f"The move {pair} was interrupted: {job.message}")
+        raise NodeError(self.source.master.address, f"The migration {pair} was interrupted: {job.message}")
 
     def _start(self, earlier: list[Job]) -> None:
         source, target = self.source.master, self.target.master
         if self._starts >= _STARTS_MAX:
-            raise Refused(f"[ERR] The shard of {source.address} has lost the move {self._starts} times.")
+            raise Refused(f"[ERR] The shard of {source.address} has lost the migration {self._starts} times.")
         bounds = [slot for one in slot_ranges(self.slots) for slot in one]
         self._starts += 1
         try:
@@ -247,7 +247,7 @@ class AtomicMigration:
         except ReplyError as error:
             self._starts -= 1
             if MigrationError.SOURCE_FORBIDS.matches(error.text):
-                raise Blocker(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
+                raise Blocker(f"{source.address} refuses it ({error.text})", "Log in as another user.") from None
             if MigrationError.MODULE_FORBIDS.matches(error.text):
                 raise _module_blocker(source) from None
             if MigrationError.SOURCE_NOT_READY.matches(error.text):

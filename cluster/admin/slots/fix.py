@@ -58,7 +58,9 @@ def fix_cluster(context: Context, view: ClusterView, options: FixOptions, rng: r
     show_keys(context, view)
     findings = check_cluster(context, view, search_multiple_owners=options.search_multiple_owners)
     if findings.moving:
-        context.console.info(f">>> Leaving {slots_text(findings.moving)} alone: a whole move ends by itself.")
+        context.console.info(
+            f">>> Leaving {slots_text(findings.moving)} alone: an atomic slot migration finishes by itself."
+        )
     if findings.is_healthy:
         return True
     # In a migration, clients get the source's copy of a key that both ends have. So that copy replaces the other.
@@ -92,7 +94,7 @@ def _checked_repairs(
     declined = _declined_slots(context, unowned)
     if has_changed(view, nodes, slots) or slots & slots_in(read_open_migrations(view)):
         raise Refused(
-            "[ERR] The slots have changed while fix looked at them. Nothing was changed by fix.",
+            "[ERR] The slots changed while fix was checking them. fix has changed nothing.",
             hint="Wait until no reshard and no failover is running. Then run fix.",
         )
     return [repair for repair in plan.repairs if repair.slot not in declined]
@@ -103,8 +105,8 @@ def _require_assignment(node: ClusterNode) -> None:
     fields = info_fields(call_text(node.link, "CLUSTER", "INFO"))
     if fields.get("cluster_members_state") == "empty":
         raise Refused(
-            f"[ERR] {node.address} has cluster-members, and waits for its place in the cluster. Nothing was changed.",
-            hint=f"Name another node. For the cause of the wait: {PROGRAM} doctor {node.address}",
+            f"[ERR] {node.address} has cluster-members, and is waiting to join the cluster. Nothing was changed.",
+            hint=f"Give another node. To see what it is waiting for: {PROGRAM} doctor {node.address}",
         )
 
 
@@ -237,7 +239,9 @@ class _Fixer:
                 left = self.mover.return_keys(slot, holder, owner, on_keys)
             for index, key in left:
                 place = f"{holder.address} (database {index})" if index else holder.address
-                reason = f"it stays on {place}, because the owner {owner.address} has another value, which clients see"
+                reason = (
+                    f"it stays on {place}, because the owner {owner.address} has a different value, which clients see"
+                )
                 console.left_out("key", printable_name(key), reason)
         console.info(f">>> Setting {slot} as STABLE in {holder.address}")
         self._close(slot, holder)
@@ -266,7 +270,7 @@ class _Fixer:
             if slot in node.keys:
                 console.warn(f"*** Found keys about slot {slot} in non-owner node {node.address}!")
         if repair.given_up:
-            console.warn(f"*** Giving up the keys of slot {slot} that have moved to {repair.given_up.address}.")
+            console.warn(f"*** Abandoning the keys of slot {slot} that have moved to {repair.given_up.address}.")
         if repair.target and repair.holders:
             console.info(
                 f">>> Case 3: Moving slot {slot} from {owner} to {repair.target.address} and closing it on all the "

@@ -302,7 +302,7 @@ class KeyMigrator:
             self._serving.discard(source.node_id)
             self._await_source(source)
             if read_myself(source.link).is_replica:  # Its successor can have keys that the source did not list.
-                raise Refused(f"[ERR] {source.address} is no master any more. Its shard keeps the slots.")
+                raise Refused(f"[ERR] {source.address} is no longer a master. Its shard keeps the slots.")
         set_slot(target, slot, "NODE", target)
         source.link.send("CLUSTER", "SETSLOT", slot, "NODE", target.node_id)
         self.tell_other_masters(slot, source, target)  # Meanwhile, the source does its part.
@@ -335,7 +335,9 @@ class KeyMigrator:
         self._unresponsive_masters.add(node.node_id)
         if isinstance(error, ReplyError) and error.text.startswith((NOT_A_MASTER, _ONE_SLOT_ONLY)):
             return  # It was replaced by its replica meanwhile, or it is a Redis node, which gossip tells in time.
-        self.context.console.complain(f"{error}\n*** Going on without {node.address}: gossip will tell it.")
+        self.context.console.complain(
+            f"{error}\n*** Continuing without {node.address}, which will learn the change through gossip."
+        )
 
     def _close_quietly(self, node: ClusterNode, slot: int | str) -> None:
         with contextlib.suppress(AdminError):  # The caller reports the first failure.

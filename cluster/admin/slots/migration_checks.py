@@ -49,7 +49,7 @@ def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], 
         raise Refused(
             f"{refusal}: their formats differ.",
             hint="Nothing was changed. Choose a target with the source's version. Between Redis 8.0 and Valkey, move "
-            "the slots to a node of Hashslot first.",
+            "the slots to a Hashslot node first.",
         )
     _require_types(source, donor, slots, recipient, refusal)
 
@@ -105,7 +105,7 @@ def _require_types(
         if (key := _find(source, slots, "hash", _with_expiring_field)) is not None:
             raise Refused(
                 f"{refusal}: the hash {printable_name(key)} has fields that expire.",
-                hint="Nothing was changed. Remove such times with HPERSIST first.",
+                hint="Nothing was changed. Remove their expiry times with HPERSIST first.",
             )
 
 

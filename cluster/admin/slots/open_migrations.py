@@ -27,7 +27,10 @@ class OpenMigration:
 
     def __str__(self) -> str:
         state = f"{self.state}: {self.message}" if self.message else self.state
-        return f"Slots {slots_text(self.slots)} are moving as a whole from {self.source} to {self.target} ({state})."
+        return (
+            f"Slots {slots_text(self.slots)} are being migrated atomically from {self.source} to {self.target} "
+            f"({state})."
+        )
 
 
 def read_open_migrations(view: ClusterView) -> list[OpenMigration]:

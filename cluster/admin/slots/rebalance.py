@@ -117,7 +117,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     if options.simulate:
         for job in jobs_of(view.masters):
             if job.is_open:
-                console.complain(f"*** {describe_job(view, job)}. The plan does not count on it.")
+                console.complain(f"*** {describe_job(view, job)}. The plan does not include it.")
     else:
         view = after_open_jobs(context, view, move_options)
     slots_of = {node.node_id: set(node.slots) for node in view.masters if node.slots or options.use_empty_masters}
@@ -130,7 +130,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
         )
     total_weight = sum(weights.values())
     if total_weight <= 0:
-        raise Refused("*** The weights add up to nothing: no master could keep the slots.")
+        raise Refused("*** The weights add up to zero: no master could keep the slots.")
     plan: Plan | None = None
     if options.by in MEASURES:
         costs = MEASURES[options.by].read(context, view.masters)
@@ -160,7 +160,7 @@ def after_open_jobs(context: Context, view: ClusterView, options: MigrationOptio
     try:
         Transfers(context, view, options).finish(jobs)
     except Cancelled:
-        raise Aborted("*** Stopped: the move was cancelled, no slot left open.", hint=_AGAIN) from None
+        raise Aborted("*** Stopped: the migration was cancelled, no slot left open.", hint=_AGAIN) from None
     return load_view(context, view.contact.address)
 
 
@@ -236,7 +236,7 @@ def _migrate_atomically(transfers: Transfers, route: Route, bar: ProgressBar, st
     except Cancelled:
         raise _stopped(route, 0) from None
     except KeyboardInterrupt:
-        raise Aborted("*** Interrupted.", hint=f"The nodes may go on with this step. {_AGAIN}") from None
+        raise Aborted("*** Interrupted.", hint=f"The nodes may still complete this step. {_AGAIN}") from None
     except AdminError as error:
         error.hint = error.hint or _AGAIN
         raise

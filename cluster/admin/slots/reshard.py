@@ -167,7 +167,7 @@ def _plan_by_ranges(
 ) -> ReshardPlan | None:
     """Show the plan for ``--ranges``. It leaves out the slots that have arrived, so a second run moves no others."""
     if request.slot_count is not None or request.sources is not None:
-        raise UsageError("*** --ranges names the slots, so --slots and --from must be left out.")
+        raise UsageError("*** --ranges names the slots, so --slots and --from cannot be used.")
     try:
         wanted = set(expand(map(parse_range, (request.ranges or "").split(","))))
     except SlotRangeError as error:
@@ -202,7 +202,7 @@ def _continues_job(view: ClusterView, plan: ReshardPlan, jobs: Sequence[Job]) ->
         if not _goes_to(view, job, plan.target_id) or job.slots != set(shares.get(job.source_id, ())):
             raise Refused(
                 f"*** {describe_job(view, job)}. Nothing was changed.",
-                hint=f"To wait for its end:\n  {_ranges_command(view, job.target_id, job.slots)}",
+                hint=f"To wait for it to finish:\n  {_ranges_command(view, job.target_id, job.slots)}",
             )
     return bool(related)
 
@@ -343,7 +343,7 @@ class _Work:
 
     def _resume_hint(self, route: Route, *, is_open: bool) -> str:
         left = {move.slot for move in self.plan.moves[self.done :]}
-        state = f"The nodes may go on with {len(route.slots)} more." if is_open else "None is left open."
+        state = f"The nodes may still move {len(route.slots)} more." if is_open else "None is left open."
         command = _ranges_command(self.transfers.view, route.target.master.node_id, left)
         return f"{self.done} of {len(self.plan.moves)} slots were moved. {state} To continue:\n  {command}"
 

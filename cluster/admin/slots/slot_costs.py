@@ -65,7 +65,9 @@ def _sample_memory(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
         for (slot, count), keys in zip(counts.items(), samples, strict=True):
             found = [next(sizes) for _ in keys]
             if error := next((size for size in found if isinstance(size, ErrorReply)), None):
-                raise Refused(f"[ERR] {node.address} cannot tell the memory of its slots. MEMORY USAGE: {error}")
+                raise Refused(
+                    f"[ERR] {node.address} cannot report the memory usage of its slots. MEMORY USAGE: {error}"
+                )
             costs[slot] += sum(size or 0 for size in found) * count // max(len(keys), 1)
     return costs
 
@@ -79,7 +81,7 @@ def _requests(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int
     costs = {slot: max(total - before.get(slot, 0), 0) for slot, total in after.items()}
     if any(costs.values()):
         return costs
-    context.console.warn("*** No requests meanwhile. Using all that the nodes have counted for their present slots.")
+    context.console.warn("*** No requests arrived in that time. Using the nodes' total counts for their current slots.")
     return after
 
 
@@ -89,7 +91,7 @@ def _cpu_time(masters: Sequence[ClusterNode]) -> dict[int, int]:
         found = _statistic(node, b"cpu-usec") if node.slots else {}
         if found is None:
             raise Refused(
-                f"[ERR] {node.address} cannot tell the requests of its slots: CLUSTER SLOT-STATS has no cpu-usec.",
+                f"[ERR] {node.address} cannot report requests per slot: CLUSTER SLOT-STATS has no cpu-usec.",
                 hint="Hashslot and Valkey 9 count them after:\n"
                 f"  redis-cluster-cli call {node.address} CONFIG SET cluster-slot-stats-enabled yes\n"
                 "--by keys and --by memory work with every node.",

@@ -26,7 +26,7 @@ from cluster.admin.slots.migration_checks import require_readable
 from cluster.admin.slots.migration_jobs import Job, progress_text, read_jobs
 from cluster.admin.slots.slot_costs import keys_by_slot
 
-_CANCELLING = "Cancelling the move, unless its slots are changing hands"
+_CANCELLING = "Cancelling the migration, unless its slots are already changing owner"
 
 
 @attrs.define
@@ -60,15 +60,20 @@ class Transfers:
         require_port_unused(self.view, source)
         lacking = [node for node in (source, target) if read_jobs(node.link) is None]
         if lacking:
-            cause = f"{lacking[0].address} does not have them"
-            self._go_key_by_key(route, cause, lacking, "Replace that node by a present Hashslot first: see hand-over.")
+            cause = f"{lacking[0].address} does not support it"
+            self._go_key_by_key(
+                route, cause, lacking, "Replace that node with a current Hashslot first: see hand-over."
+            )
         elif self.options.key_by_key:
-            self._go_key_by_key(route, "--key-by-key forbids them", [], "Leave out that option.")
+            self._go_key_by_key(route, "--key-by-key was given", [], "Omit that option.")
         elif _has_stray_keys(route):
             self._fall_back(route, stray_keys(target))
         for node in (*route.source.members, *route.target.members) if route.is_atomic else ():
             if node.is_replica and read_jobs(node.link) is None:
-                self._warn(f"*** {node.address} has no whole moves. It cannot finish one as master.")
+                self._warn(
+                    f"*** {node.address} does not support atomic slot migration, so it cannot finish one if it "
+                    "becomes master."
+                )
         require_readable(source, target, set(slots), is_atomic=route.is_atomic)
         if target.node_id not in self._named and rules_of(source).is_durable and not rules_of(target).is_durable:
             self._named.add(target.node_id)
@@ -78,8 +83,8 @@ class Transfers:
             )
         if route.is_atomic and _loses_writes(source):
             self._warn(
-                f"*** {source.address} runs Valkey, which loses the writes of MSETEX to slots that move as a whole. "
-                "If clients use MSETEX, stop them for the move, or add --key-by-key (not for durable shards)."
+                f"*** {source.address} runs Valkey, which loses the writes of MSETEX during an atomic slot migration. "
+                "If clients use MSETEX, stop them for the migration, or add --key-by-key (not for durable shards)."
             )
         self._compare_functions(source, target)
         return route
@@ -97,7 +102,7 @@ class Transfers:
 
     def _fall_back(self, route: Route, blocker: Blocker) -> None:
         self._go_key_by_key(route, str(blocker), [], blocker.hint)
-        self.context.console.complain(f"*** Moving key by key instead of whole slots, because {blocker}.")
+        self.context.console.complain(f"*** Migrating key by key instead of atomically, because {blocker}.")
 
     def _shard(self, node_id: str) -> Shard:
         shard = next((shard for shard in self._shards if shard.has(node_id)), None)
@@ -140,7 +145,7 @@ class Transfers:
         def show(job: Job) -> None:
             if job.message not in reported:
                 reported.add(job.message)
-                self.context.console.complain(f"*** The source tries again: {job.message}")
+                self.context.console.complain(f"*** The source is retrying: {job.message}")
             bar.show(done + min(int(job.share_done * len(route.slots)), len(route.slots) - 1), progress_text(job))
 
         self.context.console.flush()
@@ -159,7 +164,7 @@ class Transfers:
         for job in jobs:
             if self.view.by_id(job.target_id) is None:
                 raise Refused(f"*** {describe_job(self.view, job)}, and its target does not answer. Try again later.")
-            console.complain(f"*** {describe_job(self.view, job)}. Waiting for its end.")
+            console.complain(f"*** {describe_job(self.view, job)}. Waiting for it to finish.")
             route = Route(self._shard(job.source_id), self._shard(job.target_id), sorted(job.slots))
             with console.progress("Moving slots", len(route.slots)) as bar, StopAtNextStep(console) as stop:
                 self._execute(route, bar, 0, stop)
@@ -214,4 +219,4 @@ def _libraries(node: ClusterNode) -> dict[bytes, bytes]:
 def describe_job(view: ClusterView, job: Job) -> str:
     """Return the beginning of a sentence about an open job."""
     source, target = (node.address if (node := view.by_id(one)) else one for one in (job.source_id, job.target_id))
-    return f"A move of {len(job.slots)} slots from {source} to {target} is under way"
+    return f"A migration of {len(job.slots)} slots from {source} to {target} is under way"

@@ -366,9 +366,9 @@ class LiveModel:
         ]
         if before.is_serving != after.is_serving:
             events.append(
-                (Severity.GOOD, "The cluster serves requests")
+                (Severity.GOOD, "The cluster is serving requests")
                 if after.is_serving
-                else (Severity.BAD, "The cluster refuses requests")
+                else (Severity.BAD, "The cluster is refusing requests")
             )
         if events:
             self._growing = None
@@ -410,7 +410,7 @@ class LiveModel:
                 if then.is_link_up and not now.is_link_up:
                     yield Severity.BAD, f"{now.address} lost the connection to its master"
                 if now.is_link_up and not then.is_link_up:
-                    yield Severity.GOOD, f"{now.address} has its master's data"
+                    yield Severity.GOOD, f"{now.address} is in sync with its master"
 
     def _roles(self, before: ClusterSnapshot, after: ClusterSnapshot) -> Iterator[tuple[Severity, str]]:
         for node_id, now in after.nodes.items():
@@ -439,7 +439,7 @@ class LiveModel:
                 if job.state == "success" or job.name in had_ended or (job.is_open and job.name in were_open):
                     continue
                 slots = _slots(sum(last + 1 - first for first, last in job.slot_ranges))
-                move = f"A move of {slots} from {address} to {self._name(job.target_id, after)}"
+                move = f"A migration of {slots} from {address} to {self._name(job.target_id, after)}"
                 if job.is_open:
                     yield Severity.NOTE, f"{move} is under way"
                 elif is_watched or job.name in were_open:

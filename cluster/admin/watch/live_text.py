@@ -57,7 +57,7 @@ def verdict(picture: ClusterSnapshot) -> tuple[str, str]:
         return "no node answers", RED_BAR
     if picture.groups:
         if names := [group.name for group in picture.groups if not picture.nodes[group.master_id].is_working]:
-            return f"no answering master for {', '.join(names)}", RED_BAR
+            return f"no reachable master for {', '.join(names)}", RED_BAR
         if not any(picture.sentinels().values()):
             return "no Sentinel answers", RED_BAR
         if not all(group.can_fail_over for group in picture.groups):
@@ -65,7 +65,7 @@ def verdict(picture: ClusterSnapshot) -> tuple[str, str]:
     elif unowned := picture.owners.count(None):
         return f"{_counted(unowned, 'slot')} without owner", RED_BAR
     elif unserved := sum(node.slot_count for node in picture.nodes.values() if not node.is_answering):
-        return f"{_counted(unserved, 'slot')} without an answering master", RED_BAR
+        return f"{_counted(unserved, 'slot')} without a reachable master", RED_BAR
     elif failed := sum(node.slot_count for node in picture.nodes.values() if node.is_failed):
         return f"{_counted(failed, 'slot')} on a failed master", RED_BAR
     if not picture.is_serving:

@@ -57,7 +57,7 @@ def serve(console: Console, contact: Address, reports: AsyncIterator[Report], ho
         page = page.replace("</head>", _HEAD).replace("</body>", _SMALL_FONT)
         (Path(directory) / _TEMPLATE).write_text(_FOREIGN_STYLESHEET.sub("", page))
         server.templates_path = Path(directory)
-        console.line(f"Open http://{f'[{host}]' if ':' in host else host}:{port} in a browser. Ctrl-C ends this.")
+        console.line(f"Open http://{f'[{host}]' if ':' in host else host}:{port} in a browser. Press Ctrl-C to stop.")
         console.flush()
         server.serve()
 

@@ -16,7 +16,7 @@ _EVENTS: Final = Metadata(
     -2,
     "admin noscript loading stale",
     docs={
-        "summary": "Returns the last failovers, moves of slots and changes of nodes that this node has seen.",
+        "summary": "Returns the recent failovers, slot migrations and membership changes that this node has seen.",
         "since": "7.0.0",
         "group": "cluster",
         "complexity": "O(N) where N is the number of events",

@@ -35,7 +35,7 @@ def cluster_syncslots(client: Session, argv: list[bytes]) -> bytes:
     elif word in (wire.ESTABLISH, wire.RESUME):
         greeting = parse_greeting(argv[3:])
         if not may_block(client) or client.replica is not None:
-            raise CommandError(b"ERR CLUSTER SYNCSLOTS %b needs a connection of its own" % word)
+            raise CommandError(b"ERR CLUSTER SYNCSLOTS %b needs a dedicated connection" % word)
         begin = migrations.engine.establish if word == wire.ESTABLISH else migrations.engine.resume
         migrations.imports.adopt(client, begin(greeting, clock.monotonic_ms()))
     elif word in _ONLY_ON_LINKS:

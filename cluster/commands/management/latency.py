@@ -176,8 +176,8 @@ _ADVICE = {
     ),
     "slowlog-look": "- SLOWLOG GET shows which commands were slow.",
     "scheduler": (
-        "- Fast commands were slow, because the process had to wait for a processor. Lower the load of the machine, or "
-        "give the server a processor of its own. Compare with 'redis-cli --intrinsic-latency 100'."
+        "- Fast commands were slow, because the process had to wait for a CPU. Reduce the machine's load, or give "
+        "the server a dedicated CPU. Compare with 'redis-cli --intrinsic-latency 100'."
     ),
     "hz": "- With 'CONFIG SET hz 100' expired keys are removed in smaller steps.",
     "large-objects": (

@@ -61,7 +61,7 @@ def replicaof(client: Session, argv: list[bytes]) -> bytes:
         if replication.state.is_replica:
             if not replication.state.has_complete_data and not replication.server_view.has_keys():
                 server.log.warning(
-                    "This replica becomes a master without data, because it has no complete copy of its master's data. "
+                    "This replica becomes a master without data, because it has not completed a full sync. "
                     "Its own replicas will delete their data."
                 )
             server.replication.become_master()

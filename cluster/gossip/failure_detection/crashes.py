@@ -112,7 +112,7 @@ def report_for_replicas(ctx: Context) -> None:
     )
     if replicas_in_sync != state.replicas_in_sync:
         state.replicas_in_sync = replicas_in_sync
-        ctx.log(LogLevel.VERBOSE, f"Reporting that all my replicas are in step: {'yes' if replicas_in_sync else 'no'}")
+        ctx.log(LogLevel.VERBOSE, f"Reporting that all my replicas are in sync: {'yes' if replicas_in_sync else 'no'}")
         # A replaced master stays quiet. If Redis 7.0 hears it before its successor, the slots have no owner there.
         if state.myself.is_master:
             ctx.todo(Todo.ANNOUNCE)

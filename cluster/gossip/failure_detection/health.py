@@ -138,7 +138,7 @@ def stop_if_refused(ctx: Context) -> None:
     ctx.log(
         LogLevel.WARNING,
         f"A majority of masters has refused connections for cluster-crash-timeout ({timeout_ms} ms). "
-        "Another node may serve this node's slots soon. Waiting for the answers of a majority of masters.",
+        "Another node may serve this node's slots soon. Waiting for a majority of masters to answer.",
     )
     wait_for_majority(ctx)
 
@@ -178,7 +178,7 @@ def _doubt_everything(ctx: Context, stalled_ms: int) -> None:
         LogLevel.WARNING,
         f"This node was blocked for {stalled_ms} milliseconds, longer than cluster-node-timeout "
         f"({ctx.node_timeout_ms}). Another node may serve its slots now. "
-        "Waiting for the answers of a majority of masters.",
+        "Waiting for a majority of masters to answer.",
     )
     wait_for_majority(ctx)
 

@@ -89,7 +89,7 @@ def review(ctx: Context, elapsed_ms: int) -> bool:
     lost = [node for node in voters if is_lost(ctx, node) and not node.rules.is_durable]
     suspects = [node for node in lost if not node.is_suspected and crashes.can_be_replaced(node)]
     for node in suspects:
-        crashes.suspect_early(ctx, node, "its machine is silent")
+        crashes.suspect_early(ctx, node, "its host is unresponsive")
     return bool(suspects)
 
 
@@ -129,8 +129,9 @@ def _review_own_shard(ctx: Context, voters: Sequence[Node], elapsed_ms: int) -> 
     if state.health is ClusterHealth.OK and sum(node.is_unreachable for node in voters) >= state.quorum:
         ctx.log(
             LogLevel.WARNING,
-            f"The machines of a majority of masters are silent for cluster-silence-timeout ({timeout_ms(ctx)} ms). "
-            "Another node may serve this node's slots soon. Waiting for the answers of a majority of masters.",
+            "The hosts of a majority of masters have been unresponsive for cluster-silence-timeout "
+            f"({timeout_ms(ctx)} ms). Another node may serve this node's slots soon. "
+            "Waiting for a majority of masters to answer.",
         )
         health.wait_for_majority(ctx)
 

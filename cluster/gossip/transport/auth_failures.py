@@ -9,9 +9,9 @@ from cluster.gossip.effects import Log, LogLevel
 from cluster.net.hosts import without_colons
 from cluster.settings import NO_TOKEN
 
-OTHER_TOKEN: Final = "it has another cluster-token"
-PEER_HAS_NONE: Final = "it proves no cluster-token. Redis and Valkey have none"
-PEER_DEMANDS: Final = "it demands a cluster-token that this node lacks"
+OTHER_TOKEN: Final = "it has a different cluster-token"
+PEER_HAS_NONE: Final = "it presented no cluster-token. Redis and Valkey do not support one"
+PEER_DEMANDS: Final = "it requires a cluster-token that this node lacks"
 LOG_PERIOD_MS: Final = 60_000
 LINES_MAX: Final = 10
 """The maximum number of log lines per period, with at most one for each address."""

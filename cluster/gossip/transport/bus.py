@@ -244,7 +244,7 @@ class ClusterBus:
         for node, admitted in shared.items():
             if not node.is_suspected and set(tokens).isdisjoint(admitted):
                 raise ConfigError(
-                    f"that would cut off the node {node.ip}:{node.port}. First give all nodes both values, as in "
+                    f"that would disconnect the node {node.ip}:{node.port}. First give all nodes both values, as in "
                     'cluster-token "NEW OLD", where none stands for no token. Then give them NEW alone'
                 )
         self._tokens = tokens

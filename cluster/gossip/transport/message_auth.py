@@ -18,7 +18,7 @@ RECORD_BYTES_MAX: Final = 64 * 1024
 MAC_BYTES: Final = 32
 LENGTH: Final = Struct(">I")
 _SIGNED_HEAD: Final = Struct(">QI")
-_FORGED: Final = "Closing a link of the cluster bus, because its bytes were changed on their way."
+_FORGED: Final = "Closing a link of the cluster bus, because a message failed authentication."
 
 
 class _Direction:

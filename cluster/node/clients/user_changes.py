@@ -47,7 +47,7 @@ _DOING: Final[Mapping[Step, str]] = {
     "open": "Opening temp",
     "fsync": "Syncing",
     "rename": "Renaming",
-    "fsync folder": "Syncing the folder of the",
+    "fsync folder": "Syncing the directory of the",
 }
 """The beginning of the log line about a failed step of ACL SAVE."""
 

@@ -257,7 +257,7 @@ class SettingsListeners:
 
     def _members(self) -> None:
         if bool(self._server.settings.cluster_members) != (self._server.bootstrap is not None):
-            raise ConfigError("Only a restart in cluster mode turns the list of members on or off")
+            raise ConfigError("The member list can only be turned on or off by a restart in cluster mode")
 
     def _cluster(self) -> None:
         server = self._server

@@ -42,7 +42,7 @@ _IGNORED: Final = frozenset((_OF_REDIS_8 + _OF_VALKEY).split())
 
 _NO_LUA_API: Final = "Scripts cannot use getfenv, setfenv and newproxy."
 _INSTEAD: Final = {
-    b"aof-load-corrupt-tail-max-size": "A corrupt append-only file stops the start. Repair it: redis-check-aof --fix.",
+    b"aof-load-corrupt-tail-max-size": "A corrupt append-only file prevents startup. Repair it: redis-check-aof --fix.",
     b"backupdirname": "There is no command BACKUP. Take backups with redis-cluster-cli backup.",
     b"hide-user-data-from-log": "The log can quote keys and arguments, so restrict who may read it.",
     b"lua-enable-deprecated-api": _NO_LUA_API,

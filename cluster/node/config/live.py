@@ -157,7 +157,7 @@ class Config:
     def _finish_users(self) -> None:
         """Choose the ``user`` lines that count, and warn of overridden users and passwords."""
         if self._passwords - {"", self.settings.requirepass}:
-            self.log.warning("WARNING: requirepass is given with different values, and only the last one counts.")
+            self.log.warning("WARNING: requirepass is given with different values, and only the last one is used.")
         self._passwords.clear()
         users, self._user_lines = self._user_lines, None
         if users is None:
@@ -175,7 +175,7 @@ class Config:
         listed, self._listed_members = self._listed_members, {}
         if dropped := [entry for entry in listed if entry not in self.settings.cluster_members]:
             self.log.warning(
-                "WARNING: cluster-members is given several times, and only the last one counts. "
+                "WARNING: cluster-members is given several times, and only the last one is used. "
                 f"The list lacks {' '.join(dropped)}. If these are members, put all entries into one line."
             )
 

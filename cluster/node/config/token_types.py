@@ -28,10 +28,10 @@ def _tokens(text: bytes) -> tuple[bytes, ...]:
     if not _CHARACTERS.fullmatch(text):
         raise ConfigError("a token may have only printable ASCII characters, and no quotes")
     if len(words) > TOKENS_MAX:
-        raise ConfigError("a token has no blanks, and only one more token or the word none may follow it")
+        raise ConfigError("a token cannot contain spaces, and only one more token or the word none may follow it")
     if any(len(word) < TOKEN_BYTES_MIN and word != NO_TOKEN for word in words):
         raise ConfigError(
-            f"a token needs at least {TOKEN_BYTES_MIN} characters without blanks. Make one with: openssl rand -hex 32"
+            f"a token needs at least {TOKEN_BYTES_MIN} characters without spaces. Make one with: openssl rand -hex 32"
         )
     return () if words == (NO_TOKEN,) else words
 
@@ -82,7 +82,7 @@ def _read(path: str) -> bytes:
     descriptor = MACHINE.files.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     try:
         if not stat.S_ISREG(MACHINE.files.fstat(descriptor).st_mode):
-            raise ConfigError("it is no regular file")
+            raise ConfigError("it is not a regular file")
         content = MACHINE.files.read(descriptor, TOKEN_FILE_BYTES_MAX + 1)
     finally:
         MACHINE.files.close(descriptor)

@@ -222,7 +222,7 @@ class DurableMode(ShardHooks):
             try:
                 self.engine.commits.on_marker(text, clock.monotonic_ms())
             except ValueError:
-                self._server.log.warning("Ignoring an invalid mark in the master's stream.")
+                self._server.log.warning("Ignoring an invalid log marker in the master's stream.")
             self._set_mode()
         return True
 
@@ -263,7 +263,7 @@ class DurableMode(ShardHooks):
         if shard.is_halted or shard.fence_reason or not self._server.replication.state.is_replica:
             return self._refusal.decode().removeprefix("CLUSTERDOWN ") or None
         counts = shard.is_bound and self.engine.commits.has_acknowledged() and not shard.ctx.state.failing_files
-        return None if counts else "this node does not count for the majority of its durable shard"
+        return None if counts else "this node does not count towards the majority of its durable shard"
 
     def ignored_info(self) -> str:
         """Return the line for CLUSTER INFO of a node whose shard does not follow its ``durable-writes``, or nothing."""

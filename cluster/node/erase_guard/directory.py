@@ -85,13 +85,13 @@ def surplus(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> tuple[S
         return None
     for file in files:
         if _age_s(file, unix_s) > (QUIET_AGE_S_MAX if _is_quiet(file) else AGE_S_MAX):
-            return file, "it has reached the limit of its age"
+            return file, "it has reached its maximum age"
     if len(files) > FILES_MAX or sum(map(_is_quiet, files)) > QUIET_FILES_MAX:
         return files[0], "there are too many such files"
     if room.free_bytes < room.needed_bytes + MARGIN_BYTES:
-        return files[0], "the disk is short of room"
+        return files[0], "the disk is low on space"
     if not room.is_saving and sum(file.size_bytes for file in files[:-1]) > room.free_bytes:
-        return files[0], "these files take more room than is free"
+        return files[0], "these files take more space than is free"
     return None
 
 

@@ -27,16 +27,19 @@ class Evidence(enum.Enum):
     EMPTY_MASTER = Weight.LOSS, "the master has started without data or history"
     SEIZED_SLOTS = Weight.LOSS, "another shard has taken their slots while this master was serving them"
 
-    FINISHED_MIGRATION = Weight.PROOF, "a move has ended, and the other shard has them"
+    FINISHED_MIGRATION = Weight.PROOF, "a slot migration has finished, and the other shard has them"
     PREFIX = Weight.PROOF, "the master has their whole history"
     LOST_WRITES_FILE = Weight.PROOF, "the master has their history, and the file of lost writes has the rest"
-    LIVING_MASTER = Weight.PROOF, "the former master works, and has them"
+    LIVING_MASTER = Weight.PROOF, "the former master is up and has them"
 
-    CRASH = Weight.LIKELY, "the master has their history, perhaps without the last moment before a crash"
+    CRASH = Weight.LIKELY, "the master has their history, except perhaps the last writes before a crash"
     ELECTION = Weight.LIKELY, "the master was elected in their durable shard, so it has all acknowledged writes"
-    FAILOVER = Weight.LIKELY, "their former master works, and reports the writes that a failover has lost"
+    FAILOVER = Weight.LIKELY, "their former master is up, and reports the writes that a failover has lost"
     LINKED_MASTER = Weight.LIKELY, "the former master had them, and its link was up"
-    NO_RECORD = Weight.LIKELY, "they are a replica's, from an append-only file without a record of its origin"
+    NO_RECORD = (
+        Weight.LIKELY,
+        "they are a replica's, from an append-only file without a record of its replication history",
+    )
 
     def __init__(self, weight: Weight, words: str) -> None:
         self.weight = weight

@@ -152,7 +152,7 @@ class SafetySnapshots:
 
     def _give_up(self, path: str, file: SafetySnapshot, cause: str) -> None:
         self.discard(path, file)
-        text = f"Removed the kept file {os.path.basename(path)}, because {cause}."
+        text = f"Removed the safety snapshot {os.path.basename(path)} because {cause}."
         if file.state is State.QUIET:
             self._server.log.notice(text)
         else:

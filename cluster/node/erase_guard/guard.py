@@ -137,24 +137,30 @@ class EraseGuard:
         try:
             writing = Writing(server, path, slots)
         except OSError as failure:
-            server.log.warning(f"Cannot keep {file.keys} keys {file.reason.words}: fork: {reason_of(failure)}")
+            server.log.warning(
+                f"Cannot write a safety snapshot of {file.keys} keys {file.reason.words}: fork: {reason_of(failure)}"
+            )
             self.files.discard(path, file)
             return None
         self._writings[writing] = file
         if not slots:
             self._last = self._server.history_tracker.version, path
-        server.log.notice(f"Keeping {file.keys} keys in {path}: {evidence.words}.")
+        server.log.notice(f"Saving {file.keys} keys to the safety snapshot {path}: {evidence.words}.")
         return writing
 
     def _finish(self, writing: Writing, cause_of_kill: str = "") -> None:
         file = self._writings.pop(writing)
         if (failure := writing.failure()) is None:
-            self._server.log.notice(f"Kept {file.keys} keys in {writing.path} {file.reason.words}.")
+            self._server.log.notice(
+                f"Saved {file.keys} keys to the safety snapshot {writing.path} {file.reason.words}."
+            )
             self.files.add(writing.path, file)
         else:
             self.files.discard(writing.path, file)
             failure = cause_of_kill or failure
-            self._server.log.warning(f"Cannot keep {file.keys} keys in {writing.path}: {failure}. They may be lost.")
+            self._server.log.warning(
+                f"Cannot save {file.keys} keys to the safety snapshot {writing.path}: {failure}. They may be lost."
+            )
 
     def keep_replaced_dump(self, path: str) -> bool:
         """Apply the limits to a new ``replaced-dump.rdb`` of the present data set, and return whether it stays.
@@ -226,9 +232,9 @@ class EraseGuard:
             sync_directory(os.path.dirname(path))
         except OSError as failure:
             directory.remove(path)
-            self._server.log.warning(f"Cannot keep {what} as {path}: {reason_of(failure)}")
+            self._server.log.warning(f"Cannot save {what} as {path}: {reason_of(failure)}")
             return ""
-        self._server.log.notice(f"Kept {what} as {path}.")
+        self._server.log.notice(f"Saved {what} as the safety snapshot {path}.")
         self.files.add(path, attrs.evolve(file, name=os.path.basename(path)))
         return path
 
@@ -261,7 +267,7 @@ class EraseGuard:
         if (writing := next(iter(self._writings), None)) is None:
             return False
         writing.kill()
-        self._finish(writing, "the disk is short of room")
+        self._finish(writing, "the disk is low on space")
         return True
 
     @property

@@ -46,7 +46,7 @@ class Writing:
                 return False
             return True
 
-        self._child = fork_child(ChildKind.KEPT, work, label="kept file", title="redis-rdb-keep")
+        self._child = fork_child(ChildKind.KEPT, work, label="safety snapshot", title="redis-rdb-keep")
         server.saving.saver.count_fork(self._child)
         server.saving.set_up_child(self._child)
 
@@ -60,7 +60,7 @@ class Writing:
         if end is not None and end.success:
             return None
         warnings = [text for level, text in self._child.log_lines() if level == "warning"]
-        return warnings[0] if warnings else "the process that wrote it was ended"
+        return warnings[0] if warnings else "the process that was writing it was killed"
 
     async def wait(self) -> None:
         """Wait for the end of the child."""

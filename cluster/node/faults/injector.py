@@ -214,7 +214,7 @@ class Faults:
             try:
                 self._record = CommandRecord()
             except OSError as failure:
-                raise CommandError(f"ERR Can't open the record of commands: {failure.strerror}".encode()) from None
+                raise CommandError(f"ERR Can't open the command recording: {failure.strerror}".encode()) from None
         elif not is_on and self._record is not None:
             with contextlib.suppress(OSError):
                 self._record.close()
@@ -236,7 +236,7 @@ class Faults:
         try:
             self._record.add(client, argv, keys)
         except OSError as failure:
-            self._server.log.warning(f"The record of commands ends: {failure.strerror}")
+            self._server.log.warning(f"Stopped recording commands: {failure.strerror}")
             self._switch_record(False)
 
     # The end ------------------------------------------------------------------------------------------------

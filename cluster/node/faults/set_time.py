@@ -38,7 +38,7 @@ def set_at_start(settings: Settings, log: Log) -> None:
             _take(text.split())
         except ValueError:
             raise ConfigError(f"Invalid value of {VARIABLE}: {text}") from None
-        log.warning(f"A test has set the time of the data: {VARIABLE}={text}")
+        log.warning(f"A test has set the data clock: {VARIABLE}={text}")
 
 
 def move_forward(server: Server, ahead_ms: int) -> None:

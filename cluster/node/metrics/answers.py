@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 REQUEST_BYTES_MAX: Final = 8192
 _FIRST_LINE: Final = re.compile(rb"([A-Z]+) (/[^ ?]*)(?:\?\S*)? HTTP/1\.[01]\r?\n")
-_PROTECTED: Final = "Protected mode admits only the loopback interface. Set a password, or protected-mode no.\n"
+_PROTECTED: Final = "Protected mode accepts only the loopback interface. Set a password, or protected-mode no.\n"
 
 Answer = tuple[HTTPStatus, str]
 
@@ -59,7 +59,7 @@ def answer(server: Server, request: bytes, ip: str) -> bytes | None:
         return None
     method, path = line.groups()
     if method not in (b"GET", b"HEAD"):
-        return _response(HTTPStatus.METHOD_NOT_ALLOWED, "This port only reads.\n")
+        return _response(HTTPStatus.METHOD_NOT_ALLOWED, "This port is read-only.\n")
     handler = _PATHS.get(path.rstrip(b"/"))
     status, text = handler(server, ip) if handler else (HTTPStatus.NOT_FOUND, "Ask for /metrics, /live or /ready.\n")
     return _response(status, text, has_body=method == b"GET")

@@ -53,7 +53,7 @@ def add_exporter_metrics(page: Page, server: Server) -> None:
     started_s = (clock.system_unix_ms() - clock.monotonic_ms() + server.started_ms) // 1000
     instance = labels(**{name: fields.get(name, "") for name in _INSTANCE_LABELS})
     page.add("redis_up", "Always 1. For a node that is down, Prometheus has up.", 1)
-    page.add("redis_instance_info", "Facts about the node.", {instance: 1})
+    page.add("redis_instance_info", "Information about the node.", {instance: 1})
     page.add("redis_start_time_seconds", "Unix time of the start.", started_s)
     page.add("redis_latest_fork_seconds", "Duration of the last fork.", int(fields["latest_fork_usec"]) / 1e6)
 
@@ -136,7 +136,9 @@ def _add_replicas(page: Page, server: Server) -> None:
 def _add_master(page: Page, fields: Mapping[str, str]) -> None:
     address = {name: fields[name] for name in ("master_host", "master_port")}
     master = labels(**address)
-    page.add("redis_slave_info", "Facts about a replica.", {labels(**address, read_only=fields["slave_read_only"]): 1})
+    page.add(
+        "redis_slave_info", "Information about a replica.", {labels(**address, read_only=fields["slave_read_only"]): 1}
+    )
     page.add("redis_master_link_up", "1 while the link is up.", {master: fields["master_link_status"] == "up"})
     for field in ("master_last_io_seconds_ago", "master_sync_in_progress", "slave_repl_offset"):
         page.add(f"redis_{field}", f"The field {field}.", {master: int(fields[field])})

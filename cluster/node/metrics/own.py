@@ -30,7 +30,11 @@ def add_own_metrics(page: Page, server: Server) -> None:
     page.add("hashslot_build_info", "The version of Hashslot.", {labels(version=__version__): 1})
     page.add("hashslot_ready", "1 while /ready answers 200.", reason_to_wait(server) is None)
     if server.tls is not None and server.tls.end_unix_s is not None:
-        page.add("hashslot_certificate_end_timestamp_seconds", "End of the node's certificate.", server.tls.end_unix_s)
+        page.add(
+            "hashslot_certificate_end_timestamp_seconds",
+            "Expiry time of the node's certificate.",
+            server.tls.end_unix_s,
+        )
     if server.sentinel is not None:
         return
     assert server.metrics is not None
@@ -66,17 +70,19 @@ def _add_changes(page: Page, server: Server, state: ClusterState) -> None:
     page.add("hashslot_failovers_total", "Failovers that this node has won, by cause.", failovers, "counter")
     exports = sum(entry.is_export for entry in migrations.ledger.open.values())
     open_migrations = {_OUT: exports, _IN: len(migrations.ledger.open) - exports}
-    page.add("hashslot_open_moves", "Whole moves of this shard that have not ended.", open_migrations)
+    page.add("hashslot_open_moves", "Atomic slot migrations of this shard in progress.", open_migrations)
     ended = {name: migrations.ended_exports[phase] for name, phase in _RESULTS.items()}
-    page.add("hashslot_moves_total", "Whole moves that this node has ended as their source.", ended, "counter")
+    page.add(
+        "hashslot_moves_total", "Atomic slot migrations that have ended with this node as the source.", ended, "counter"
+    )
     open_slots = {_OUT: len(state.migrating), _IN: len(state.importing)}
-    page.add("hashslot_open_slots", "Slots that move key by key.", open_slots)
+    page.add("hashslot_open_slots", "Slots being migrated key by key.", open_slots)
 
 
 def _add_shard(page: Page, server: Server, state: ClusterState) -> None:
     assert server.events is not None
     lost_s = server.events.shard_lost_unix_s()
-    page.add("hashslot_shard_lost_timestamp_seconds", "Last takeover without a complete copy, or 0.", lost_s)
+    page.add("hashslot_shard_lost_timestamp_seconds", "Time of the last takeover with incomplete data, or 0.", lost_s)
     # The slots name a shard also when all its nodes have new ids. A slot migration begins a new series.
     if (bits := state.myself.slot_bits) and not server.loader.is_loading:
         shard = labels(first_slot=(bits & -bits).bit_length() - 1, slots=bits.bit_count())
@@ -90,7 +96,7 @@ def _add_durable_shard(page: Page, info: str) -> None:
         return
     states = {name: fields["state"] == state for name, state in _STATES.items()}
     members, unresponsive = (fields[name].count(",") + bool(fields[name]) for name in ("members", "silent_members"))
-    page.add("hashslot_durable_state", "1 for the present durable_state.", states)
+    page.add("hashslot_durable_state", "1 for the current durable_state.", states)
     page.add("hashslot_durable_term", "The term of the durable shard.", int(fields["term"]))
     page.add("hashslot_durable_members", "Members of the durable shard.", members)
     page.add("hashslot_durable_silent_members", "Members that do not answer.", unresponsive)

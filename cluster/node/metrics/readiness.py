@@ -28,9 +28,9 @@ def reason_to_wait(server: Server) -> str | None:
 def unmet_condition(server: Server) -> str | None:
     """Return the first condition of readiness that the node does not meet, or None. Index builds do not count."""
     if server.stopping.in_progress or server.stopping.is_requested:
-        return "the node stops"
+        return "the node is shutting down"
     if server.loader.is_loading or (server.bus is not None and not server.bus.has_started):
-        return "the node loads its data"
+        return "the node is loading its data"
     if server.scripting.is_busy:
         return "a script is busy"
     if server.bootstrap is not None and server.bootstrap.engine.is_spare:
@@ -44,7 +44,7 @@ def unmet_condition(server: Server) -> str | None:
 
 def _of_master(server: Server) -> str | None:
     if server.replication.state.is_yielding or (server.cluster is not None and server.cluster.restart.lacks_data):
-        return "this master has started without its data, and waits for a replica"
+        return "this master has started without its data, and is waiting for a replica"
     return None
 
 
@@ -57,7 +57,7 @@ def _of_replica(server: Server) -> str | None:
     was_in_sync = stream.has_synchronised and stream.has_complete_data and server.settings.replica_serve_stale_data
     if stream.link_up or (was_in_sync and _has_lost_master(server)):
         return None
-    return "this replica is not in step with its master"
+    return "this replica is not in sync with its master"
 
 
 def _has_lost_master(server: Server) -> bool:
@@ -71,5 +71,5 @@ def _has_lost_master(server: Server) -> bool:
 def _of_cluster(server: Server) -> str | None:
     state = server.cluster
     if state is not None and not (state.health_clock.has_been_ok and state.size):
-        return "the cluster has not been ok since this node's start"
+        return "the cluster has not been ok since this node started"
     return None

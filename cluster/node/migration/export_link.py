@@ -223,7 +223,7 @@ class _Connection:
         try:
             self.snapshot = SlotSnapshot(server.keyspace, request)
         except OSError as problem:
-            self._end(lost=f"Can't begin the snapshot: fork: {text_of(problem)}")
+            self._end(lost=f"Can't start the snapshot: fork: {text_of(problem)}")
             return
         child = self.snapshot.child
         server.reactor.busy_tasks += 1
@@ -396,7 +396,7 @@ class _Connection:
                 self._server.nursery.start_soon(self._await_replicas, self._wait_for_replicas)
                 self._server.reactor.let_tasks_run()
         else:
-            raise InvalidReply("what it sends is not the protocol of slot migration")
+            raise InvalidReply("its data does not follow the slot migration protocol")
 
     # The end ------------------------------------------------------------------------------------------------
 

@@ -157,7 +157,7 @@ class _Connection:
         requests = [*client.queued, *client.parser.feed(data)]
         client.queued.clear()
         if client.parser.error is not None:
-            self._link.failure = "The source has sent bytes that are no command"
+            self._link.failure = "The source has sent data that is not a command"
         return b"".join([encode_command(tuple(argv)) for argv in requests])
 
     def _has_ended(self) -> bool:

@@ -88,7 +88,7 @@ class ImportStream:
         try:
             return self._run_until(clock.monotonic_ns() + SLICE_NS)
         except StreamError as problem:
-            self._fail(f"The source has sent bytes that are no command: {problem}")
+            self._fail(f"The source has sent data that is not a command: {problem}")
             return False
         finally:
             server.conditions.obey_master(False)
@@ -239,7 +239,7 @@ class ImportStream:
                 if not self._slots[key_slot(key)]:
                     return b"slot %d is not a part of the migration" % key_slot(key)
         if not self._link.takes_data:
-            return b"the migration takes no further data"
+            return b"the migration accepts no more data"
         return disk_error(server) or b""
 
     def _may_set(self, key: bytes) -> bool:

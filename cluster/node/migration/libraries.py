@@ -79,6 +79,6 @@ def keeps_own(server: Server, link: Link, code: bytes) -> bool:
 
 def _log_difference(server: Server, link: Link, name: bytes) -> None:
     server.log.warning(
-        f"Slot migration {link.name}: node {link.peer_id} has other code in the library '{name.decode()}'. "
+        f"Slot migration {link.name}: node {link.peer_id} has different code in the library '{name.decode()}'. "
         "The target keeps its own."
     )

@@ -158,7 +158,9 @@ class ServerAofAdapter:
 
     def start_anew(self) -> None:
         """Write no more to a file that fails. It stays on the disk until a complete new one replaces it."""
-        self.log("warning", "The append only file takes no writes. A new one replaces it as soon as the disk works.")
+        self.log(
+            "warning", "The append only file cannot be written. A new one will replace it as soon as the disk works."
+        )
         self._server.aof.stop()
         self._server.nursery.start_soon(self._restart, RESTART_PAUSE_S)
 

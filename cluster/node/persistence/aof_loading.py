@@ -42,7 +42,7 @@ class LoadResult(enum.Enum):
     """The outcome of a load, or of loading one file."""
 
     OK = "ok"
-    TRUNCATED = "its end was cut off"
+    TRUNCATED = "it was truncated"
     NOT_EXIST = "there is none"
     EMPTY = "empty"
     FAILED = "failed"

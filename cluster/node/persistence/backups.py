@@ -59,9 +59,9 @@ class Backups:
         if server.replication.state.is_replica:
             raise CommandError(_REPLICA)
         if server.loader.is_loading or server.scripting.is_busy:
-            raise CommandError(b"TRYAGAIN this node loads its data, or runs a script")
+            raise CommandError(b"TRYAGAIN this node is loading its data or running a script")
         if server.cluster is not None and server.cluster.restart.lacks_data:
-            raise CommandError(b"TRYAGAIN this master has started without its data, and waits for a replica")
+            raise CommandError(b"TRYAGAIN this master has started without its data, and is waiting for a replica")
         if not server.shard.admits_backup(client):
             raise CommandError(b"TRYAGAIN this node has only just become master")
         if len(self._by_client) >= BACKUPS_MAX:
@@ -249,7 +249,9 @@ class _Backup:
         if clock.monotonic_ms() < self._deadline_ms():
             self._timer = server.timers.call_at(self._deadline_ms(), self._end_if_abandoned)
         else:
-            server.log.warning(f"Ending the backup by {self._client.address}, which has read nothing for repl-timeout.")
+            server.log.warning(
+                f"Aborting the backup by {self._client.address}, which has read nothing for repl-timeout."
+            )
             server.sessions.close(self._client)
 
     def close(self) -> None:

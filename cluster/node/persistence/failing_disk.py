@@ -80,7 +80,7 @@ class FailingDisk:
     def _ask(self, replica: Node) -> None:
         server = self._server
         assert server.engine is not None and server.bus is not None
-        server.log.warning(f"Writes are refused because the disk fails. Asking replica {replica.node_id} to take over.")
+        server.log.warning(f"Writes are refused because of disk errors. Asking replica {replica.node_id} to take over.")
         if not isinstance(server.shard, FormerMaster):
             server.shard = FormerMaster(server)
         if replica.persistence_level == persistence_levels.UNKNOWN:  # Redis and Valkey take no such request on the bus.

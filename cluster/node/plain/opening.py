@@ -163,14 +163,14 @@ class Opening:
         elif word == REFUSED:
             self._refuse(text)
         elif answer.startswith(b"-ERR Unrecognized REPLCONF option"):
-            self._refuse(b"ERR This node cannot pass the connection on, because the master has no cluster-plain-port")
+            self._refuse(b"ERR This node cannot proxy the connection, because the master has no cluster-plain-port")
         else:
             reason = first_reply if first_reply.startswith(b"-") else answer
             reason = reason.partition(b", with args")[0]  # The error for a renamed AUTH quotes the password.
-            self._refuse(b"ERR This node cannot pass the connection on, because the master answers: " + reason[1:])
+            self._refuse(b"ERR This node cannot proxy the connection, because the master answers: " + reason[1:])
 
     def _abort(self) -> None:
-        self._refuse(b"ERR This node cannot pass the connection on, because of an internal error. See its log")
+        self._refuse(b"ERR This node cannot proxy the connection, because of an internal error. See its log")
 
     def _refuse(self, refusal: bytes) -> None:
         self.refusal = refusal
@@ -178,6 +178,6 @@ class Opening:
         self._on_end(self)
 
     def _fail(self, reason: str) -> None:
-        self.cause = encode_text(f"{self.node.ip}:{self.node.port} does not take the connection: {reason}")
+        self.cause = encode_text(f"{self.node.ip}:{self.node.port} does not accept the connection: {reason}")
         self.cancel()
         self._on_end(self)

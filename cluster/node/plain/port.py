@@ -72,7 +72,7 @@ class PlainPort:
         attempt(server.report_exception, self.review)
         run = server.scripting.current
         if run is not None and run.caller.is_plain and not run.has_written and self.roles.why_not_serving():
-            server.log.warning("Ending the script of a plain client, because this node does not serve as the master.")
+            server.log.warning("Aborting a script from the plain port, because this node is not serving as the master.")
             run.is_killed = True
 
     def close(self) -> None:

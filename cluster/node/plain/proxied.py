@@ -33,9 +33,7 @@ WAIT: Final = b"WAIT"
 REFUSED: Final = b"REFUSED"
 """The first word of a final refusal. The error for the client follows."""
 _ADDRESS: Final = re.compile(r"(?:([0-9.]+)|\[([0-9a-f:.]+)(?:%[\w.-]{1,32})?\]):[0-9]{1,5}", re.ASCII)
-_CANNOT_DELEGATE: Final = (
-    b"NOPERM To pass on a login by certificate, the user of this node needs ACL SETUSER on the master"
-)
+_CANNOT_DELEGATE: Final = b"NOPERM To proxy a certificate login, the user of this node needs ACL SETUSER on the master"
 
 
 def name_option(settings: Settings) -> bytes:
@@ -53,7 +51,7 @@ def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[by
         raise CommandError(b"ERR PASSED-ON is only for a new connection of another node")
     _require_replication(client)
     if server.cluster is not None and len(server.cluster.nodes) == 1 and not server.cluster.myself.slot_count:
-        return simple(WAIT + b" the node is in no cluster")  # It has the address of a master that has lost its disk.
+        return simple(WAIT + b" the node is not in a cluster")  # It has the address of a master that has lost its disk.
     if refusal := refusal_for_remote(server, host) or plain.refusal():
         return simple(REFUSED + b" " + refusal)
     if cause := plain.roles.cause_to_wait():

@@ -47,7 +47,7 @@ class Roles:
         if cause := self.why_not_serving():
             return cause
         if server.pauses.holds_stream():
-            return b"the master is passing its role on"
+            return b"the master is handing over its role"
         return b""
 
     def is_ping_overdue(self, node: Node, now_ms: int) -> bool:

@@ -113,7 +113,7 @@ class Addresses:
         else:
             if reply is not None:
                 server.log.warning(
-                    f"Node {node.node_id} does not tell its plain port, so Sentinel clients are not sent to it. "
+                    f"Node {node.node_id} does not report its plain port, so Sentinel clients are not sent to it. "
                     f"Check masteruser and masterauth. Its reply: {str(reply)[:200]}"
                 )
             delay_ms = _RETRY_MS if reply is None else _RETRY_AFTER_REFUSAL_MS

@@ -46,7 +46,7 @@ def daemonize(log: Log) -> None:
         read_end, write_end = os.pipe()
         pid = os.fork()
     except OSError as failure:
-        raise ConfigError(f"Can't go to the background: fork: {reason_of(failure)}") from failure
+        raise ConfigError(f"Can't daemonize: fork: {reason_of(failure)}") from failure
     if pid:
         os.close(write_end)
         os._exit(_wait_for_start(pid, read_end))

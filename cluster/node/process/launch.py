@@ -105,4 +105,4 @@ def report_end(log: Log, failure: Exception) -> None:
     MACHINE.process.release_reserve()
     for line in "".join(traceback.format_exception(failure)).splitlines():
         log.warning(line)
-    log.warning(f"Ended by an unexpected error: {type(failure).__name__}: {reason_of(failure)}")
+    log.warning(f"Terminated by an unexpected error: {type(failure).__name__}: {reason_of(failure)}")

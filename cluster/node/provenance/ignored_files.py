@@ -180,7 +180,7 @@ class IgnoredFiles:
         try:
             directory = self._directory()
         except OSError as failure:
-            server.log.warning(f"Cannot examine the data file that this start has ignored: {reason_of(failure)}")
+            server.log.warning(f"Cannot examine the data file that was ignored at startup: {reason_of(failure)}")
             return
         self._note = directory.note
         if server.settings.appendonly:
@@ -196,7 +196,7 @@ class IgnoredFiles:
             server.aof_adapter.has_loaded_snapshot or evidence_for_snapshot(directory, self._compare) is not None
         )
         if not is_settled:
-            server.log.warning(f"This start ignores {path}, which may have keys that the append-only file lacks.")
+            server.log.warning(f"Not loading {path}, which may have keys that the append-only file lacks.")
             is_settled = server.erase_guard.keep_snapshot_file(path)
         self._write_note(snapshot_digest=directory.snapshot.digest if is_settled else _NONE)
 
@@ -204,7 +204,7 @@ class IgnoredFiles:
         server = self._server
         if evidence_for_aof(directory) is None:
             server.log.warning(
-                "This start ignores the append-only file, because appendonly is no. "
+                "Not loading the append-only file, because appendonly is no. "
                 "That file may have writes which the loaded data lacks."
             )
             manifest = server.aof.directory.path(manifest_name(server.settings.appendfilename))

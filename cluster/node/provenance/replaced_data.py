@@ -29,7 +29,7 @@ def save_replaced_data(server: Server) -> bool:
         return False
     with contextlib.suppress(OSError):
         if abs(unix_s - (read_head(path).begun_unix_s or 0)) < KEPT_S:
-            log.warning(f"No copy of the replaced data is saved, because {name} has one of the last hour.")
+            log.warning(f"No copy of the replaced data is saved, because {name} has one from the last hour.")
             return False
     is_saved = save_file(server.keyspace, saver.directory, name, saver.options(None), unix_s, saver.log)
     if is_saved and server.erase_guard.keep_replaced_dump(path):

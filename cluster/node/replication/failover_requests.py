@@ -26,7 +26,7 @@ async def request_handover(server: Server, replica: Node, my_persistence_level: 
     if my_persistence_level != persistence_levels.SAVES_NOTHING:
         replies = [await _ask(server, replica, b"CONFIG", b"GET", name) for name in _DIRECTIVES]
         if not persistence_levels.persists_as_well(_persistence_level_in(replies), my_persistence_level):
-            server.log.notice(f"Replica {replica.node_id} may keep the data less well than this master.")
+            server.log.notice(f"Replica {replica.node_id} may have weaker persistence than this master.")
             return False
         has_only_snapshots = replies[0] == [b"appendonly", b"no"]
     if 0 < _limit_in(await _ask(server, replica, b"CONFIG", b"GET", b"maxmemory")) < server.memory.needed_bytes():

@@ -229,7 +229,7 @@ def _header(
     if lost.inherited_bytes:
         lines.append(f"# {INCOMPLETE}the first writes come from an earlier master, and their database is not known.")
     if not lost.is_exact:
-        lines.append("# The new master may have the first of them: it does not know where the histories part.")
+        lines.append("# The new master may have the first of them: it does not know where the histories diverge.")
     lines.append("# For each key: database, name, number of writes, and whether the new master has changed it since.")
     header = [line.encode() for line in lines] + ([master.history.line()] if master.history is not None else [])
     return header + [_describe(key, count, master, dropped).line() for key, count in counts.items()]

@@ -190,4 +190,4 @@ def _refusal(replica: str, announced: Announcement, kind: AddedType) -> str:
         return f"The replica {replica} lacks {what}. Upgrade it first"
     if announced.module_query is ModuleQuery.FAILED:
         return f"The replica {replica} may lack {what}: it does not answer. If it has it, name it in replica-types"
-    return f"The replica {replica} has not yet told whether it has {what}. Try again"
+    return f"The replica {replica} has not yet reported whether it supports {what}. Try again"

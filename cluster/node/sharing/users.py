@@ -102,7 +102,7 @@ class SharedUsers(SharedKind):
             raise CommandError(b"ERR " + refusal.message) from None
         value = saved_rules(user)
         if saved_rules(self._parse(user.name, value)) != value:
-            raise CommandError(b"ERR These rules cannot be shared, because their saved form means other rules")
+            raise CommandError(b"ERR These rules cannot be shared, because saving them would change their meaning")
         return value if is_bus_protected(self._server.settings) else _salted(value)
 
     def apply(self, names: Iterable[bytes]) -> None:
@@ -122,10 +122,11 @@ class SharedUsers(SharedKind):
         if outdated:
             shown = _listed(outdated)
             self._server.log.warning(
-                f"WARNING: The cluster has changed or deleted these shared users: {shown}. This node ignores what "
-                "requirepass, user lines or aclfile said about them at its start. To change a shared user, use "
-                "CONFIG SET requirepass, ACL SETUSER or ACL LOAD on one node. Another user than 'default' also follows "
-                "its line when all nodes have started with the new one, unless a command has changed that user."
+                f"WARNING: The cluster has changed or deleted these shared users: {shown}. "
+                "This node ignores what requirepass, user lines or aclfile said about them at its start. "
+                "To change a shared user, use CONFIG SET requirepass, ACL SETUSER or ACL LOAD on one node. "
+                "A user other than 'default' also takes the rules of its line once all nodes have started with the "
+                "new one, unless a command has changed that user."
             )
 
     def receive(self, node: Node, link: Link, message: SharingMessage) -> list[bytes]:
@@ -205,7 +206,9 @@ class SharedUsers(SharedKind):
                 )
             self.unconfigured = names
         if changed:
-            log.warning(f"These shared users follow the edit of their lines in the configuration: {_listed(changed)}.")
+            log.warning(
+                f"These shared users were updated from their edited lines in the configuration: {_listed(changed)}."
+            )
         records.put(updates)
         self.apply(changed)
 

@@ -262,7 +262,7 @@ class _Collection:
                 self._coverage_error(_name(min(heard_ms, key=heard_ms.__getitem__)) + b" has not answered in time")
             )
         else:
-            self._end(self._coverage_error(self._retry_reason or b"the time is over"))
+            self._end(self._coverage_error(self._retry_reason or b"the query timed out"))
 
     def _coverage_error(self, reason: bytes) -> bytes:
         ranges = bits_to_ranges(self._missing)

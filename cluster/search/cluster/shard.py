@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.search.index import Index
 
-_OTHER_RELEASE: Final = b"ERR this request is of an unsupported release: upgrade a cluster one release at a time"
+_OTHER_RELEASE: Final = b"ERR this request comes from an unsupported release: upgrade a cluster one release at a time"
 ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 PURGE: Final = b"FT._PURGE"
 """The command in a shard request that deletes documents."""

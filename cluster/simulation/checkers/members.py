@@ -19,7 +19,7 @@ from cluster.simulation.machines.node import NODES_CONF, Node
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-_TAKES_SLOTS: Final = "has lost its disk, and no replica has a copy"
+_TAKES_SLOTS: Final = "has lost its disk, and no replica has its data"
 
 
 class Members(Rule):

@@ -23,7 +23,7 @@ TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
 _PLANNED: Final = ("All master replication stream processed", "Failover request received for replid")
 _ELECTION: Final = "Starting a failover election"
-_BALANCES_ZONES: Final = "Cluster members: taking the role of"
+_BALANCES_ZONES: Final = "Cluster members: taking over from"
 _MIGRATES: Final = "Migrating to orphaned master"
 
 

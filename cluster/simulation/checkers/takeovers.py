@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 QUICK_MS: Final = 100
 """With smaller delays, each member that runs can answer the initiator's inquiry in time."""
-_JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|lives, so I undo)")
+_JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|is alive, so I undo)")
 
 
 class Member(NamedTuple):

@@ -214,7 +214,7 @@ class Restore(Load):
 
     def is_rightly_refused(self) -> bool:
         is_empty = all(value is None or may_vanish(self.world, value) for value in self.content.values())
-        has_conflict = self._has_other_keys or self.cli.has_printed("has other code in the function library")
+        has_conflict = self._has_other_keys or self.cli.has_printed("has different code in the function library")
         has_reason = (has_conflict and not self._options) or is_empty or self.cli.has_printed("maxmemory")
         return has_reason and self.cli.has_printed(UNCHANGED)
 
@@ -284,7 +284,7 @@ class Import(Load):
         }
 
     def is_rightly_refused(self) -> bool:
-        has_conflict = "--replace" not in self._options and self.cli.has_printed("The target has another value")
+        has_conflict = "--replace" not in self._options and self.cli.has_printed("The target has a different value")
         return has_conflict or (self._has_created and self.cli.has_printed("Keys that are still at the source"))
 
     def ended(self, *, has_succeeded: bool) -> None:

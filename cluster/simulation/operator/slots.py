@@ -133,7 +133,7 @@ class Fix(Job):
 
     def has_succeeded(self) -> bool:
         """Count a run that has only left copies with other values."""
-        has_left_copies = self.cli.status == 1 and self.cli.has_printed("has another value, which clients see")
+        has_left_copies = self.cli.status == 1 and self.cli.has_printed("has a different value, which clients see")
         return self.cli.status == 0 or (has_left_copies and not self.cli.has_printed("[ERR] Still"))
 
     def expected_canary_keys(self, before: Content) -> Content:

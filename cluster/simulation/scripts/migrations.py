@@ -20,7 +20,7 @@ _STORIES: Final = (
     {_SYNCED}; {_ORDINARY}; {_MOVE}; until-move import:receiving; hold-back target stream 800; expect-moved""",
     f"""# The source's successor knows the move, and begins another attempt.
     {_SYNCED}; {_ORDINARY}; {_MOVE}; until-move export:replicating; kill source; expect-moved 6000
-    expect-log node3 "This master has taken up the move" 0""",
+    expect-log node3 "This master has resumed the migration" 0""",
     f"""# A durable source sends no grant that its majority lacks.
     {_DURABLE}; {_MOVE}; until-move export:paused; cut source replicas-of-source; wait 700; kill source; wait 2000""",
     f"""# A durable target confirms no claim that its majority lacks.
@@ -40,7 +40,7 @@ _STORIES: Final = (
     expect-moved""",
     f"""# The source takes no writes to the slots during the switch.
     {_SYNCED}; {_ORDINARY}; {_MOVE}; until-move export:paused; hold-back target moves 500; expect-moved
-    expect-no-log node0 "begins again"
+    expect-no-log node0 "is being retried"
     """,
     f"""# A target that is flushed before the grant arrives denies it, and the source takes the slots back.
     {_DURABLE}; writes off; {_MOVE}; until-move export:recording-grant; hold-back source moves 1200; wait 50

@@ -37,7 +37,7 @@ def test_a_new_or_empty_directory_gets_files_that_only_the_owner_can_read(tmp_pa
 
 
 @pytest.mark.parametrize(
-    ("name", "cause"), [(".", "is not empty"), ("file", "is not a folder"), ("no/b", "No such file or directory")]
+    ("name", "cause"), [(".", "is not empty"), ("file", "is not a directory"), ("no/b", "No such file or directory")]
 )
 def test_an_unfit_target_stays_as_it_is(tmp_path: Path, name: str, cause: str) -> None:
     (tmp_path / "file").touch()
@@ -49,7 +49,7 @@ def test_an_unfit_target_stays_as_it_is(tmp_path: Path, name: str, cause: str) -
 
 
 def test_an_empty_name_is_refused() -> None:
-    with pytest.raises(Refused, match="name of the folder is empty"), NewDirectory(""):
+    with pytest.raises(Refused, match="directory name is empty"), NewDirectory(""):
         pass
 
 
@@ -85,7 +85,7 @@ def test_a_full_disk_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         ("shard-1.rdb", "abc", "abd", "its checksum"),
         ("shard-1.rdb", "abc", "ab", "has 2 bytes, but the manifest says 3"),
         (MANIFEST_NAME, "16383", "16382", "every slot exactly once"),
-        (MANIFEST_NAME, "shard-1", "../shard-1", "not the name of a file"),
+        (MANIFEST_NAME, "shard-1", "../shard-1", "not a file name"),
         (MANIFEST_NAME, '"format_version": 1', '"format_version": 2', "has format 2"),
         (MANIFEST_NAME, '"size": 3', '"size": "3"', "expected int"),
         (MANIFEST_NAME, '"users"', '"user"', "'users' is missing"),

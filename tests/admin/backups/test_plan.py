@@ -60,7 +60,7 @@ def test_a_slot_that_its_target_has_taken_belongs_to_the_target() -> None:
         ([master(A, "0-99"), master(B, "99-16383")], r"h:7000 and h:7001 claim the same slots: \[99\]"),
         ([master(A, "0-99", role="slave"), master(B, "100-16383")], "h:7000 has become a replica in a failover"),
         ([master(A, "0-99"), master(B, "100-16383", knows=(C, "0-99"))], "names h:7002 as the master .* failover"),
-        ([master(A, f"0-16383 [5->-{C}]")], "slot 5 moves from h:7000 to c+, which is no working master"),
+        ([master(A, f"0-16383 [5->-{C}]")], "slot 5 moves from h:7000 to c+, which is not a working master"),
     ],
 )
 def test_states_that_are_no_moment_name_the_cause(states: list[MasterState], cause: str) -> None:
@@ -73,10 +73,10 @@ def test_states_that_are_no_moment_name_the_cause(states: list[MasterState], cau
     [
         ("1", "same", 50, False, ""),
         ("0", "new", 50, True, ""),
-        ("0", "new", 50, False, "not begun its snapshot within the pause"),
-        ("0", "same", 50, False, "not begun its snapshot within the pause"),
+        ("0", "new", 50, False, "not start its snapshot during the pause"),
+        ("0", "same", 50, False, "not start its snapshot during the pause"),
         ("1", "same", 40, True, "an earlier snapshot"),
-        ("1", "same", 60, True, "in spite of the pause"),
+        ("1", "same", 60, True, "advanced during the pause"),
     ],
 )
 def test_a_synchronisation_counts_only_with_the_data_of_the_pause(
@@ -126,7 +126,7 @@ def test_a_former_master_that_the_contact_still_lists_is_left_out(monkeypatch: p
     [
         ({"cluster_state": "fail", "db0": "keys=1"}, "a replica may have newer data"),
         ({"master_repl_offset": "0", "connected_slaves": "0"}, "it has started empty"),
-        ({"async_loading": "1"}, "it loads its data"),
+        ({"async_loading": "1"}, "it is loading its data"),
         ({"durable_state": "fail"}, "has no majority"),
         ({"master_repl_offset": "0", "connected_slaves": "1", "cluster_state": "ok"}, None),
         ({"master_repl_offset": "0", "connected_slaves": "0", "db0": "keys=1"}, None),
@@ -138,5 +138,5 @@ def test_a_master_that_may_lack_its_data_is_refused(info: dict[str, str], doubt:
     if doubt is None:
         assert planned(state)
     else:
-        with pytest.raises(InconsistentState, match=f"h:7000 may lack the keys of the slots .*{doubt}"):
+        with pytest.raises(InconsistentState, match=f"h:7000 may lack the keys of slots .*{doubt}"):
             planned(state)

@@ -56,7 +56,7 @@ def test_the_last_whole_backups_stay_and_nothing_is_printed(run: Run, tmp_path: 
     shutil.copytree(first, tmp_path / f".{incomplete.name}.0a1b.partial")
     (damaged / "shard-1.rdb").write_bytes(b"REDIS")
 
-    assert run(3) == (0, f"*** WARNING: {damaged} is damaged, and does not count.\n")
+    assert run(3) == (0, f"*** WARNING: {damaged} is damaged and does not count towards --keep.\n")
     *older, second = directories(tmp_path)
     assert older == [whole, damaged, incomplete, first]
     assert run(2) == (0, "")
@@ -85,7 +85,9 @@ def test_backups_of_a_clock_that_was_ahead_displace_no_others(run: Run, tmp_path
     manifest = ahead / "manifest.json"
     manifest.write_text(manifest.read_text().replace('"created_unix_ms": ', '"created_unix_ms": 3'))
 
-    warning = f"*** WARNING: {ahead} is newer than this machine's clock. It stays, and does not count.\n"
+    warning = (
+        f"*** WARNING: {ahead} is newer than this machine's clock. It is kept and does not count towards --keep.\n"
+    )
     assert [run(2) for _ in range(3)] == [(0, warning)] * 3
     assert directories(tmp_path)[2:] == [ahead]
 
@@ -94,7 +96,8 @@ def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None
     run(1)
     with OurNode() as single:
         warning = (
-            f"*** WARNING: The earlier backups in {tmp_path} are of other nodes. They stay until you delete them.\n"
+            f"*** WARNING: The earlier backups in {tmp_path} are from other nodes. "
+            "They are kept until you delete them.\n"
         )
         assert [run(1, address=single.address) for _ in range(2)] == [(0, warning), (0, "")]
 
@@ -106,7 +109,7 @@ def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None
 
 def test_no_backup_is_deleted_while_a_restore_reads_one(run: Run, node: Server, tmp_path: Path) -> None:
     def cron() -> None:
-        assert run(1) == (0, f"*** WARNING: A restore reads {used}, so this run deletes no backup.\n")
+        assert run(1) == (0, f"*** WARNING: A restore is reading {used}, so no backup is deleted this time.\n")
 
     run(1)
     (used,) = directories(tmp_path)

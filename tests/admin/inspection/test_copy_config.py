@@ -41,4 +41,4 @@ def test_a_change_that_is_not_saved_is_named(nodes: Stoppable) -> None:
     nodes.processes[1].refuses["CONFIG REWRITE"] = "ERR Rewriting config file: Read-only file system"
 
     assert not copy(nodes, "masterauth")
-    assert "10.0.0.2:7000 has the setting masterauth, but has not saved that" in nodes.person.complaints
+    assert "10.0.0.2:7000 has the setting masterauth, but has not saved the change" in nodes.person.complaints

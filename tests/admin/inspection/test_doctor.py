@@ -63,7 +63,10 @@ def test_only_the_alarm_of_a_safety_snapshot_is_an_error(is_master: bool) -> Non
 
     first, second = examine(facts)
     address = keeper.node.address
-    assert first.severity is Severity.ERROR and f"{address} has kept keys in /my data/{names[1]}" in first.text
+    assert (
+        first.severity is Severity.ERROR
+        and f"{address} saved keys to the safety snapshot /my data/{names[1]}" in first.text
+    )
     assert second.severity is Severity.WARNING and "lacks 7 of these keys" in second.text
     assert second.commands == (f"redis-cluster-cli lost-writes {address} '/my data/{names[3]}'",)
 
@@ -174,7 +177,7 @@ def colliding(cluster: ModelCluster) -> None:
     ("damage", "expected"),
     [
         (uncovered, "ERR: 2 slots have no owner: [7-8]"),
-        (disagreeing, "ERR: the nodes name different owners for some slots"),
+        (disagreeing, "ERR: the nodes disagree about the owners of some slots"),
         (half_migrated, "ERR: slots are left open by a migration: [7]"),
         (uncovered, "ERR: 10.0.0.1:7000 refuses queries: cluster_state is fail"),
         (unprotected, "ERR: 10.0.0.1:7000 has no replica: if it dies, its 5461 slots are gone"),
@@ -406,8 +409,8 @@ def test_the_zones_of_shards_and_masters_are_examined(zones: str, expected: list
     [
         (b"tls_ca_cert_expires_in_seconds:0", []),
         (b"tls_ca_cert_expires_in_seconds:1300000", []),
-        (b"tls_ca_cert_expires_in_seconds:86400", ["ends in 1.0 days"]),
-        (b"hashslot_certificate_end:1000", ["has ended"]),
+        (b"tls_ca_cert_expires_in_seconds:86400", ["expires in 1.0 days"]),
+        (b"hashslot_certificate_end:1000", ["has expired"]),
         (b"hashslot_certificate_end:99999999999", []),
     ],
 )
@@ -460,7 +463,7 @@ def test_a_listed_node_that_looks_for_its_place_names_the_cause_and_is_not_sent_
 
     (finding,) = examine([with_info(alone, "cluster_members_state:empty", "cluster_members_waits:waiting for b")])
 
-    assert finding.text.endswith("has no place in a cluster yet: waiting for b") and finding.advice != "fix"
+    assert finding.text.endswith("has not joined a cluster yet: waiting for b") and finding.advice != "fix"
 
 
 @pytest.mark.parametrize("index", [1, 4], ids=["master", "replica"])

@@ -104,7 +104,9 @@ def test_a_node_keeps_its_events_over_restarts_and_no_name_controls_the_terminal
                 operator.call("CLUSTER", "EVENTS")
             document, lines = history(node.port, Credentials("secret", "eve\x1b[2J\udcff"))
             assert not document["ok"] and not document["events"]
-            assert lines.startswith(f"{node.address} refuses its events to a user without CLUSTER NODES and CLIENT")
+            assert lines.startswith(
+                f"{node.address} does not show its events to a user without CLUSTER NODES and CLIENT"
+            )
             assert [each["name"] for each in document["left_out"]] == [node.address]
             operator.send("SHUTDOWN", "NOSAVE")
             eventually(lambda: not node.running)
@@ -137,4 +139,4 @@ def test_a_node_of_redis_is_named_as_one_without_events() -> None:
     with RealRedis(cluster=True) as node:
         document, lines = history(node.port)
         assert document["ok"] and not document["events"]
-        assert f"{node.address} runs Redis 7.0.15 and gives no events" in lines
+        assert f"{node.address} runs Redis 7.0.15 and does not report events" in lines

@@ -116,7 +116,7 @@ def test_a_restore_needs_no_room_for_copies(servers: Servers, file: Path, monkey
     monkeypatch.setenv("TMPDIR", str(file.with_name("absent")))
     servers.target.call("SET", "a", "bad")
     output = tool("restore", servers.target.address, file, "--replace", before=Before("FLUSHALL", "SYNC", file.unlink))
-    assert "has no copy of the files" in output and strings(servers.target)["a"] == "1"
+    assert "The files could not be copied" in output and strings(servers.target)["a"] == "1"
 
 
 def test_an_interrupted_restore_removes_its_bar(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,7 +134,7 @@ def test_an_interrupted_restore_removes_its_bar(servers: Servers, file: Path, mo
         (("SET", "other", 1, "EX", 900), "not in the backup: 1"),
         (("SET", "a", "newer"), "'a' differs"),
         (("SET", "c", 3), "'c' differs"),
-        (("FUNCTION", "LOAD", LIBRARIES[0] + " "), "other code in the function library 'first'"),
+        (("FUNCTION", "LOAD", LIBRARIES[0] + " "), "different code in the function library 'first'"),
     ],
 )
 @pytest.mark.slow
@@ -170,7 +170,7 @@ def test_all_checks_come_before_the_first_write(servers: Servers, file: Path, tm
         with pytest.raises(Refused, match=cause):
             tool("restore", master.address, file, tmp_path / f"{name}.rdb", "--replace")
     master.call("CONFIG", "SET", "maxmemory", 0, "proto-max-bulk-len", "1mb")
-    with pytest.raises(Refused, match="'b' is a string above proto-max-bulk-len"):
+    with pytest.raises(Refused, match="'b' is a string larger than proto-max-bulk-len"):
         tool("restore", master.address, tmp_path / "large.rdb", "--replace")
     assert strings(*servers.cluster.nodes) == {"b": "old"}
 
@@ -231,7 +231,7 @@ def test_the_manifest_decides_on_keys_and_existing_users_stay(servers: Servers, 
     (tmp_path / "manifest.json").write_text(manifest_text(manifest))
     output = tool("restore", target.address, tmp_path)
     assert "Created users: app." in output
-    assert "other rules or passwords in the backup: default." in output
+    assert "different rules or passwords in the backup: default." in output
     assert strings(target) == {"b": "seen", "{b}moved": "1", "a": "own"}
     assert target.call("ACL", "DRYRUN", "app", "SET", "b", 1) == b"OK"
     assert "Restored 3 keys" in tool("restore", target.address, tmp_path)

@@ -257,7 +257,7 @@ def test_a_stream_must_fit_the_master_and_the_replica(singles: list[Server], tmp
     target.call("SET", "live", 1)
     for node in (replica, target):
         node.call("CONFIG", "SET", "maxmemory", int(node.info("memory")["used_memory"]) + 1_500_000)
-        with pytest.raises(Refused, match=f"{node.address} has no room"):
+        with pytest.raises(Refused, match=f"{node.address} has too little memory"):
             tool("restore", target.address, file, "--replace")
     assert target.call("KEYS", "*") == [b"live"]
 
@@ -278,7 +278,7 @@ def test_a_full_cache_takes_one_key_and_its_own_backup(singles: list[Server], tm
     assert "keys of the backup." in tool("restore", cache.address, backup, "--replace", leaves_out=True)
     assert 150 < cache.call("DBSIZE") < 200
     limit_memory(cache, -5_000_000, "volatile-ttl")
-    with pytest.raises(Refused, match="has no room"):
+    with pytest.raises(Refused, match="has too little memory"):
         tool("restore", cache.address, backup, "--replace")
 
 
@@ -288,7 +288,7 @@ def test_a_part_frees_no_room_on_a_node_far_above_maxmemory(singles: list[Server
     file = saved(server, tmp_path / "one.rdb")
     run(server, [("SET", "a", bytes(10_000)), ("SETRANGE", "large", 3_000_000, "x")])
     limit_memory(server, -2_000_000, "noeviction")
-    with pytest.raises(Refused, match="has no room"):
+    with pytest.raises(Refused, match="has too little memory"):
         tool("restore", server.address, file, "--match", "a", "--replace")
     assert server.call("STRLEN", "a") == 10_000
 
@@ -446,7 +446,7 @@ def test_a_replica_that_does_not_confirm_is_named(
         monkeypatch.setattr(key_router, "RETRY_TIMEOUT_MS", 0)
 
     try:
-        with pytest.raises(Refused, match=f"does not confirm the keys that were written: {replica.address}"):
+        with pytest.raises(Refused, match=f"has not acknowledged the written keys: {replica.address}"):
             tool(command, target.address, *words, before=Before(b"RESTORE", b"a", stall))
     finally:
         replica.resume()

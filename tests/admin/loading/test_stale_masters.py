@@ -77,7 +77,7 @@ def test_the_target_is_known_by_the_address_that_it_announces() -> None:
     [("10.0.0.2,6379", CLIENTS), ("10.0.0.1,6380", CLIENTS), ("10.0.0.1,6379", ErrorReply("NOPERM"))],
 )
 def test_an_unknown_address_that_does_not_answer_proves_no_failover(named: str, clients: Reply) -> None:
-    with pytest.raises(Refused, match=r"cannot tell whether that is the target.*No route to host"):
+    with pytest.raises(Refused, match=r"unclear whether that is the target.*No route to host"):
         reason_to_wait(named, clients)
 
 

@@ -69,7 +69,7 @@ def test_a_meeting_that_would_delete_keys_is_refused(epoch: int, holder: int, is
     cluster.nodes[holder].data[b"{06S}"] = b"value"
 
     if is_refused:
-        with pytest.raises(Refused, match="A meeting would delete these keys"):
+        with pytest.raises(Refused, match="Joining them would delete these keys"):
             meet(person_at(cluster).context, A, [NEW])
     else:
         meet(person_at(cluster).context, A, [NEW])

@@ -144,7 +144,7 @@ def test_a_lost_election_is_repeated_when_the_masters_vote_again() -> None:
     assert done
     assert sum(words[1:2] == [b"FAILOVER"] for _, words in cluster.trace) == 2
     assert person.clock.now >= 2 * 15_000
-    assert "Next try in 30 seconds." in person.complaints
+    assert "Retrying in 30 seconds." in person.complaints
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ SERVING = "[OK] Plain ports, for clients without cluster support: 10.0.0.1:6379"
         (["0 jobs", "0 jobs"], 1, [], 0),
         (["6379 jobs", "6380 jobs"], 1, [f"{SERVING} 10.0.0.2:6380", "for the master 'jobs'"], 2),
         (["6379 jobs", "6379 mymaster"], 1, [SERVING, "differ in cluster-plain-name"], 2),
-        (["6379 jobs", "6379 jobs no"], 1, [SERVING, "'jobs'", "no crash of most nodes", "appendonly yes"], 2),
+        (["6379 jobs", "6379 jobs no"], 1, [SERVING, "'jobs'", "not a crash of most nodes", "appendonly yes"], 2),
         (["6379 jobs", "6379 jobs"], 2, ["they need one master, and there are 2"], 0),
     ],
 )

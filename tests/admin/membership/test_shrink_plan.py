@@ -83,7 +83,7 @@ def test_a_name_is_an_entry_a_host_or_a_first_label_if_only_one_fits() -> None:
 
     assert {entry_named(name, entries) for name in ("DB-1", "db-1.db", "db-1:6379", "db-1.db:6379")} == {entries[0]}
     assert [entry_named(name, entries) for name in ("db-10.db:6379", "10", "db")] == [entries[1], None, None]
-    with pytest.raises(Refused, match="fits several"):
+    with pytest.raises(Refused, match="matches several"):
         entry_named("10.0.0.1", entries)
 
 

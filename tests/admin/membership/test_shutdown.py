@@ -183,7 +183,7 @@ def test_an_atomic_migration_is_awaited(nodes: Stoppable) -> None:
     source = nodes.cluster.nodes[0]
     source.atomic_migrations = [MOVE]
     nodes.person.context.sleep_s = lambda _seconds: setattr(source, "atomic_migrations", [])
-    assert nodes.run() and "Waiting: slots are moving as a whole: [7]" in nodes.person.seen
+    assert nodes.run() and "Waiting: an atomic slot migration is in progress: [7]" in nodes.person.seen
 
 
 def test_ctrl_c_ends_the_pause(nodes: Stoppable) -> None:

@@ -22,7 +22,7 @@ def sealed(content: bytes) -> bytes:
     [
         (sealed(HISTORY + WRITES) + b"# A later remark.\n", ""),
         (sealed(HISTORY + WRITES + b"# Not complete: 3 commands did not fit.\n"), "not complete"),
-        (sealed(WRITES), "where the histories part"),
+        (sealed(WRITES), "histories diverge"),
         (sealed(HISTORY + WRITES).replace(b'"1"', b'"2"'), "damaged"),
         (sealed(HISTORY + WRITES) + b'"DEL" "a"\n', "damaged"),
         (HISTORY + WRITES, "damaged"),

@@ -27,7 +27,7 @@ from tools.redis_cluster_cli import main
 pytestmark = pytest.mark.slow
 
 NAME = "lost-writes-20270131-030000.000-7000.rdb"
-NOTHING = "adds nothing to the present data, and may be deleted"
+NOTHING = "adds nothing to the current data and can be deleted"
 Cli = Callable[..., tuple[int, str]]
 
 
@@ -120,7 +120,7 @@ def test_hidden_keys_count_unless_another_shard_has_them(
     file.write_bytes((content := file.read_bytes())[:9] + field + content[9:-8] + bytes(8))
 
     output = tool("lost-writes", single.address, file)
-    assert ('"moved": missing' in output, "a move had hidden" in output) == (counts, not counts)
+    assert ('"moved": missing' in output, "hidden leftovers" in output) == (counts, not counts)
     follow(output)
     assert single.call("MGET", "moved", "own") == [b"1" if counts else None, b"2"]
     tool("restore", single.address, file, "--missing", "--slots", key_slot(b"moved"))

@@ -163,7 +163,7 @@ def test_ordinary_shards_go_key_by_key_past_an_obstacle(failure: str, note: str)
     scene.nodes[0].failure = failure
 
     assert scene.reshard()
-    assert f"Moving key by key instead of whole slots, because {note}" in scene.person.complaints
+    assert f"Migrating key by key instead of atomically, because {note}" in scene.person.complaints
     assert scene.nodes[1].data == {b"{06S}key": b"value"}
 
 
@@ -181,7 +181,7 @@ def test_a_replica_without_atomic_migrations_is_named_once() -> None:
     scene.nodes[4].has_migrations = False
 
     assert scene.reshard(slot_count=100, sources="all")
-    assert scene.person.complaints.count(f"{B2} has no whole moves") == 1
+    assert scene.person.complaints.count(f"{B2} does not support atomic slot migration") == 1
 
 
 def test_any_other_failure_ends_the_command() -> None:
@@ -194,13 +194,13 @@ def test_any_other_failure_ends_the_command() -> None:
     assert (scene.sent(b"MIGRATESLOTS"), scene.sent(b"SETSLOT")) == (1, 0)
 
 
-@pytest.mark.parametrize("cause", ["does not have them", "--key-by-key forbids them", "cannot log in"])
+@pytest.mark.parametrize("cause", ["does not support it", "--key-by-key was given", "cannot log in"])
 def test_a_durable_shard_opens_no_slot(cause: str) -> None:
     scene = Scene.make()
     scene.nodes[0].is_durable, scene.nodes[0].failure = True, "WRONGPASS"
-    scene.nodes[1].has_migrations = cause != "does not have them"
+    scene.nodes[1].has_migrations = cause != "does not support it"
 
-    with pytest.raises(Refused, match=f"is durable and needs whole moves, but .*{cause}"):
+    with pytest.raises(Refused, match=f"is durable and needs atomic slot migration, but .*{cause}"):
         scene.reshard(MigrationOptions(key_by_key="--key-by-key" in cause))
     assert not scene.sent(b"SETSLOT")
 
@@ -233,7 +233,7 @@ def test_the_cli_orders_a_lost_move_again_or_says_why(monkeypatch: pytest.Monkey
         assert scene.reshard()
         assert {0, 1, 2} <= scene.nodes[1].slots
     else:
-        with pytest.raises(Refused, match="has lost the move 3 times"):
+        with pytest.raises(Refused, match="has lost the migration 3 times"):
             scene.reshard()
 
 
@@ -257,7 +257,7 @@ def test_the_cli_gives_up_on_a_shard_without_a_master() -> None:
 
     with pytest.raises(AdminError, match="Gave up") as failed:
         scene.reshard()
-    assert "The nodes may go on with 3 more" in failed.value.hint
+    assert "The nodes may still move 3 more" in failed.value.hint
 
 
 @pytest.mark.parametrize(("presses", "state"), [(1, b"cancelled"), (2, b"snapshotting")])
@@ -282,7 +282,7 @@ def test_another_plan_is_refused_while_a_job_is_open_and_ranges_move_once() -> N
     with pytest.raises(Aborted):
         scene.reshard()
 
-    with pytest.raises(Refused, match=f"A move of 3 slots from {A} to {B} is under way"):
+    with pytest.raises(Refused, match=f"A migration of 3 slots from {A} to {B} is under way"):
         scene.reshard(slot_count=10)
     scene.nodes[0].jobs[0]["looks"] = 0  # The job stays open until the CLI follows it.
     for _ in range(2):
@@ -297,7 +297,10 @@ def test_rebalance_waits_for_an_open_job_before_it_plans() -> None:
 
     assert rebalance(context, load_view(context, scene.nodes[2].address), RebalanceOptions(), MigrationOptions())
     assert sorted(scene.sizes()) == [5461, 5461, 5462]
-    assert scene.person.complaints == f"*** A move of 1000 slots from {A} to {B} is under way. Waiting for its end.\n"
+    assert (
+        scene.person.complaints
+        == f"*** A migration of 1000 slots from {A} to {B} is under way. Waiting for it to finish.\n"
+    )
     assert f"from {B} to {A}\n{'#' * 1000}\n" in scene.person.seen
 
 
@@ -436,7 +439,7 @@ def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pyt
     scene.during_job(source, grant)
     with pytest.raises(AdminError, match=f"Gave up after 3 seconds. {B} has the slots, but cannot save them") as end:
         scene.reshard()
-    assert "The nodes may go on with 3 more" in end.value.hint
+    assert "The nodes may still move 3 more" in end.value.hint
 
 
 @pytest.mark.parametrize("takes_back", [False, True])

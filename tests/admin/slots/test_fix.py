@@ -278,7 +278,7 @@ def test_a_listed_node_that_looks_for_its_place_gets_no_slots(monkeypatch: pytes
     cluster.add("10.0.0.1", 7000)
     monkeypatch.setattr(ModelNode, "do_cluster_info", lambda _node, _command: b"cluster_members_state:empty\r\n")
 
-    with pytest.raises(Refused, match="waits for its place"):
+    with pytest.raises(Refused, match="is waiting to join"):
         fix(cluster, "yes")
     assert not changes(cluster)
 
@@ -298,7 +298,7 @@ def test_an_unresponsive_target_without_slots_prevents_the_repair_of_all_slots()
 
     fixed, person = fix(cluster, with_unreachable_masters=True)
     assert fixed
-    assert f"*** Giving up the keys of slot {SLOT} that have moved to 10.0.0.4:7000.\n" in person.complaints
+    assert f"*** Abandoning the keys of slot {SLOT} that have moved to 10.0.0.4:7000.\n" in person.complaints
 
 
 def test_a_source_that_has_not_heard_of_its_targets_successor_stays_open_until_it_has() -> None:
@@ -343,7 +343,7 @@ def test_a_plan_that_the_cluster_has_outdated_does_not_run() -> None:
                 three.owners[SLOT] = three.node_id  # That was the last question for the evidence.
 
     cluster.after = claims
-    with pytest.raises(Refused, match="The slots have changed"):
+    with pytest.raises(Refused, match="The slots changed"):
         fix(cluster, "yes")
     assert not changes(cluster)
 
@@ -367,7 +367,9 @@ def test_check_names_an_open_atomic_migration_and_finds_no_fault_in_its_slots(st
     findings = run_check(person.context, load_view(person.context, cluster.nodes[0].address))
 
     assert findings.is_healthy is is_open
-    assert person.seen.count(f"*** Slots [{SLOT}] are moving as a whole from {A} to {B} ({state}).\n") == is_open
+    assert (
+        person.seen.count(f"*** Slots [{SLOT}] are being migrated atomically from {A} to {B} ({state}).\n") == is_open
+    )
 
 
 @pytest.mark.slow

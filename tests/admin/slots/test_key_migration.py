@@ -177,7 +177,7 @@ def test_a_dead_bystander_stops_nothing() -> None:
     scene.other.is_down = True
 
     assert KeyMigrator(person.context, view, MigrationOptions()).move(SLOT, source, target) == 25
-    assert "Going on without 10.0.0.3:7000" in person.complaints
+    assert "Continuing without 10.0.0.3:7000" in person.complaints
 
 
 def test_a_source_that_cannot_migrate_leaves_the_target_closed() -> None:

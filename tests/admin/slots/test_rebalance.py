@@ -116,7 +116,7 @@ def test_unknown_names_in_weights() -> None:
 def test_weights_that_add_up_to_nothing() -> None:
     cluster = given_cluster((5461, 5462, 5461))
 
-    with pytest.raises(Refused, match="add up to nothing"):
+    with pytest.raises(Refused, match="add up to zero"):
         run(person_at(cluster), cluster, RebalanceOptions(weights={A: 0, B: 0, C: 0}))
 
 

@@ -13,7 +13,7 @@ from cluster.history.wording import brief
     ("facts", "rest"),
     [
         ({"cause": Cause.CRASH, "outage_ms": 501}, " within 0.6 s. Cause: crash. Writes may be lost."),
-        ({"cause": Cause.GRACEFUL_SHUTDOWN, "loss": Loss.NONE}, ". Cause: planned stop. Writes lost: none."),
+        ({"cause": Cause.GRACEFUL_SHUTDOWN, "loss": Loss.NONE}, ". Cause: graceful shutdown. Writes lost: none."),
         ({"lost_writes": 3}, ". Cause: not known. Writes lost: 3 (see lost-writes)."),
         ({"cause": Cause.RESTORE, "loss": Loss.SINCE_BACKUP}, ". Cause: restore. Writes lost: all since the backup."),
     ],

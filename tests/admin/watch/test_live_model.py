@@ -113,13 +113,13 @@ def test_an_atomic_migration_is_shown_as_it_goes(watched: Watched) -> None:
     job = Job("name", "", target.node_id, ((0, 999),), "snapshotting", "", 0, 2000, 1000, 3 << 20, 4200)
     source.jobs = (job,)
 
-    assert [watched.round(), watched.round()] == [["A move of 1000 slots from 1 to 2 is under way"], []]
+    assert [watched.round(), watched.round()] == [["A migration of 1000 slots from 1 to 2 is under way"], []]
     picture = watched.model.picture
     assert texts(node_table(picture, 80, 20))[0] == "» 1000 slots 1 → 2 ━━━━━····· 1.0k/2.0k keys, 3.0 MB, 5 s left"
     assert texts(slot_map(picture, 64, 1))[0].startswith("»»»» ")
 
     source.jobs = (attrs.evolve(job, state="failed", message="OOM"),)
-    assert [watched.round(), watched.round()] == [["A move of 1000 slots from 1 to 2 failed: OOM"], []]
+    assert [watched.round(), watched.round()] == [["A migration of 1000 slots from 1 to 2 failed: OOM"], []]
     assert not watched.model.picture.open_slots
 
 
@@ -207,7 +207,7 @@ def test_a_lost_connection_to_the_master(watched: Watched) -> None:
     watched.nodes[3].is_link_up = False
     assert watched.round() == ["4 lost the connection to its master"]
     watched.nodes[3].is_link_up = True
-    assert watched.round() == ["4 has its master's data"]
+    assert watched.round() == ["4 is in sync with its master"]
 
 
 def test_nobody_answers(watched: Watched) -> None:
@@ -249,7 +249,7 @@ def test_a_dead_node_does_not_speed_up_the_rounds(watched: Watched, monkeypatch:
     [
         ((), ("serving", GOOD)),
         ((4,), ("serving, 1 master without replica", YELLOW_BAR)),
-        ((2, 4), ("5462 slots without an answering master", RED_BAR)),
+        ((2, 4), ("5462 slots without a reachable master", RED_BAR)),
         (range(1, 7), ("no node answers", RED_BAR)),
     ],
 )

@@ -33,7 +33,7 @@ def test_the_timeline_of_a_sentinel_set() -> None:
     assert model.picture.totals().key_count == 3
     del answers[OLD]
     answers[LEADER] = sentinel(LEADER, OLD, 1, "s_down", "o_down", "failover_in_progress")
-    assert see(answers) == ["no answering master for shop", "1 does not answer", "1 has failed"]
+    assert see(answers) == ["no reachable master for shop", "1 does not answer", "1 has failed"]
     answers[OTHER] = sentinel(OTHER, NEW, 1)
     assert see(answers) == ["serving, 1 master without replica", "1 is a replica of 2", "2 took over from 1"]
     assert see({NEW: SERVER}) == ["no Sentinel answers", "Sentinel 3 does not answer", "Sentinel 4 does not answer"]

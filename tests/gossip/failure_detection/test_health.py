@@ -195,7 +195,7 @@ def test_a_master_that_stood_still_stops_serving_before_anything_else() -> None:
     effects = bench.engine.keep_alive(bench.now_ms)
 
     assert bench.state.health is FAIL
-    assert any("Waiting for the answers of a majority of masters" in line for line in logged(effects))
+    assert any("Waiting for a majority of masters to answer" in line for line in logged(effects))
     assert [close.link for close in of_kind(bench.do([]), CloseLink)] == old_links
 
 

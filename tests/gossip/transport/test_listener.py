@@ -30,7 +30,7 @@ async def test_a_packet_without_a_proof_does_not_reach_the_engine(tmp_path: Path
             peer.send(HELLO_BYTES)
             assert await receive(peer, 1000) == TOKEN_REQUIRED_REPLY
         assert bench.engine.inputs == [("verified",)]
-        assert bench.actions.logged("from 127.0.0.1: it proves no cluster-token")
+        assert bench.actions.logged("from 127.0.0.1: it presented no cluster-token")
 
 
 @in_trio
@@ -90,4 +90,4 @@ async def test_a_listener_without_the_token_gets_no_message_and_does_not_look_cr
                 assert await receive(peer, 1) == b""
         await until(lambda: bench.engine.of("failed"))
         assert not bench.engine.of("connected") + bench.engine.of("refused")
-        assert bench.actions.logged("it has another cluster-token")
+        assert bench.actions.logged("it has a different cluster-token")

@@ -26,7 +26,7 @@ def test_a_file_as_editors_write_it(content: bytes, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("name", "cause"),
-    [("missing", "No such file"), ("empty", "is empty"), ("short", "at least 16"), ("pipe", "no regular file")],
+    [("missing", "No such file"), ("empty", "is empty"), ("short", "at least 16"), ("pipe", "not a regular file")],
 )
 def test_a_file_that_cannot_be_used(name: str, cause: str, tmp_path: Path) -> None:
     (tmp_path / "empty").write_text("\r\n")

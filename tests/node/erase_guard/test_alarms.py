@@ -140,7 +140,7 @@ def test_a_replica_that_is_promoted_before_its_data_is_replaced_raises_no_alarm(
     scene = Scene.of_replication("snapshot")
     replica = return_from_older_volume(scene)
     replica.child_ms = 2000
-    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+    scene.until(lambda: logged(replica, "Saving 25 keys"))
 
     replica.command("REPLICAOF", "NO", "ONE")
     replica.command("DEL", "{b}new0")

@@ -82,7 +82,7 @@ def test_the_old_data_stays_until_its_file_is_complete() -> None:
     scene = Scene.of_replication("snapshot")
     replica = return_from_older_volume(scene)
     replica.child_ms = 4000
-    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+    scene.until(lambda: logged(replica, "Saving 25 keys"))
 
     scene.world.run(1000)
     assert replica.command("DBSIZE") == 25
@@ -97,14 +97,14 @@ def test_a_repeated_synchronisation_keeps_no_second_file() -> None:
     scene = Scene.of_replication()
     replica = return_from_older_volume(scene)
     replica.child_ms = 4000
-    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+    scene.until(lambda: logged(replica, "Saving 25 keys"))
 
     replica.command("REPLICAOF", "10.0.0.99", PORT)
     replica.command("REPLICAOF", scene.master.ip, PORT)
     scene.settle()
 
     assert only_file(scene, replica).missing == 5
-    assert logged(replica, "Keeping 25 keys") == 1
+    assert logged(replica, "Saving 25 keys") == 1
 
 
 def test_a_master_that_is_told_to_follow_a_stranger_keeps_its_keys() -> None:
@@ -172,19 +172,19 @@ def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
     scene.until(lambda: not kept_by(replica)[0].is_on_disk)
 
     assert replica.disk.read(f"{DIR}/{file.name}") is None
-    assert logged(replica, "because the disk is short of room. Its keys may be lost.") == 1
+    assert logged(replica, "because the disk is low on space. Its keys may be lost.") == 1
 
 
 def test_a_child_gives_way_when_the_disk_is_short() -> None:
     scene = Scene.of_replication()
     replica = return_from_older_volume(scene)
     replica.child_ms = 4000
-    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+    scene.until(lambda: logged(replica, "Saving 25 keys"))
 
     replica.disk.free_bytes = MARGIN_BYTES - 1
     scene.until(lambda: logged(replica, FULL_SYNC) == 2)
 
-    assert logged(replica, ".rdb: the disk is short of room. They may be lost.") == 1
+    assert logged(replica, ".rdb: the disk is low on space. They may be lost.") == 1
     file = only_file(scene, replica)
     assert (file.state, file.is_on_disk) == (State.MISSING, False)
     assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path and not path.endswith(".note")]

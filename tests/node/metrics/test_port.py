@@ -95,7 +95,7 @@ def test_a_node_that_loads_is_live_but_not_ready(appendonly: str) -> None:
         node.directives["key-load-delay"] = 10_000
         node.start(wait=False)
         assert eventually(lambda: get(node, "/live"), ignore=(OSError,)) == (200, "live\n")
-        assert get(node, "/ready") == (503, "not ready: the node loads its data\n")
+        assert get(node, "/ready") == (503, "not ready: the node is loading its data\n")
         assert scrape(node)["redis_loading_dump_file"] == 1
 
 
@@ -112,7 +112,7 @@ def test_a_node_with_a_busy_script_is_live_but_not_ready() -> None:
 def test_a_replica_is_ready_from_its_synchronisation_on_also_without_its_master() -> None:
     with watched(repl_diskless_sync_delay=600) as master, watched() as replica:
         replica.call("REPLICAOF", "127.0.0.1", master.port)
-        assert get(replica, "/ready") == (503, "not ready: this replica is not in step with its master\n")
+        assert get(replica, "/ready") == (503, "not ready: this replica is not in sync with its master\n")
         master.call("CONFIG", "SET", "repl-diskless-sync-delay", 0)
         await_ready(replica)
         in_sync(master, replica)
@@ -122,7 +122,7 @@ def test_a_replica_is_ready_from_its_synchronisation_on_also_without_its_master(
         assert scrape(master)[lag] > 1000
         with master.raw() as client:
             client.sendall(b"SHUTDOWN\r\n")
-            eventually(lambda: get(master, "/ready") == (503, "not ready: the node stops\n"))
+            eventually(lambda: get(master, "/ready") == (503, "not ready: the node is shutting down\n"))
         master.kill9()
         replica.resume()
         link_is(replica, "down")

@@ -166,14 +166,14 @@ def test_a_wrong_command_ends_the_move(source: HandSource, commands: list[Comman
 
 def test_bytes_that_are_no_command_end_the_move(source: HandSource) -> None:
     source.establish().link.sendall(b"hello\r\n")
-    assert "no command" in source.has_failed()
+    assert "not a command" in source.has_failed()
 
 
 def test_a_write_after_the_pause_ends_the_move(source: HandSource) -> None:
     source.establish().end_snapshot()
     source.pause()
     source.send(("SET", "{}k", 1), (*SYNCSLOTS, "FAILOVER-GRANTED"))
-    assert "no further data" in source.has_failed()
+    assert "no more data" in source.has_failed()
 
 
 def test_commands_may_come_together_with_the_greeting(source: HandSource) -> None:

@@ -63,8 +63,8 @@ def test_a_start_that_fails_says_why(tmp_path: Path) -> None:
     )
     environment = {**os.environ, "PYTHONPATH": str(REPOSITORY)}
     for words, reason in (
-        (["--daemonize", "yes"], "Can't go to the background: fork: Resource temporarily unavailable"),
-        ([], "Ended by an unexpected error: KeyError: 'reason'"),
+        (["--daemonize", "yes"], "Can't daemonize: fork: Resource temporarily unavailable"),
+        ([], "Terminated by an unexpected error: KeyError: 'reason'"),
     ):
         log = tmp_path / f"log{len(words)}"
         done = subprocess.run(

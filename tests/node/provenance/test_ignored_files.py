@@ -289,7 +289,7 @@ def test_the_snapshot_of_a_full_synchronisation_is_not_kept(has_new_aof: bool) -
     if replica.is_running:
         replica.kill()
     story.start()
-    assert not replica.has_logged("This start ignores")
+    assert not replica.has_logged("Not loading")
 
 
 def run_without_aof(story: Story) -> None:
@@ -389,4 +389,4 @@ def test_only_an_ignored_aof_is_kept_in_the_directory_of_a_redis_that_has_shut_d
         shutil.copy2(real.directory / "dump.rdb", ours.directory)
         with ours:
             assert ours.call("DBSIZE") == 6
-            assert ("This start ignores" in ours.log_text()) is (appendonly == "no")
+            assert ("Not loading" in ours.log_text()) is (appendonly == "no")

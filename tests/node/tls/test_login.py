@@ -111,7 +111,7 @@ def test_a_replica_passes_a_login_on_only_if_it_may_change_users() -> None:
         master.call("ACL", "SETUSER", TWO, "on", "+acl")
         assert whoami(direct) == TWO
         with RawConnection(proxied, tls=app().client_context()) as refused:
-            assert refused.recv_until_closed().startswith(b"-NOPERM To pass on a login")
+            assert refused.recv_until_closed().startswith(b"-NOPERM To proxy a certificate login")
         master.call("ACL", "SETUSER", "replica", "+acl|setuser")
         assert whoami(proxied) == TWO
         for field in ("CN", "off"):
