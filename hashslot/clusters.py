@@ -97,7 +97,7 @@ class Cluster(ServerSet):
     # Clients and roles --------------------------------------------------------------------------------------
 
     def client(self, **options: Any) -> RedisCluster:
-        """Return a ``redis.cluster.RedisCluster``; ``options`` are its arguments.
+        """Return a ``redis.cluster.RedisCluster``.
 
         It finds a new master at once, also in frozen time. By default, redis-py 8 looks only once per second.
         """
@@ -194,7 +194,7 @@ class Cluster(ServerSet):
 
     @contextlib.contextmanager
     def moving_slot(self, key: str | bytes | int, to: AnyServer | None = None) -> Iterator[SlotTraffic]:
-        """Move a slot to another master and back, again and again, until the end of the block."""
+        """Keep moving a slot to another master and back until the block ends."""
         traffic = SlotTraffic(self._begin_move(key, to))
         traffic.start()
         try:

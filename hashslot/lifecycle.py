@@ -168,7 +168,7 @@ class Lifecycle(ABC):
         self.stop()
 
     def start(self) -> Self:
-        """Start all servers and return when the set is ready for use."""
+        """Start all servers and wait until they are ready."""
         if self.nodes:
             return self
         names = self._names()
@@ -192,7 +192,7 @@ class Lifecycle(ABC):
         return self
 
     def stop(self) -> None:
-        """Kill all servers and remove their directories. Keep a directory that the caller has given."""
+        """Kill all servers and remove their directories, unless the caller gave one."""
         if self._processes is not None:
             with contextlib.suppress(StartError):  # If the fork server has ended, the servers have ended with it.
                 self._processes.kill([node.pid for node in self.nodes if node.pid])
@@ -406,7 +406,7 @@ class Lifecycle(ABC):
             node.mark_log()
 
     def logs(self, lines: int | None = 40) -> str:
-        """Return the last log lines of each server that has logged anything. None stands for all lines."""
+        """Return each server's last log lines, or all of them for None."""
         parts = []
         for node in self.nodes:
             if logged := node.recent_log.splitlines():

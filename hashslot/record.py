@@ -90,7 +90,7 @@ class Record:
 
     @property
     def commands(self) -> list[Command]:
-        """The commands of all servers, in the order of their times."""
+        """The commands of all servers, in time order."""
         self._collect()
         return sorted(self._commands, key=lambda command: command.time)
 
@@ -101,7 +101,7 @@ class Record:
 
     @property
     def round_trips(self) -> int:
-        """The number of times that clients waited for a server. A pipeline counts once for each of its servers."""
+        """How often clients waited for a server. A pipeline counts once per server."""
         return len({command.round_trip for command in self.commands})
 
     @property

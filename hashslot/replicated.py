@@ -87,13 +87,12 @@ class Replication(ServerSet):
         return Endpoint(self.nodes[0])
 
     def master_of(self, key: str | bytes | int) -> Server:
-        """Return the master. The key does not matter, but a test can use this method with all kinds of sets."""
         return self.master
 
     def fail_over(self, node: AnyServer | None = None) -> Server:
         """Fail over to a replica, and return it when the others follow it. No write is lost.
 
-        ``node`` can only be the master. It exists so that a test can use this method with all kinds of sets.
+        ``node`` can only be the master, and exists for symmetry with other sets.
         """
         master = self._disturb(self.master if node is None else node)
         if master not in self.masters or not self.replicas:
@@ -143,7 +142,7 @@ class Replication(ServerSet):
         return self.master.url
 
     def client(self, **options: Any) -> Any:
-        """Return a ``redis.Redis`` of the master; ``options`` are its arguments."""
+        """Return a ``redis.Redis`` of the master."""
         return self.master.client(**options)
 
 
@@ -333,7 +332,7 @@ class Sentinel(Replication):
 
     @property
     def addresses(self) -> list[str]:
-        """``host:port`` of each Sentinel. Clients connect to these first."""
+        """``host:port`` of each Sentinel."""
         return [node.address for node in self.sentinels]
 
     @property
@@ -346,7 +345,6 @@ class Sentinel(Replication):
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables of every set, and the master's name at the Sentinels."""
         login = {"REDIS_SENTINEL_PASSWORD": self.sentinel_password} if self.sentinel_password else {}
         return {**super().environment, "REDIS_SENTINEL_SERVICE": self.service_name, **login}
 

@@ -33,7 +33,7 @@ _PROMPT_S: Final = 0.25
 
 
 class Server:
-    """One node, replica or Sentinel. It is a process with a port, a directory and a log."""
+    """The process of one node or Sentinel, with its port, directory and log."""
 
     def __init__(
         self,
@@ -148,7 +148,7 @@ class Server:
 
     @property
     def is_running(self) -> bool:
-        """True if the process exists. This includes a paused one."""
+        """True if the process exists, even paused."""
         return bool(self.pid)
 
     @property
@@ -264,7 +264,7 @@ class Server:
     order_aside = call_on_new_connection
 
     def receive(self) -> Any:
-        """Return the reply to the oldest command whose reply was not returned yet."""
+        """Return the oldest unread reply."""
         assert self._control is not None, "nothing was sent"
         try:
             reply = self._control.receive()

@@ -74,7 +74,7 @@ class ServerSet(Resettable):
             self.is_disturbed = True
 
     def stop(self) -> None:
-        """Kill all servers and remove their directories. Keep a directory that the caller has given."""
+        """Kill all servers and remove their directories, unless the caller gave one."""
         self.clocks.leave()
         with self._reporting_faults():
             self._stop_records()
@@ -84,7 +84,7 @@ class ServerSet(Resettable):
 
     @abstractmethod
     def client(self, **options: Any) -> Any:
-        """Return a redis-py client for the whole set."""
+        """Return a redis-py client for the whole set; ``options`` are its arguments."""
 
     @property
     @abstractmethod
@@ -130,7 +130,7 @@ class ServerSet(Resettable):
 
     @property
     def masters(self) -> Servers:
-        """The servers that are masters now, without killed and paused ones."""
+        """The current masters, without killed and paused ones."""
         return self._servers(self.master_count, self._writable)
 
     @masters.setter
@@ -139,7 +139,7 @@ class ServerSet(Resettable):
 
     @property
     def replicas(self) -> Servers:
-        """The servers that are replicas now, without killed and paused ones."""
+        """The current replicas, without killed and paused ones."""
         return self._servers(self.replica_count, self._following)
 
     @replicas.setter
@@ -166,7 +166,7 @@ class ServerSet(Resettable):
         return [node for node in self._data_nodes if node.is_reachable]
 
     def wait_for_replicas(self) -> None:
-        """Wait until the replicas have applied all writes that their masters have done so far."""
+        """Wait until the replicas have applied all writes so far."""
         goals: dict[str, int] = {}
 
         def have_caught_up() -> bool:
@@ -445,7 +445,7 @@ class ServerSet(Resettable):
             raise RuntimeError("a server has not taken the time: it is busy, has paused its clients, or has ended")
 
     def record(self) -> Record:
-        """Start recording the commands that clients send to the masters and replicas."""
+        """Start recording the commands that clients send to masters and replicas."""
         self._require_hashslot("record")
         record = Record(self._data_nodes, self._end_record)
         self._records.append(record)

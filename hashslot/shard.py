@@ -75,7 +75,7 @@ class Shard(Cluster):
     # Roles --------------------------------------------------------------------------------------------------
 
     def node(self, name: AnyServer | None = None) -> Server:
-        """Return the server with this name, address or port. Address and port can be those of its plain port."""
+        """Also accepts the address or number of a plain port."""
         for node, port in zip(self.nodes, self._plain_ports, strict=False):
             if str(name) in (str(port), f"{node.host}:{port}"):
                 return node
@@ -83,7 +83,7 @@ class Shard(Cluster):
 
     @property
     def master(self) -> Server:
-        """The server that is the master now."""
+        """The current master."""
         return self.master_of(0)
 
     def fail_over(self, node: AnyServer | None = None, *, real: bool = False) -> Server:
@@ -121,7 +121,6 @@ class Shard(Cluster):
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables of every set, and those for clients that ask Sentinels."""
         login = self.nodes[0].access.application
         variables = {
             "REDIS_SENTINEL_URL": self.sentinel_url,

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Node(ServerSet):
-    """A single server without cluster mode. Faults need no argument, because there is only one server."""
+    """A single server without cluster mode."""
 
     def _names(self) -> list[str]:
         return ["node"]
@@ -38,12 +38,10 @@ class Node(ServerSet):
         return all(node.call("PING") == b"PONG" for node in self._reachable())
 
     def master_of(self, key: str | bytes | int) -> Server:
-        """Return the server. The key does not matter, but a test can use this method with all kinds of sets."""
         return self.nodes[0]
 
     @property
     def url(self) -> str:
-        """``redis://host:port``."""
         return self.nodes[0].url
 
     @property
@@ -56,5 +54,5 @@ class Node(ServerSet):
         return self.nodes[0].call(*command)
 
     def client(self, **options: Any) -> redis.Redis:
-        """Return a ``redis.Redis``; ``options`` are its arguments."""
+        """Return a ``redis.Redis``."""
         return self.nodes[0].client(**options)

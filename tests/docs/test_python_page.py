@@ -33,7 +33,7 @@ def definition(cls: type) -> ast.ClassDef:
 
 
 def methods(cls: type) -> dict[str, ast.FunctionDef]:
-    """Return the public methods and properties that a class defines, without the setters."""
+    """Return a class's public methods and properties, without setters and overrides that inherit the docstring."""
     return {
         node.name: node
         for part in (*_PARTS.get(cls, ()), cls)
@@ -41,6 +41,7 @@ def methods(cls: type) -> dict[str, ast.FunctionDef]:
         if isinstance(node, ast.FunctionDef)
         and not node.name.startswith("_")
         and not any(ast.unparse(each).endswith(".setter") for each in node.decorator_list)
+        and (ast.get_docstring(node) or cls.__base__ not in CLASSES or not hasattr(cls.__base__, node.name))
     }
 
 
