@@ -150,7 +150,7 @@ class Load:
             source.call("MIGRATE", "127.0.0.1", target.port, "", 0, 60_000, "KEYS", *keys)
         for node in (target, source):
             node.call("CLUSTER", "SETSLOT", slot, "NODE", self._cluster.node_id(target))
-        self._finish("moves key by key", slot, target)
+        self._finish("key-by-key migrations", slot, target)
 
     def migrate_atomically(self) -> None:
         slot, source, target = self._choose_move()
@@ -167,7 +167,7 @@ class Load:
 
         eventually(has_begun)
         eventually(lambda: has_ended(source) and has_ended(target), timeout=60)
-        self._finish("whole moves", slot, target)
+        self._finish("atomic migrations", slot, target)
 
     def fail_over(self) -> None:
         self._cluster.wait_in_sync()
@@ -186,7 +186,7 @@ class Load:
         # Redis votes for the replicas of one master only once in two node timeouts.
         with self._cluster.detecting_failures():
             eventually(has_taken_over, timeout=60)
-        self._finish("planned failovers", slot, successor)
+        self._finish("manual failovers", slot, successor)
         self._cluster.wait_in_sync(60)
 
     def crash(self) -> None:
@@ -243,7 +243,7 @@ def _count_faults(cluster: ClusterFixture, load: Load, root: Path, count: int, t
             print(f"  {number}: WRONG: {fault}")
         outcomes["failed" if cause else "wrong" if fault else "right"] += 1
         shutil.rmtree(directory, ignore_errors=True)
-    print(f"{title}: {outcomes['right']} are one moment, {outcomes['failed']} failed, {outcomes['wrong']} are wrong")
+    print(f"{title}: {outcomes['right']} are consistent, {outcomes['failed']} failed, {outcomes['wrong']} are wrong")
     return count if outcomes["failed"] > count / 2 else outcomes["wrong"]
 
 
@@ -285,7 +285,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         wait = _longest_wait(load, lambda: [_back_up(cluster, root / f"timed-{number}") for number in range(few)])
         print(f"Longest wait of a write: {wait * 1000:.0f} ms in {few} backups, {calm * 1000:.0f} ms without backups")
         caught = sum(_control_is_wrong(cluster, load, root / f"control-{number}") for number in range(few))
-        print(f"Control: {caught} of {few} backups of redis-cli are no moment")
+        print(f"Control: {caught} of {few} backups of redis-cli are inconsistent")
         migrations = [load.migrate_atomically] * is_ours + [load.move_key_by_key] * (not options.durable)
         # In other shards than ours, a crash can lose an acknowledged number, which would count against the backup.
         with repeating(*migrations * 4, load.fail_over, *migrations * 4, load.crash if is_ours else load.fail_over):

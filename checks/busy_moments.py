@@ -166,24 +166,26 @@ def run(names: list[str], rounds: int, node_timeout: int | None) -> bool:
         kept = numbers_on(cluster.shard()[0])
     for name, found in outcomes.items():
         failovers, terms, pauses = zip(*found, strict=True)
-        counts = f"{len(found)} moments, {sum(failovers)} failovers, {sum(terms)} elections"
+        counts = f"{len(found)} rounds, {sum(failovers)} failovers, {sum(terms)} elections"
         print(f"{name}: {counts}, longest pause of writes {max(pauses):.1f} s")
     lost = sum(writer.lost(kept) for writer in writers)
     print(f"{lost} of {sum(len(writer.acknowledged) for writer in writers):,} acknowledged writes are lost")
-    print(f"after the master's machine is unplugged, writes go on in {control:.1f} s")
+    print(f"after the master's machine is unplugged, writes resume in {control:.1f} s")
     has_failed_over = any(outcome.has_failed_over for found in outcomes.values() for outcome in found)
     return not has_failed_over and not lost and control < FAILOVER_SECONDS_MAX
 
 
 def main(arguments: list[str]) -> int:
     """Return 1 after a failover in a busy moment, a lost write, or a slow failover at the end."""
-    parser = argparse.ArgumentParser(prog="python -m checks.busy_moments", description="No failover of a busy master.")
+    parser = argparse.ArgumentParser(
+        prog="python -m checks.busy_moments", description="Check that a busy master is not failed over."
+    )
     parser.add_argument("--rounds", type=int, default=10, help="rounds for each kind of load (default: 10)")
     parser.add_argument("--only", action="append", choices=MOMENTS, help="a kind of load; repeatable")
     parser.add_argument("--node-timeout", type=int, metavar="MS", help="another cluster-node-timeout, as a control")
     options = parser.parse_args(arguments)
     if reason := machines_missing(loses_packets=True) or real_redis_missing():
-        print(f"busy moments are not checked: {reason}", file=sys.stderr)
+        print(f"busy masters are not checked: {reason}", file=sys.stderr)
         return 1
     return int(not run(options.only or list(MOMENTS), options.rounds, options.node_timeout))
 

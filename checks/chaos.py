@@ -115,7 +115,7 @@ def _cut_off(master: Server, links: CuttableLinks) -> Callable[[], object]:
     return links.repair
 
 
-FAULTS: Final = {"kill -9": _kill, "SIGSTOP": _stop, "cut off from the other nodes": _cut_off}
+FAULTS: Final = {"kill -9": _kill, "SIGSTOP": _stop, "partition from the other nodes": _cut_off}
 
 
 # Runs ---------------------------------------------------------------------------------------------------------------
@@ -207,7 +207,7 @@ def measure(minutes: float, progress: Progress) -> Section:
         command=f"three masters, one replica each, cluster-node-timeout {NODE_TIMEOUT_MS}, appendonly yes; one master "
         f"after the other fails for {FAULT_SECONDS:.0f} s",
         remark=f"{minutes:g} minutes for each kind of cluster: our nodes, redis-server, and mixed shards. "
-        f"Clients increment counters, and reach a master also while it is cut off. Acknowledged increments, in this "
+        f"Clients increment counters, and can still reach a partitioned master. Acknowledged increments, in this "
         f"order: {acknowledged}.",
     )
 

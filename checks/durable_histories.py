@@ -251,7 +251,11 @@ class Operator:
             return is_member and is_saved and is_linked and info["cluster_state"] == "ok"
 
         eventually(
-            lambda: all(map(is_ready, self.nodes)), HEAL_SECONDS, interval=0.2, ignore=NOT_YET, message="a whole shard"
+            lambda: all(map(is_ready, self.nodes)),
+            HEAL_SECONDS,
+            interval=0.2,
+            ignore=NOT_YET,
+            message="a complete shard",
         )
 
     def upgrades(self, *, master_first: bool) -> Iterator[tuple[str, Callable[[], None]]]:
@@ -386,7 +390,7 @@ def main(arguments: list[str]) -> int:
     if options.upgrade_from:
         options.upgrade_from = options.upgrade_from.resolve()
         if not (options.upgrade_from / "cluster" / "node").is_dir():
-            parser.error(f"{options.upgrade_from} is no checkout of Hashslot")
+            parser.error(f"{options.upgrade_from} is not a checkout of Hashslot")
     kinds, has_failed = options.files or list(FILES), False
     for files in kinds:
         for fault in run(files, 60 * options.minutes / len(kinds), options)[:10]:

@@ -153,7 +153,7 @@ def run(size: int, seed: int) -> bool:
         for name, event in _EVENTS.items():
             serving_s, whole_s, lost = trial.recover(event(trial))
             results.append(serving_s <= _LIMIT_S and whole_s <= _WHOLE_LIMIT_S and not lost)
-            text = f"serve after {serving_s:.1f} s, whole after {whole_s:.1f} s, {lost} keys lost"
+            text = f"serve after {serving_s:.1f} s, converged after {whole_s:.1f} s, {lost} keys lost"
             print(f"{size} nodes, {name}: {text}{'' if results[-1] else ' FAILED'}", flush=True)
         results.append(trial.keeps_out_another_token())
         print(f"{size} nodes, another token: {'nothing has changed' if results[-1] else 'FAILED'}", flush=True)

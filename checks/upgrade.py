@@ -142,7 +142,7 @@ def last_release() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="hashslot-release-") as directory:
         archive = subprocess.run(["git", "archive", LAST_RELEASE], cwd=REPOSITORY, capture_output=True, check=False)
         if archive.returncode:
-            sys.exit(f"git cannot supply the commit {LAST_RELEASE}. Use a full clone, or give --from FOLDER.")
+            sys.exit(f"git cannot supply the commit {LAST_RELEASE}. Use a full clone, or give --from DIR.")
         subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
         yield Path(directory)
 

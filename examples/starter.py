@@ -105,10 +105,10 @@ class Example:
             free = next((port for port in choices if not self.obstacle(port)), None)
             if free is None:
                 sys.exit(f"{obstacle}. Choose another first port: make {self.directory.name} PORT=<port>")
-            say(f"{obstacle}, so the servers begin at port {free} instead of {first}.")
+            say(f"{obstacle}, so the servers start at port {free} instead of {first}.")
             first = free
         elif wanted is None and first != usual:
-            say(f"The servers begin at port {first} instead of {usual}, as at their last start.")
+            say(f"The servers start at port {first} instead of {usual}, as at their last start.")
         if first != self.first_port:
             self.move_data(first)
 
@@ -156,7 +156,10 @@ class Example:
         say(f"{self.ready}, after {time.monotonic() - began:.1f} seconds")
         say(f"{done.stdout}\nWhat to try next:{self.with_real_ports(self.hints)}")
         if self.first_port != self.ports[0]:
-            say(f"Where that page says port {self.ports[0]}, type {self.first_port}. All other ports shift alike.")
+            say(
+                f"Where that page says port {self.ports[0]}, type {self.first_port}. "
+                "All other ports shift by the same amount."
+            )
 
     def status(self) -> None:
         say(self.cli("status").stdout if self.is_running() else "no node is running\n", end="")

@@ -99,7 +99,7 @@ def plan_access(login: Login, directives: Directives, certificates: Certificates
     rules = {name: rest for name, *rest in filter(None, map(words, users))}
     if login.username and login.username not in rules:
         if not login.password or login.username.split() != [login.username]:
-            raise StartError(f"the user {login.username!r} needs a password, and a name without blanks")
+            raise StartError(f"the user {login.username!r} needs a password, and a name without spaces")
         users.append(_with_all_permissions(login.username, login.password))
         if "default" not in (*rules, login.username) and not requirepass:
             users.append("default off")

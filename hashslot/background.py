@@ -53,7 +53,7 @@ _KINDS: Final[dict[str, tuple[Callable[..., ServerSet], ...]]] = {
 }
 NAMES: Final = {
     "cluster": "A cluster",
-    "sentinel": "A set with Sentinels",
+    "sentinel": "A master with Sentinels",
     "shard": "A shard with plain ports",
     "single": "A single server",
 }
@@ -109,7 +109,7 @@ def new_keeper(request: dict[str, Any], *, stays: bool) -> Iterator[Any]:
 
 
 def _result(replies: IO[bytes]) -> Any:
-    answer = json.loads(replies.readline() or b'{"error": "the process that keeps the servers has ended"}')
+    answer = json.loads(replies.readline() or b'{"error": "the supervisor process has exited"}')
     if "error" in answer:
         raise RuntimeError(answer["error"])
     return answer["result"]
@@ -121,7 +121,7 @@ def _directory() -> Path:
     directory.mkdir(mode=0o700, exist_ok=True)
     status = directory.lstat()
     if status.st_uid != os.getuid() or status.st_mode & 0o077:
-        raise PermissionError(f"{directory} must belong to you alone")
+        raise PermissionError(f"{directory} must be accessible only to you")
     return directory
 
 
@@ -222,7 +222,7 @@ class Keeper:
         if action == "start":
             self._record = self.servers.record()
         if self._record is None:
-            raise ValueError("There is no record. Begin one with: redis-cluster-cli record start")
+            raise ValueError("Nothing is being recorded. Start with: redis-cluster-cli record start")
         commands = [
             {
                 "text": str(command),
@@ -311,7 +311,7 @@ def _ask_own_keeper(port: int, **request: Any) -> Any:
     try:
         return ask(port, **request)
     except (NotRunning, OSError):
-        raise RuntimeError("the process that keeps the servers cannot be reached") from None
+        raise RuntimeError("the supervisor process cannot be reached") from None
 
 
 def _texts(words: Iterable[bytes]) -> list[str]:

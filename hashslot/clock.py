@@ -53,7 +53,7 @@ class Clock:
         """Let the servers follow the test's time: now, and before each request of redis-py or valkey-py."""
         with FOLLOWERS.lock:
             if self._read in FOLLOWERS.sources:
-                raise RuntimeError("this Clock is open already")
+                raise RuntimeError("this Clock is already open")
             FOLLOWERS.sources.append(self._read)
         try:
             self._watch_requests()

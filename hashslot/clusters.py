@@ -37,7 +37,7 @@ class Cluster(ServerSet):
 
     def __init__(self, masters: int = 3, replicas: int = 1, **options: Unpack[Options]) -> None:
         if masters < 1 or replicas < 0:
-            raise ValueError("a cluster has at least one master, and no negative number of replicas")
+            raise ValueError("a cluster needs at least one master, and the number of replicas cannot be negative")
         if options.get("unix_socket"):
             raise ValueError("a cluster redirects its clients to ports, so they cannot use Unix sockets")
         super().__init__(**options)

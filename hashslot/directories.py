@@ -14,7 +14,7 @@ from typing import Final
 from hashslot.errors import StartError
 
 _MARK: Final = ".hashslot"
-_MARK_TEXT: Final = "Hashslot's servers for tests use this folder. A reset deletes all that it contains.\n"
+_MARK_TEXT: Final = "Hashslot's test servers use this directory. A reset deletes all that it contains.\n"
 _FIRST_DIRECTIVES: Final = ([b"dir", b"bind", b"port"], [b"port", b"bind", b"dir"])
 _FURTHER_DIRECTIVES: Final = {b"enable-debug-command", b"repl-diskless-sync-delay", b"unixsocket"}
 """These two describe the redis.conf of our unmarked directories, even after a server has rewritten it."""
@@ -41,7 +41,7 @@ def refuse_foreign(directories: Iterable[Path]) -> None:
     for directory in directories:
         is_no_directory = not directory.is_dir() and (directory.exists() or directory.is_symlink())
         if is_no_directory or (contents(directory) and not is_own(directory)):
-            raise StartError(f"{directory} was not made by Hashslot, and stays as it is: choose another directory")
+            raise StartError(f"{directory} was not created by Hashslot and is left untouched: choose another directory")
 
 
 def make_empty(directory: Path, mode: int = 0o777) -> None:

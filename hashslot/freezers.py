@@ -72,7 +72,7 @@ class Freezer:
     def require_control(self) -> None:
         """Raise RuntimeError if the test has changed its time by itself. Two freezers would undo each other."""
         if any(factory is not self._handle for factory in _freezegun_stack()) or read(self._setting) != self._setting:
-            raise RuntimeError("the test has frozen its time by itself: move it with that tool, and the servers follow")
+            raise RuntimeError("the test has frozen time itself: move it with that tool, and the servers follow")
 
     def move_to(self, unix_us: int, *, runs: bool) -> None:
         """Set the test's clock."""

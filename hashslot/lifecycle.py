@@ -213,7 +213,9 @@ class Lifecycle(ABC):
         if "port" in self.directives and count > 1:
             raise StartError("the directive port cannot be used for several servers: give the option port instead")
         if count > 1 and not self.directives.keys().isdisjoint(("replicaof", "slaveof")):
-            raise StartError("the directive replicaof cannot be used for several servers: the set gives them roles")
+            raise StartError(
+                "the directive replicaof cannot be used for several servers: their roles are assigned automatically"
+            )
         if word_of(self.directives, "daemonize").lower() == "yes":
             raise StartError("the directive daemonize cannot be used: the servers run in the background anyway")
 

@@ -81,7 +81,9 @@ class PersistentCluster(_PersistentSet, Cluster):
     def _use_files(self) -> None:
         for node in self.nodes:
             if not (node.directory / "nodes.conf").exists():
-                raise ValueError(f"{self.directory} holds the data of another set: {node.directory} has no nodes.conf")
+                raise ValueError(
+                    f"{self.directory} holds the data of other servers: {node.directory} has no nodes.conf"
+                )
             lines = (node.directory / "nodes.conf").read_text().splitlines()
             self._ids[node.name] = next(line.split()[0] for line in lines if "myself" in line)
             self._write_configuration(node)
@@ -107,7 +109,9 @@ class PersistentSentinel(_PersistentSet, Sentinel):
             if (path := directory / _ACCESS_FILE).exists()
         ]
         if paths and paths[0].read_text() != self._access_text():
-            raise ValueError(f"{self.directory} holds a set with another user, password, service name or use of TLS")
+            raise ValueError(
+                f"{self.directory} holds servers with a different user, password, service name or TLS setting"
+            )
 
     def _access_text(self) -> str:
         """Return the options that both the configuration files and the URLs depend on."""

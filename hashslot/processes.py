@@ -104,7 +104,7 @@ class ForkServer:
                 while answer.get("number") != self._requests:  # Ctrl-C may have left an earlier answer unread.
                     answer = json.loads(self._process.stdout.readline())
             except (OSError, ValueError):
-                raise StartError("the process that starts the servers has ended") from None
+                raise StartError("the process that starts the servers has exited") from None
         if "error" in answer:
             raise StartError(answer["error"])
         return answer["result"]

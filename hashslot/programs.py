@@ -107,7 +107,7 @@ def unsupported_reason(name: str) -> str:
     if program.version is None:
         return f"needs Hashslot's server, not {name}"
     if program.version != __version__:
-        return f"needs Hashslot {__version__}, the kit's version, but {program.path} is Hashslot {program.version}"
+        return f"needs Hashslot {__version__}, the plugin's version, but {program.path} is Hashslot {program.version}"
     return ""
 
 
@@ -123,12 +123,12 @@ def _find_hashslot() -> Program:
             paths = [_path_of(named)]
         except StartError as failure:
             raise StartError(f"{_VARIABLE}: {failure}") from None
-        lines = [f"{_VARIABLE} names no server for this kit."]
+        lines = [f"{_VARIABLE} does not name a server that this plugin can use."]
     elif has_own_server():
         return OWN
     else:
         paths = list(dict.fromkeys(_installed_programs()))
-        lines = [f"Only Hashslot's kit is in this environment, and no {_NODE} for it is on PATH or in ~/.local/bin."]
+        lines = [f"This environment has only hashslot-kit, and no {_NODE} for it is on PATH or in ~/.local/bin."]
     for program in map(_ask, paths):
         if program.version == __version__ or (named and program.version):
             return program
@@ -147,13 +147,13 @@ def _installed_programs() -> Iterator[str]:
 def _refusal(program: Program) -> str:
     if program.version is None:
         return f"{program.path} cannot be used: {program.problem}"
-    return f"{program.path} is Hashslot {program.version}, but the kit is {__version__} and needs the same version"
+    return f"{program.path} is Hashslot {program.version}, but hashslot-kit is {__version__} and needs the same version"
 
 
 def _path_of(name: str) -> str:
     path = shutil.which(os.path.expanduser(name))
     if path is None:
-        raise StartError(f"the server {name} is not installed, or is no program")
+        raise StartError(f"the server {name} is not installed or not executable")
     return os.path.abspath(path)  # Links are kept, because the name of the program decides what Redis does.
 
 
@@ -187,5 +187,5 @@ def _ask(path: str) -> Program:
         return Program(path, found[1])
     if done.returncode:
         last_line = done.stderr.strip().rpartition("\n")[2]
-        return Program(path, problem=f"--version ends with status {done.returncode} ({last_line})")
+        return Program(path, problem=f"--version exits with status {done.returncode} ({last_line})")
     return Program(path)

@@ -67,7 +67,7 @@ def declare(parser: pytest.Parser) -> None:
     group.addoption("--hashslot-seed", metavar="SEED", help="run simulated tests only with this seed")
     group.addoption("--hashslot-faults", metavar="FAULTS", help="the faults of that seed, as a report names them")
     group.addoption("--hashslot-keep-going", action="store_const", const="yes", help="run all seeds after a failure")
-    group.addoption("--hashslot-trace", action="store_const", const="yes", help="write a page also for a passing seed")
+    group.addoption("--hashslot-trace", action="store_const", const="yes", help="write a trace even if the seed passes")
 
 
 class Settings:

@@ -41,7 +41,7 @@ class Replication(ServerSet):
 
     def __init__(self, replicas: int = 2, **options: Unpack[Options]) -> None:
         if replicas < 0:
-            raise ValueError("a master has no negative number of replicas")
+            raise ValueError("the number of replicas cannot be negative")
         super().__init__(**options)
         self.replica_count = replicas
         self._history = os.urandom(20).hex()
@@ -166,9 +166,9 @@ class Sentinel(Replication):
         **options: Unpack[Options],
     ) -> None:
         if sentinels < 1:
-            raise ValueError("there is at least one Sentinel")
+            raise ValueError("at least one Sentinel is needed")
         if not re.fullmatch(r"[^\s,'\"]+", service_name):
-            raise ValueError("the name of a master is one word, without commas and quotes")
+            raise ValueError("the name of a master must be one word, without commas or quotes")
         if options.get("unix_socket"):
             raise ValueError("Sentinels send their clients to ports, so they cannot use Unix sockets")
         super().__init__(replicas, **options)

@@ -51,7 +51,7 @@ class Server:
         ``folder`` is an alias of ``directory``, as an argument and as an attribute.
         """
         if directory is not None and folder is not None:
-            raise TypeError("Server() takes either directory or its alias folder")
+            raise TypeError("Server() takes either directory= or its alias folder=")
         if (directory := folder if directory is None else directory) is None:
             raise TypeError("Server() missing 1 required argument: 'directory'")
         self.name = name

@@ -315,7 +315,9 @@ class ServerSet(Resettable):
         except (OSError, ReplyError):  # The wait that follows reports this.
             return
         if is_lasting:
-            raise TimeoutError(f"the faults have ended, but the set cannot recover until you restart one of: {killed}")
+            raise TimeoutError(
+                f"the faults are cleared, but the servers cannot recover until you restart one of: {killed}"
+            )
 
     # States -------------------------------------------------------------------------------------------------
 
@@ -393,7 +395,7 @@ class ServerSet(Resettable):
     ) -> Server:
         self._require_hashslot(fault)
         if count < 1:
-            raise ValueError("a fault hits at least one command")
+            raise ValueError("a fault must affect at least one command")
         if node is None and key is None and self.master_count > 1:
             raise ValueError("there are several masters: name a node or a key")
         server = self._disturb(self.master_of(key or "") if node is None else node)
@@ -426,7 +428,9 @@ class ServerSet(Resettable):
                         given = {"command": name.decode().replace("|", " ").upper(), "key": key}
                         arguments = ", ".join(f"{option}={value!r}" for option, value in given.items() if value)
                         method = fault.decode().replace("-", "_")
-                        self._unused_faults.append(f"the fault {method}({arguments}) on {node!r} has hit no command")
+                        self._unused_faults.append(
+                            f"the fault {method}({arguments}) on {node!r} has not affected any command"
+                        )
 
     # Time and the record ------------------------------------------------------------------------------------
 
@@ -442,7 +446,7 @@ class ServerSet(Resettable):
         self.clocks.ahead_ms = _milliseconds((self.clocks.ahead_ms + by_ms) / 1000)
         real_time.sleep(0.001)
         if not self.clocks.update():
-            raise RuntimeError("a server has not taken the time: it is busy, has paused its clients, or has ended")
+            raise RuntimeError("a server has not set its clock: it is busy, has paused its clients, or has exited")
 
     def record(self) -> Record:
         """Start recording the commands that clients send to masters and replicas."""

@@ -33,7 +33,7 @@ class Shard(Cluster):
         **options: Unpack[Options],
     ) -> None:
         if not re.fullmatch(r"[^\s,'\"]+", service_name):
-            raise ValueError("the name of a master is one word, without commas and quotes")
+            raise ValueError("the name of a master must be one word, without commas or quotes")
         super().__init__(1, replicas, **options)
         self._require_hashslot("a plain port")
         self.service_name = word_of(self.directives, "cluster-plain-name") or service_name

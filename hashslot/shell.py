@@ -138,7 +138,7 @@ def _given_options(arguments: argparse.Namespace) -> dict[str, Any]:
     names = ["kind", *_COMMON, *(name for defaults in _DEFAULTS.values() for name in defaults)]
     given = {name: value for name in names if (value := getattr(arguments, name, None)) is not None}
     if given.get("masters", 1) < 1 or given.get("replicas", 0) < 0:
-        raise UsageError("[ERR] There is at least one master, and no negative number of replicas.")
+        raise UsageError("[ERR] At least one master is needed, and the number of replicas cannot be negative.")
     if not 0 <= given.get("control_port", 0) <= _LAST_PORT:
         raise UsageError(f"[ERR] Not a port: {given['control_port']}")
     if given.get("control_port") == 0:  # Any port will do, also that of a running set.

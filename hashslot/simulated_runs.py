@@ -40,11 +40,11 @@ _ONLY_THE_KIT: Final = (
     "Install the distribution hashslot here too"
 )
 _OTHER_MODULE: Final = (
-    "a simulated test needs Hashslot's package `cluster`, but that name stands for {}. "
+    "a simulated test needs Hashslot's package `cluster`, but that name refers to {}. "
     "Rename that module, or move it into a package"
 )
 _NO_REQUESTS: Final = (
-    "no fault can hit, because no copy sends a request to the servers during world.run. "
+    "no fault can be injected, because no instance sends a request to the servers during world.run. "
     "Pass the application to world.run, or choose faults=[]"
 )
 _LEAK: Final = (
@@ -200,7 +200,7 @@ def run_test(
         if name not in sys.modules and find_spec(name.partition(".")[0]) is None:
             raise ValueError(f"isolate names {name!r}, which cannot be imported")
     if unfit := [kind for kind in simulation.named_faults if kind not in runs.kinds]:
-        raise ValueError(f"the fault {unfit[0]} cannot hit these servers: it needs replicas, or several masters")
+        raise ValueError(f"the fault {unfit[0]} does not apply to these servers: it needs replicas, or several masters")
     seed, faults, wants_page = _number(caller, "seed", 0), caller.option("faults"), bool(caller.option("trace"))
     seeds = _number(caller, "seeds", 1) or simulation.seeds
     if seed is not None:
@@ -224,7 +224,9 @@ def run_test(
         if finding.difference:
             warnings.warn(report.no_repetition(finding), UnrepeatableRun, stacklevel=3)
         if faults is not None and (unused := [fault for fault in run.plan if fault not in run.accounts]):
-            warnings.warn(f"the fault {unused[0]} has not hit: its request has not come", UnusedFault, stacklevel=3)
+            warnings.warn(
+                f"the fault {unused[0]} was not triggered: its request was never sent", UnusedFault, stacklevel=3
+            )
         return
     _add_report(run.failure, _report_of(finding, caller, runs.last_seed, seeds, hints))
     raise run.failure
@@ -310,7 +312,9 @@ def _number(caller: Caller, name: str, least: int) -> int | None:
     if (text := caller.option(name)) is None:
         return None
     if not text.isdecimal() or int(text) < least:
-        raise ValueError(f"--hashslot-{name} and HASHSLOT_{name.upper()} take a number from {least} on, not {text!r}")
+        raise ValueError(
+            f"--hashslot-{name} and HASHSLOT_{name.upper()} take a number of at least {least}, not {text!r}"
+        )
     return int(text)
 
 

@@ -141,7 +141,7 @@ def simulate(
 def require_count(name: str, value: object, least: int) -> None:
     """Raise ValueError unless an argument is a whole number from ``least`` on."""
     if type(value) is not int or value < least:
-        raise ValueError(f"{name} must be a whole number from {least} on, not {value!r}")
+        raise ValueError(f"{name} must be an integer of at least {least}, not {value!r}")
 
 
 def _require_one_of(name: str, value: object, known: Collection[str]) -> None:
@@ -200,7 +200,7 @@ def _decorate(simulation: SimulationOptions, test: _Test) -> Callable[..., None]
         )
     signature = inspect.signature(test)
     if "world" not in signature.parameters:
-        raise TypeError(f"{test.__name__} needs a parameter with the name world")
+        raise TypeError(f"{test.__name__} needs a parameter named world")
     position = list(signature.parameters).index("world")
 
     @functools.wraps(test)

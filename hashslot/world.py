@@ -123,5 +123,5 @@ def _program(main: Callable[..., object], args: tuple[object, ...], allow: objec
         raise TypeError(f"pass the function and its arguments, as in world.run(main, 5); not {main!r}")
     classes = allow if isinstance(allow, tuple) else (allow,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in classes):
-        raise TypeError(f"allow takes a class of exceptions or a tuple of them, not {allow!r}")
+        raise TypeError(f"allow takes an exception class or a tuple of them, not {allow!r}")
     return functools.partial(main, *args)

@@ -37,7 +37,7 @@ _UNSEARCHED: Final = "---\nsearch:\n  exclude: true\n---\n"
 _RUN_MARK: Final = re.compile(r"^<!-- run: ([\w-]+) -->$", re.M)
 _RUN_FRAME: Final = (
     '<iframe src="runs/{0}.html" title="{1}" loading="lazy" style="width: 100%; height: 820px; border: 1px solid #ccc">'
-    '</iframe>\n<p><a href="runs/{0}.html">Open this run on a page of its own.</a></p>'
+    '</iframe>\n<p><a href="runs/{0}.html">Open this run in full size.</a></p>'
 )
 RUNS_DIRECTORY: Final = Path("docs/how-it-works/runs")
 

@@ -91,7 +91,7 @@ def main(arguments: list[str]) -> int:
         if STEPS[name].needs not in (None, *names[:position]):
             parser.error(f"{name} must follow {STEPS[name].needs}")
     if fields := unknown_fields((EXAMPLES / "kubernetes.yaml").read_text()):
-        sys.exit(f"the stand-in for the kubelet cannot run a manifest with: {', '.join(fields)}")
+        sys.exit(f"the fake kubelet cannot run a manifest with: {', '.join(fields)}")
     if reason := machines_missing():
         sys.exit(reason)
     programs = find_programs()

@@ -72,7 +72,7 @@ class Kubelet:
             try:
                 work()
             except Exception:
-                self.site.faults.append(f"the stand-in for the kubelet has failed: {traceback.format_exc()}")
+                self.site.faults.append(f"the fake kubelet has failed: {traceback.format_exc()}")
 
         self._threads.append(thread := threading.Thread(target=guarded, daemon=True))
         thread.start()

@@ -155,7 +155,7 @@ class Pod:
         # SIGTERM ends a node at once while Python starts.
         is_orderly = self.is_stopping and (status == 0 or (status == -signal.SIGTERM and not self.is_ready))
         if self.has_power and not self.site.is_closing and not is_orderly:
-            self.site.faults.append(f"the container of {self.name} has ended with status {status}")
+            self.site.faults.append(f"the container of {self.name} exited with status {status}")
         self.is_stopping = False
         self._report(is_ready=False)
 

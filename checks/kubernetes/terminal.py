@@ -87,7 +87,7 @@ class Terminal:
             yield start
             outcome = f"status {process.wait(BLOCK_SECONDS_MAX)}"
         except subprocess.TimeoutExpired:
-            outcome = f"no end within {BLOCK_SECONDS_MAX} s"
+            outcome = f"did not finish within {BLOCK_SECONDS_MAX} s"
         finally:
             status = processes.kill(process)
         output = self._log.read_bytes()[start:].decode()

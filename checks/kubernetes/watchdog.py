@@ -29,7 +29,7 @@ def deadline(name: str, seconds: float, faults: Sequence[str]) -> Iterator[None]
     def look(_number: int, _frame: object) -> None:
         if faults or time.monotonic() >= end:
             signal.setitimer(signal.ITIMER_REAL, 0)
-            raise StepError(f"{name}: {faults[0] if faults else f'no end within {seconds} s'}")
+            raise StepError(f"{name}: {faults[0] if faults else f'did not finish within {seconds} s'}")
 
     former = signal.signal(signal.SIGALRM, look)
     signal.setitimer(signal.ITIMER_REAL, _LOOK, _LOOK)

@@ -74,5 +74,5 @@ def prepare(source: Path, target: Path, first_port: int) -> None:
 def _replace(path: Path, pattern: str, replacement: str) -> None:
     text, count = re.subn(pattern, replacement, path.read_text(), flags=re.MULTILINE)
     if count != 1:
-        raise SystemExit(f"{path.name} is not that of {REDIS_7_0}: it has {count} matches of {pattern}")
+        raise SystemExit(f"{path.name} is not the file from {REDIS_7_0}: it has {count} matches of {pattern}")
     path.write_text(text)

@@ -118,7 +118,9 @@ def _has_slots(site: Site, role: str, slots: range) -> Callable[[], list[str]]:
 
 
 def _follows(site: Site, role: str, master: str) -> list[str]:
-    return _unless(site[role].info("replication").get("master_port") == str(site[master].port), f"{role} is no replica")
+    return _unless(
+        site[role].info("replication").get("master_port") == str(site[master].port), f"{role} is not a replica"
+    )
 
 
 # --- slots ------------------------------------------------------------------------------------------------------------
@@ -367,7 +369,7 @@ def _lost_writes(site: Site) -> Task:
         found = _keys(site, "successor", everything)
         expected = {key: entry for key, entry in everything.items() if key in kept.keys or key in found}
         return differences("the master", expected, found) + _unless(
-            path.read_bytes().startswith(text), "the file is cut"
+            path.read_bytes().startswith(text), "the file is truncated"
         )
 
     def is_done() -> list[str]:

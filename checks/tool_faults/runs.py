@@ -147,7 +147,7 @@ def _cause(case: Case, task: Task, victim: Server) -> str:
 def _check_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]:
     """Return what is wrong with the exit status, the document of ``--json``, and the name of the cause."""
     if ending.status not in (0, 1):
-        return [f"the tool ends with {'an exception' if ending.status is None else ending.status}"]
+        return [f"the CLI exits with {'an exception' if ending.status is None else ending.status}"]
     problems = []
     lines = ending.err if "--json" in words else ending.out + ending.err  # A document lists addresses in any case.
     if ending.status == 1 and not re.search(cause, "\n".join(_COMPLAINT.findall(lines))):
@@ -156,7 +156,7 @@ def _check_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]
         try:
             document = json.loads(ending.out)
         except ValueError:
-            return [*problems, "standard output is no JSON"]
+            return [*problems, "standard output is not JSON"]
         is_ok = ending.status == 0
         if document.get("ok") is not is_ok or bool(document.get("error") or document.get("left_out")) is is_ok:
             problems.append("--json contradicts the exit status, or has no cause")

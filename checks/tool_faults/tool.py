@@ -114,7 +114,7 @@ class Director:
     def _sleep_s(self, seconds: float) -> None:
         time.sleep(seconds)
         if time.monotonic() > self._deadline:
-            raise RuntimeError("the tool waits for ever")
+            raise RuntimeError("the CLI hangs")
         if self._heal is None or not self._fault.skips_waits:
             return
         self._sleeps += 1

@@ -72,7 +72,7 @@ def _run(options: argparse.Namespace) -> int:
     stories = ((name, story_of(name, seed, options)) for name, seed in named)
     if options.jobs:
         if options.trace is not None:
-            print("--jobs writes no trace. Run a seed that fails again, with --seed.", file=sys.stderr)
+            print("--jobs does not write traces. Rerun a failing seed with --seed.", file=sys.stderr)
         return _run_in_parallel(list(stories), options.jobs)
     count = 0
     for count, (scenario, story) in enumerate(stories, 1):  # noqa: B007  # The last count is printed.
@@ -88,7 +88,7 @@ def parser() -> argparse.ArgumentParser:
     add = result.add_argument
     add("first", type=int, nargs="?", metavar="FIRST", help="the first seed")
     add("last", type=int, nargs="?", metavar="LAST", help="the end of the seed range (exclusive)")
-    add("--seed", type=int, help="run this seed alone, or begin with it (--for)")
+    add("--seed", type=int, help="run only this seed, or start with it (--for)")
     add("--scenario", default=DEFAULT, help="a scenario name or glob pattern; `list` prints all scenarios")
     add("--story", type=_story_file, metavar="FILE", help="run the scenario script in this file instead")
     add("--nodes", type=_size, help="the size of a generated cluster (default: depends on the seed)")
@@ -114,7 +114,7 @@ def _story_file(path: str) -> StoryFile:
 
 def _count(text: str) -> int:
     if not text.isdecimal():
-        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number from 0 on")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative integer")
     return int(text)
 
 
@@ -138,7 +138,7 @@ def _seeds(options: argparse.Namespace) -> Iterable[int]:
     if options.last is None or options.seed is not None:
         return [first]
     if options.last <= first:
-        raise StoryError(f"no seed lies from {first} to {options.last} - 1. LAST must be greater than FIRST")
+        raise StoryError(f"the range from {first} to {options.last} - 1 is empty. LAST must be greater than FIRST")
     return range(first, options.last)
 
 
@@ -202,11 +202,11 @@ def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
         return True
     print(f"seed {story.seed}, scenario {scenario}: {failure}")
     if recordings:
-        print(f"The run as a page: {Path(options.trace).resolve().as_uri()}")
+        print(f"Trace viewer: {Path(options.trace).resolve().as_uri()}")
     if lines:
         print("\nThe end of its trace:\n", *lines, sep="\n")
     if options.runs_to_shorten:
-        print("\nLooking for the steps that are needed …", flush=True)
+        print("\nShrinking the script to the steps that are needed …", flush=True)
         short = shrink(story, failure, options.runs_to_shorten)
         print(f"{len(short.steps)} of {len(story.steps)} steps are needed. With them: {failure_of(short)}\n")
         print(f"As a test, for tests/simulation/test_found_faults.py:\n\n{as_test(short)}")

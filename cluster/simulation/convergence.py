@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 def why_not_converged(world: World) -> str:
     """Return why the world has not converged, or nothing."""
-    return "steps in the background go on" if world.scripts else why_machines_not_converged(world)
+    return "background steps are still running" if world.scripts else why_machines_not_converged(world)
 
 
 def why_machines_not_converged(world: World) -> str:
@@ -85,8 +85,8 @@ def _problems_in_cluster(world: World, node: Node) -> dict[str, object]:
         "is down": state.health is not ClusterHealth.OK,
         "misses a node": any(peer is None or peer.is_fail or peer.is_pfail for peer in peers),
         "waits for a failover": state.manual.end_ms,
-        "has an open move": state.migrations.moving or node.migrations.engine.is_busy,
-        "has not begun durable writes": wants_durability and not node.is_durable,
+        "has an open migration": state.migrations.moving or node.migrations.engine.is_busy,
+        "has not enabled durable writes": wants_durability and not node.is_durable,
     }
 
 
@@ -95,7 +95,7 @@ def _problems_of_member(world: World, node: Node) -> dict[str, object]:
     ids = {other.node_id for other in world.present if other.master is node.master}
     return {
         "refuses clients": not node.admits_clients(),
-        "is no full member of its shard": not shard.is_confirmed_by_master or not shard.has_data,
+        "is not a full member of its shard": not shard.is_confirmed_by_master or not shard.has_data,
         "does not know all members of its shard": not ids <= set(shard.shard_config.members),
     }
 
@@ -105,7 +105,7 @@ def _problems_of_sentinel(world: World, sentinel: Sentinel) -> dict[str, object]
     replicas = {replica.address.ip for replica in watched.replicas.values() if replica.is_identified}
     return {
         "names a master that is down": watched.is_down or not sentinel.master.is_master,
-        "has not ended a failover": watched.promoted is not None,
+        "has not finished a failover": watched.promoted is not None,
         "misses a replica": any(node.ip not in replicas and node.master is not node for node in world.present),
     }
 

@@ -125,7 +125,7 @@ def measure_failover(world: LargeWorld, killed: int, *, is_unresponsive: bool = 
 def main(arguments: list[str]) -> int:
     """Measure clusters of the given sizes, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m cluster.simulation.scale", description="Measure large clusters.")
-    parser.add_argument("nodes", type=int, nargs="+", help="the sizes of the clusters; even numbers from 6 on")
+    parser.add_argument("nodes", type=int, nargs="+", help="the cluster sizes; even numbers, at least 6")
     parser.add_argument(
         "--killed", type=int, nargs="+", default=[1], help="the number of masters to kill at once; 0: none"
     )

@@ -20,7 +20,7 @@ DEFAULT: Final = "random"
 _SUBJECTS: Final = (failovers, elections, crashes, restarts, sentinels, durable, migrations, storage, members, cli)
 
 SCENARIOS: Final = {
-    DEFAULT: Scenario("any set-ups, workloads, chores and faults"),
-    "swarm": Scenario("another name of the default"),
+    DEFAULT: Scenario("random setups, workloads, operations and faults"),
+    "swarm": Scenario("an alias of the default"),
     **{name: scenario for subject in _SUBJECTS for name, scenario in subject.SCENARIOS.items()},
 }

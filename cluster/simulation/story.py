@@ -87,7 +87,7 @@ class Outcome(NamedTuple):
     def __str__(self) -> str:
         lost = ", ".join(f"{count} in the window {name!r}" for name, count in self.lost.items()) or "none"
         text = f"{self.duration_ms / 1000:.1f} virtual seconds, {self.writes} writes acknowledged, lost: {lost}"
-        return text + "".join(f"\n  {step!r} has found no machine, and has done nothing" for step in self.skipped)
+        return text + "".join(f"\n  {step!r} matched no machine and did nothing" for step in self.skipped)
 
 
 # -- running --------------------------------------------------------------------------------------------
@@ -147,7 +147,7 @@ def unread_settings(story: Story, world: World) -> list[str]:
 def _mistake_behind(failure: Exception, world: World) -> str:
     """Return the mistake in a script that has caused a failure, or nothing."""
     if isinstance(failure, CommandLineError):
-        return f"the tool refuses its command line: {failure}"
+        return f"the CLI rejects its command line: {failure}"
     # A process builds its server directly after it has read its configuration, and itself prints what it refuses.
     refusers = [node for node in world.machines if node.process.exit_code == 1 and not hasattr(node, "server")]
     return f"{refusers[0]} refuses its configuration" if refusers else ""
@@ -195,7 +195,7 @@ def begin_step(world: World, step: str, on_skip: _OnSkip | None = None) -> Itera
         world.trace("world", " ".join(["STEP", name, *map(str, (*nodes, *values))]))
         yield from STEPS[name](world, nodes, *values) or ()
     elif name.startswith("expect"):
-        world.fail(f"a name in {step!r} stands for no machine")
+        world.fail(f"a name in {step!r} matches no machine")
 
 
 def _value_of(world: World, word: str) -> int | str | None:
@@ -225,7 +225,7 @@ def read_steps(path: Path) -> tuple[str, ...]:
     except UnicodeError:
         text = "\0"
     if "\0" in text:
-        raise StoryError("the file is not text in UTF-8")
+        raise StoryError("the file is not UTF-8 text")
     proofread(steps_in(text))
     return steps_in(text)
 

@@ -251,7 +251,7 @@ class World:
 
     def end_faults(self) -> None:
         """Repair the network and the disks, and let every process run that is not away."""
-        self.run_while(lambda: self.scripts, "steps in the background go on", 2 * WAIT_MS_MAX)
+        self.run_while(lambda: self.scripts, "background steps are still running", 2 * WAIT_MS_MAX)
         self.repair_network()
         for machine in self.machines:
             machine.process.calls_until_crash = None

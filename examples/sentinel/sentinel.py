@@ -87,7 +87,7 @@ def end(pid_file: Path, word: str) -> bool:
         deadline = time.monotonic() + END_SECONDS
         while running_pid(pid_file, word):
             if time.monotonic() > deadline:
-                sys.exit(f"The process of {pid_file} does not end.")
+                sys.exit(f"The process of {pid_file} does not exit.")
             time.sleep(0.05)
     pid_file.unlink(missing_ok=True)
     return bool(pid)

@@ -24,7 +24,7 @@ def output_of(directory: str, runner: str) -> str:
         check=False,
     )
     assert done.returncode == 1, done.stdout + done.stderr
-    assert "has hit no command" not in done.stderr
+    assert "has not affected any command" not in done.stderr
     return done.stdout + done.stderr
 
 

@@ -265,13 +265,13 @@ def test_slots_migrate_atomically_under_a_stopped_clock(clock: hashslot.Clock) -
 
 
 def test_mistakes_get_clear_errors(clock: hashslot.Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(RuntimeError, match="is open already"):
+    with pytest.raises(RuntimeError, match="is already open"):
         clock.open()
     with pytest.raises(RuntimeError, match="not open"):
         hashslot.Clock().stop()
     with pytest.raises(ValueError, match="from 1970"):
         clock.set("1969-12-31")
-    with freezegun.freeze_time("2020-01-01"), pytest.raises(RuntimeError, match="frozen its time by itself"):
+    with freezegun.freeze_time("2020-01-01"), pytest.raises(RuntimeError, match="frozen time itself"):
         clock.shift(1)
     monkeypatch.setitem(sys.modules, "time_machine", None)
     monkeypatch.setitem(sys.modules, "freezegun", None)

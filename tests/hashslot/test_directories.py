@@ -38,7 +38,7 @@ def test_the_directories_of_the_tutorial_are_refused(
     monkeypatch.setattr(set_class, "_launch_all", lambda *_: None)  # No server may start on these ports.
     files = {f"7000/{name}": TUTORIAL for name in names}
     write(tmp_path, files)
-    with pytest.raises(hashslot.StartError, match="7000 was not made by Hashslot"):
+    with pytest.raises(hashslot.StartError, match="7000 was not created by Hashslot"):
         set_class(directives={}, directory=tmp_path, username="app", password="secret", tls=True).start()
     assert read(tmp_path) == files
 
@@ -46,7 +46,7 @@ def test_the_directories_of_the_tutorial_are_refused(
 @pytest.mark.parametrize("name", ["node/notes.txt", "node", "tls/ca.key", "tls/redis.crt"])
 def test_the_python_interface_refuses_the_users_files(name: str, tmp_path: Path) -> None:
     write(tmp_path, {name: "mine"})
-    with pytest.raises(hashslot.StartError, match="was not made by Hashslot"):
+    with pytest.raises(hashslot.StartError, match="was not created by Hashslot"):
         hashslot.Node(directory=tmp_path, tls=True).start()
     assert read(tmp_path) == {name: "mine"}
 

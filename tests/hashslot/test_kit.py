@@ -159,7 +159,7 @@ def test_a_missing_server_is_reported_with_the_command_that_installs_it(python: 
 
 def test_the_search_takes_only_a_server_of_the_same_version(python: str, tmp_path: Path) -> None:
     old = add_program(tmp_path / "bin" / "redis-cluster-node", says("0.2.0"))
-    assert f"{old} is Hashslot 0.2.0, but the kit is {hashslot.__version__}" in search(tmp_path, python)
+    assert f"{old} is Hashslot 0.2.0, but hashslot-kit is {hashslot.__version__}" in search(tmp_path, python)
     right = add_program(tmp_path / ".local" / "bin" / "redis-cluster-node", says(hashslot.__version__))
     assert search(tmp_path, python) == str(right)
 
@@ -185,7 +185,7 @@ def test_a_named_server_of_another_version_runs_without_faults(answer: str, tmp_
         assert servers.call("PING") == b"PONG"
         with pytest.raises(hashslot.Unsupported) as raised:
             servers.lose_reply()
-    cause = f"needs Hashslot {hashslot.__version__}, the kit's version, but {old} is Hashslot 0.2.0"
+    cause = f"needs Hashslot {hashslot.__version__}, the plugin's version, but {old} is Hashslot 0.2.0"
     assert str(raised.value) == f"lose_reply {cause}"
 
 

@@ -129,13 +129,13 @@ def test_sentinels_with_old_files_refuse_another_password(shell: Shell, tmp_path
     words = ("up", "--sentinel", "--sentinels", "1", "--replicas", "0", "--directory", str(tmp_path), "--password")
     shell.run(*words, "secret")
     shell.down()
-    assert "holds a set with another user, password" in shell.fails(*words, "other")
+    assert "holds servers with a different user, password" in shell.fails(*words, "other")
     assert states(shell.run(*words, "secret")) == ["running"] * 2
 
 
 @pytest.mark.slow
 def test_what_is_refused(shell: Shell) -> None:
-    assert "There is at least one master" in shell.fails("up", "--masters", "0")
+    assert "At least one master is needed" in shell.fails("up", "--masters", "0")
     assert "Not a directive with its value: maxmemory" in shell.fails("up", "--set", "maxmemory")
     assert "secret" not in shell.fails("up", "--set", "requirepass secret")
     assert "maxmemory-policy" in shell.fails("up", "--set", "maxmemory-policy=whatever")

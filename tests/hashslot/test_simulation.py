@@ -60,12 +60,12 @@ def report_of(test, kind: type[BaseException] = AssertionError) -> str:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ({"seeds": 0}, "seeds must be a whole number"),
+        ({"seeds": 0}, "seeds must be an integer"),
         ({"servers": "sentinels"}, "Did you mean 'sentinel'"),
         ({"faults": ["kil"]}, "Did you mean 'kill'"),
         ({"servers": "node", "replicas": 1}, "takes no replicas"),
         ({"servers": "sentinel", "durable": True}, "durable writes need"),
-        ({"servers": "shard", "replicas": 0}, "replicas must be a whole number from 1"),
+        ({"servers": "shard", "replicas": 0}, "replicas must be an integer of at least 1"),
         ({"version": "8"}, "version takes"),
         ({"directives": {"requirepass": "x"}}, "cannot use the directive requirepass"),
     ],
@@ -142,7 +142,7 @@ def test_an_exception_of_a_copy_fails_the_test(method: str) -> None:
 
     report = report_of(on_a_node(test), ZeroDivisionError)
 
-    assert "Raised in the copy app0" in report
+    assert "Raised in the instance app0" in report
     assert "Seed 0 fails without any fault" in report
 
 
@@ -160,7 +160,7 @@ def test_the_default_faults_find_a_repeated_write_and_the_report_has_the_fewest(
 
     assert (dict(os.environ), gc.isenabled(), time.sleep) == before
     assert "A write ran twice" in report
-    assert "does not repeat" not in report
+    assert "is not reproducible" not in report
     assert Path(re.search("Page: (.*)", report)[1]).stat().st_size > 0
     seed, fault = re.search(r"--hashslot-seed=(\d+) --hashslot-faults=([^,\s]+)$", report, re.M).groups()
     monkeypatch.setenv("HASHSLOT_SEED", seed)
@@ -183,19 +183,19 @@ def test_a_run_that_does_not_repeat_is_reported() -> None:
 
     with pytest.warns(hashslot.UnrepeatableRun, match=r"(?s)first run: .*SET.*second run: .*SET"):
         on_a_node(passes)()
-    assert "Seed 0 does not repeat" in report_of(on_a_node(fails_once))
+    assert "Seed 0 is not reproducible" in report_of(on_a_node(fails_once))
 
 
 @pytest.mark.parametrize("test", [lambda world: world.client().set("a", 1), lambda world: world.run(time.sleep, 1)])
 def test_a_test_that_no_fault_can_hit_fails(test) -> None:
-    assert "no fault can hit" in report_of(hashslot.simulate(servers="node")(test), hashslot.UnusedFault)
+    assert "no fault can be injected" in report_of(hashslot.simulate(servers="node")(test), hashslot.UnusedFault)
 
 
 def test_a_given_fault_that_finds_no_request_causes_a_warning(monkeypatch) -> None:
     monkeypatch.setenv("HASHSLOT_SEED", "1")
     monkeypatch.setenv("HASHSLOT_FAULTS", "lost-reply@SET:1")
 
-    with pytest.warns(hashslot.UnusedFault, match="lost-reply@SET:1 has not hit"):
+    with pytest.warns(hashslot.UnusedFault, match="lost-reply@SET:1 was not triggered"):
         hashslot.simulate(servers="node")(charge_once)()
 
 
@@ -204,14 +204,14 @@ def test_allow_does_not_hide_an_application_that_never_works() -> None:
         lambda world: world.run(lambda: redis.Redis().select(99), copies=2, allow=redis.RedisError)
     )
 
-    assert "All copies have raised although no fault has hit" in report_of(test, redis.ResponseError)
+    assert "All instances raised an exception although no fault was injected" in report_of(test, redis.ResponseError)
 
 
 def test_allow_covers_a_failed_assertion_only_by_its_name() -> None:
     def main():
         assert time.time() < 0
 
-    assert "in the copy app0" in report_of(on_a_node(lambda world: world.run(main, allow=Exception)))
+    assert "in the instance app0" in report_of(on_a_node(lambda world: world.run(main, allow=Exception)))
     on_a_node(lambda world: world.run(main, allow=AssertionError))()
 
 
@@ -243,7 +243,7 @@ async def in_a_task_that_is_not_freed() -> None:
 def test_an_exception_beside_main_fails_the_test_unless_it_is_allowed(main) -> None:
     report = report_of(on_a_node(lambda world: world.run(main)), ZeroDivisionError)
 
-    assert f"Raised in the copy app0, in its {main.__name__.split('_')[2]}" in report
+    assert f"Raised in the instance app0, in its {main.__name__.split('_')[2]}" in report
     on_a_node(lambda world: world.run(main, allow=ZeroDivisionError))()
 
 
@@ -313,7 +313,7 @@ def test_the_printed_command_repeats_a_failure_in_another_process(tmp_path: Path
 
     repeated = run(sys.executable, *command, cwd=tmp_path, PYTHONHASHSEED="2").stdout
 
-    story = re.compile(r"^E +(?:assert |\d+\.\d+ s |Suspect ).*", re.M)
+    story = re.compile(r"^E +(?:assert |\d+\.\d+ s |Anomaly ).*", re.M)
     assert story.findall(repeated) == story.findall(found) != []
     assert len(re.findall(r"printed in \d", found)) == len(re.findall(r"logged in \d", found)) == 1
 
@@ -362,7 +362,7 @@ def test_a_page_without_any_suspect_opens_at_the_first_fault(monkeypatch) -> Non
     report, page = failure_with("lost-reply@GET:1", pay_in_a_transaction, monkeypatch)
 
     assert "app0 sends “GET paid” to node0\n" in report
-    assert "Suspect" not in report
+    assert "Anomaly" not in report
     assert page["texts"][page["events"][page["opening"][0]][3]] == "lose-reply app0"
 
 

@@ -131,7 +131,7 @@ def test_a_class_that_each_run_defines_again_is_one_failure() -> None:
     report = report_of(test, KeyError, seeds=2, faults=[])
 
     assert "fail only in this way, in 2 seeds" in report
-    assert "does not repeat" not in report
+    assert "is not reproducible" not in report
 
 
 def test_a_later_skip_does_not_replace_a_failure() -> None:
@@ -201,7 +201,7 @@ def test_a_worker_that_expects_a_supervisor_is_recognised(handles, remedy: str, 
     report = replay(test, AssertionError if handles else redis.ConnectionError, fault="lost-reply@INCRBY:2")
 
     assert re.match(rf"\nA worker expects a supervisor: app0 .*\nRemedy: .*{remedy}", report)
-    assert "Suspect" not in report
+    assert "Anomaly" not in report
 
 
 def test_the_remedy_for_a_socket_error_that_a_client_lets_through_names_its_class(replay) -> None:
@@ -244,7 +244,7 @@ def test_a_lost_write_is_blamed_only_if_something_reads_its_key(checked: str, re
 
     report = replay(test, **POWER_CUT)
 
-    assert ("appendfsync everysec" in report) == ("Suspect" in report) == (checked == "order")
+    assert ("appendfsync everysec" in report) == ("Anomaly" in report) == (checked == "order")
 
 
 # -- suspects ---------------------------------------------------------------------------------------------------------

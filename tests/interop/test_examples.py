@@ -80,7 +80,7 @@ def test_the_client_and_a_second_start_follow_to_other_ports(six_node: ExampleTe
     with taken(six_node.ports[7000]):
         six_node.check(
             "make six-node",
-            f"Port 7000 is in use, so the servers begin at port {first} instead of 7000.\n"
+            f"Port 7000 is in use, so the servers start at port {first} instead of 7000.\n"
             f"The servers run the Python build.\n…\nredis-cli -c -p {first} …\n…",
         )
         six_node.check("python examples/six-node/client.py", f"visits:Bologna = 1 slot 1579 on {first}\n…")
@@ -107,11 +107,11 @@ def test_kept_data_moves_to_free_ports(tmp_path: Path, example: str, usual: int,
         terminal.check(f"make {example}-stop", "…")
 
         with taken(terminal.ports[blocked] + offset):
-            terminal.check(f"make {example}", f"Port … is in use, so the servers begin at port {second} …\n…")
+            terminal.check(f"make {example}", f"Port … is in use, so the servers start at port {second} …\n…")
         assert call(second, "GET", "hello") == b"world"
         terminal.check(f"make {example}-stop", f"…\n127.0.0.1:{second} stopped\n…")
 
-        terminal.check(f"make {example}", f"The servers begin at port {second} …, as at their last start.\n…")
+        terminal.check(f"make {example}", f"The servers start at port {second} …, as at their last start.\n…")
         assert call(second, "GET", "hello") == b"world"
     assert not (terminal.example / "data").exists()
 

@@ -65,7 +65,7 @@ def test_a_needless_refusal_of_a_plain_restore_is_found(monkeypatch: pytest.Monk
     perform(world, f"{ONE_SERVER}; backup; writes off; flush masters")
     monkeypatch.setattr(restore_plan, "_require_no_foreign_keys", refuse)
 
-    with pytest.raises(AssertionError, match="the tool fails without a fault"):
+    with pytest.raises(AssertionError, match="the CLI fails without a fault"):
         perform(world, "restore")
 
 
@@ -84,7 +84,7 @@ def test_a_backup_without_a_user_is_found() -> None:
 def test_a_restore_that_overwrites_present_keys_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(KeyLoader, "add", lambda self, batch: self.overwrite([batch]))
 
-    with pytest.raises(AssertionError, match=r"the tool has succeeded, but node0 has \S+log as"):
+    with pytest.raises(AssertionError, match=r"the CLI has succeeded, but node0 has \S+log as"):
         statuses(f"{ONE_SERVER}; backup; hurry 200; wait 200; restore --missing")
 
 

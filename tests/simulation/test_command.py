@@ -22,7 +22,7 @@ MISTAKES = {
     "# Only a comment.\nwait 100": "no step starts a machine",
     "kill node0; servers 1": "no machine exists yet",
     "clients log; servers 1": "no machine exists yet",
-    "servers 0": "'0' is not a number from 1 on",
+    "servers 0": "'0' is not a positive number",
     "cluster 3:ye": "'3:ye' is not a shard",
     "servers 1; clients": "clients needs workloads",
     "servers 1; clients logg": "unknown workload 'logg'. Did you mean 'log'?",
@@ -144,8 +144,8 @@ def test_a_mistake_in_a_script_gets_a_message_and_no_search(
     ("words", "message"),
     [
         ("--story missing", "missing: No such file"),
-        ("--story latin", "latin: the file is not text in UTF-8"),
-        ("--story wide", "wide: the file is not text in UTF-8"),
+        ("--story latin", "latin: the file is not UTF-8 text"),
+        ("--story wide", "wide: the file is not UTF-8 text"),
         ("--scenario rack-los", "Did you mean 'rack-loss'?"),
         ("--trace missing/trace", "--trace missing/trace: No such file"),
         ("5 3", "LAST must be greater than FIRST"),
@@ -168,7 +168,7 @@ def test_a_script_can_be_utf_16_and_its_outcome_names_the_steps_without_a_machin
     (tmp_path / "story").write_text(f"#A comment.\n{BEGUN}kill replica0\t# There is none.\n", "utf-16")
 
     assert main(["--story", str(tmp_path / "story")]) == 0
-    assert "'kill replica0' has found no machine" in capsys.readouterr().out
+    assert "'kill replica0' matched no machine" in capsys.readouterr().out
 
 
 def test_a_failure_shows_the_end_of_a_trace_that_goes_to_a_file(

@@ -72,5 +72,5 @@ def test_the_checker_notices_at_once_a_sync_that_saves_nothing(monkeypatch: pyte
     world = world_after("servers 1; clients log")
     monkeypatch.setattr(world.nodes[0].disk, "sync", lambda _inode: None)
 
-    with pytest.raises(AssertionError, match="takes its append-only file for synced, but a power cut can lose"):
+    with pytest.raises(AssertionError, match="considers its append-only file synced, but a power cut can lose"):
         world.run(1500)

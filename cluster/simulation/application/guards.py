@@ -160,7 +160,7 @@ PATCHES: Final[Patches] = {
         around(_use_real_socket),
     ),
     **{
-        path: _refused(f"uses {library}, a library with sockets or a loop of its own")
+        path: _refused(f"uses {library}, a library with its own sockets or event loop")
         for library, paths in _OWN_SOCKETS.items()
         for path in paths
     },

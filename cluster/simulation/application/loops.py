@@ -170,7 +170,7 @@ def _start(thread: ApplicationThread, real: Callable[..., None], loop: Any, *arg
 
 def _run(thread: ApplicationThread, real: Callable[[object], None], loop: asyncio.AbstractEventLoop) -> None:
     if loop not in thread.process.loops and not loop.is_closed():
-        thread.refuse("runs an event loop that was made outside its process, such as at an import")
+        thread.refuse("runs an event loop that was created outside its process, for example at import time")
     real(loop)
 
 

@@ -79,7 +79,7 @@ class Patcher:
         self._undo: list[tuple[Any, str, object]] = []
 
     def __enter__(self) -> None:
-        assert not self._undo, "a run of an application cannot begin inside another"
+        assert not self._undo, "application runs cannot be nested"
         self._waiting = dict(self._names)
         try:
             self._apply()

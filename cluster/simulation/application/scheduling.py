@@ -260,7 +260,7 @@ class SpawnedThread(ApplicationThread):
             checks = 0 if code_locations.is_in_debugger(self.ident) else checks + 1
             if checks >= WATCHDOG_CHECKS_MAX:
                 text = f"{self.host} has run for {checks * WATCHDOG_S:g} real seconds "
-                text += "without a call of the simulated system"
+                text += "without calling the simulated system"
                 causes = "It waits for something real, such as a lock in C, or it loops"
                 refusal = CannotSimulate(f"{text}. {causes}\n{code_locations.of_thread(self.ident)}")
                 self.run.failure = self.run.failure or refusal

@@ -59,7 +59,7 @@ def _pause(thread: ApplicationThread) -> None:
 
 def _set_timer(thread: ApplicationThread, which: int, seconds: float, interval: float = 0) -> tuple[float, float]:
     if which != signal.ITIMER_REAL:
-        thread.refuse("sets a timer for processor time")
+        thread.refuse("sets a CPU-time timer")
     process, scheduler = thread.process, thread.run.scheduler
     rest_s = max(process.alarm_ms - scheduler.now_ms, 0) / 1000
 

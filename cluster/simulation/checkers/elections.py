@@ -124,7 +124,7 @@ class Elections(Rule):
     def _check_manual_failover(self, node: Node) -> None:
         master = node.state.myself.master
         if self._lacks_data(node) and master is not None and not master.is_fail and not node.is_durable:
-            self.world.fail(f"{node} accepts the order to replace its master, and lacks the data of its shard")
+            self.world.fail(f"{node} accepts the command to replace its master, but lacks the data of its shard")
 
     def _check_candidate(self, node: Node, epoch: int) -> None:
         if epoch <= (synced := _on_disk(node, "currentEpoch")):
@@ -141,7 +141,7 @@ class Elections(Rule):
             self.world.fail(f"{voter} votes for {candidate_id} in epoch {epoch}, without a request for that")
         master = state.nodes[candidate_id].master
         if master is not None and not master.is_fail and not _is_manual(request):
-            fail(f"{voter} votes for {candidate_id}, and does not take its master for failed")
+            fail(f"{voter} votes for {candidate_id}, but does not consider its master failed")
         for owner in state.nodes.values():
             if (
                 owner.config_epoch > request.config_epoch

@@ -63,7 +63,7 @@ class Failures(Rule):
 
     def _check_majority(self, node: Node, failed_id: str) -> None:
         if (count := len(self._reporters[failed_id] & self._masters)) < node.state.quorum:
-            self.world.fail(f"{node} takes {failed_id} for failed, which only {count} masters have suspected")
+            self.world.fail(f"{node} marks {failed_id} as failed, although only {count} masters suspected it")
 
     # -- crashes ----------------------------------------------------------------------------------------
 
@@ -84,10 +84,10 @@ class Failures(Rule):
         if node in self._gone_ms and (reporter.ip, node.ip) in world.network.rejected:
             return  # The process has closed its connections, and a firewall refuses before its end or after its start.
         if node.is_running and self.suspected_early_ms.get(node) == world.now_ms:
-            world.fail(f"{reporter} takes {node} for crashed, which is running")
+            world.fail(f"{reporter} considers {node} crashed, although it is running")
         gone_ms = world.now_ms - self._gone_ms.get(node, world.now_ms)
         if gone_ms * _FAST_CLOCK < reporter.settings.cluster_crash_timeout:
-            world.fail(f"{reporter} takes {node} for crashed, which has been gone for {gone_ms} ms")
+            world.fail(f"{reporter} considers {node} crashed, although it has been gone for only {gone_ms} ms")
 
     # -- the reason for an election ---------------------------------------------------------------------
 
@@ -114,7 +114,7 @@ class Failures(Rule):
         self._check_majority(node, master_id)
         is_quick = self.world.checker.reach.propagation_ms < node.settings.cluster_node_timeout
         if self._reported_ms[master_id] < node.started_ms and is_quick and self._has_working_master(node):
-            self.world.fail(f"{node} asks for votes, because its master was silent before this start")
+            self.world.fail(f"{node} asks for votes, because its master was unresponsive before this start")
 
     def check_winner(self, node: Node) -> None:
         """Check a replica that is elected without CLUSTER FAILOVER."""

@@ -62,7 +62,9 @@ class FastFailovers(Rule):
 
     def _check_files(self, node: Node) -> None:
         if _persistence_rank(node) < _persistence_rank(node.master):
-            self.world.fail(f"{node} replaces {node.master} before the node timeout, although it saves less")
+            self.world.fail(
+                f"{node} replaces {node.master} before the node timeout, although it has weaker persistence"
+            )
 
 
 def _persistence_rank(node: Node) -> int:

@@ -167,7 +167,7 @@ class SnapshotBound:
         node, (child, index) = self._node, self._saving
         if node.server.saving.disk_snapshot_is_running() and node.server.saving.saver.child is child:
             if self._state_history.states[index].values:
-                node.world.fail(f"{node} answers FLUSHALL, and goes on with a save of the flushed keys")
+                node.world.fail(f"{node} answers FLUSHALL, but continues to save the flushed keys")
 
     def check_items(self, versions: Versions) -> None:
         """Fail unless the last snapshot of the running process has these versions, or later ones."""

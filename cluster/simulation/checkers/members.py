@@ -61,7 +61,7 @@ class Members(Rule):
         for node_id in (*node.state.nodes, *node.state.durable_members):
             if (machine := self._ids.get(node_id)) is not None and machine in self.world.present:
                 if machine.node_id != node_id:
-                    return f"{node} still knows the former self of {machine}"
+                    return f"{node} still knows the node that was replaced by {machine}"
                 if (peer := node.state.find(node_id)) is None or peer.ip != machine.ip:
                     return f"{node} lacks the address of {machine}"
         return ""

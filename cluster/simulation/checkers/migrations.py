@@ -166,7 +166,7 @@ class Migrations(Rule):
             return  # The bus changes the libraries too.
         libraries = _libraries_of(target)
         if not libraries.items() >= arrival.libraries.items():
-            self.world.fail(f"a move has replaced a library of {target}")
+            self.world.fail(f"a migration has replaced a library of {target}")
         if missing := sorted(_libraries_of(source).keys() - libraries.keys()):
             self.world.fail(f"{source} grants slots, and {target} lacks the libraries {missing}")
 
@@ -205,7 +205,7 @@ class Migrations(Rule):
             assert state is not None and engine is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
             if of_atomic_migrations >> int(found[1]) & 1 and not engine.loaded_files.is_restored:
-                self.world.fail(f"{node} takes the whole move of slot {found[1]} for one key by key")
+                self.world.fail(f"{node} treats the atomic migration of slot {found[1]} as a key-by-key one")
 
 
 def _works_for(replica: Node, master: Node) -> bool:

@@ -197,7 +197,7 @@ class Owners(Rule):
             for node in self.world.shard_of(successor):
                 if node.is_ready and not node.is_loading:
                     checker.files[node].take_over(self._items_in(slot))
-        self.world.trace("judge", f"slot {slot} passes from {former} to {successor}, window: {window or 'none'}")
+        self.world.trace("checker", f"slot {slot} passes from {former} to {successor}, window: {window or 'none'}")
         for item in self._items_in(slot):
             checker.replies.end_branch(item, successor)
             if window and slot in self._claims[former].slots:

@@ -61,7 +61,7 @@ class Service(Rule):
             return
         self.poll()
         if node in self._unheard:
-            self.world.fail(f"{node} accepts a write, and has not heard a majority since its start")
+            self.world.fail(f"{node} accepts a write, but has not heard from a majority since its start")
         if node in self._warned_ms:
             self._check_time(node, sent_ms - self._warned_ms[node])
             self._check_early_end(node, item.slot, sent_ms)
@@ -72,7 +72,7 @@ class Service(Rule):
         # A master does not notice a pause shorter than the node timeout.
         unnoticed_ms = timeout_ms if node.resumed_ms > self._warned_ms[node] else 0
         if warned_for_ms > timeout_ms * 3 // 2 + self.world.checker.reach.propagation_ms + late_ms + unnoticed_ms:
-            self.world.fail(f"{node} accepts a write {warned_for_ms} ms after it was cut off or replaced")
+            self.world.fail(f"{node} accepts a write {warned_for_ms} ms after it was partitioned or replaced")
 
     def _check_early_end(self, node: Node, slot: int, sent_ms: int) -> None:
         checker = self.world.checker

@@ -44,8 +44,8 @@ class Streams(Rule):
             if replica.leaving:
                 continue
             if replica not in known and not self._was_in_sync[node] and not state.serves_fresh_data:
-                self.world.fail(f"{node} accepts a replica while it is not in step with its own master")
+                self.world.fail(f"{node} accepts a replica while it is not in sync with its own master")
             if known.get(replica) not in (None, history):
-                self.world.fail(f"{node} has another history or data set, and has not told its replica")
+                self.world.fail(f"{node} has a different history or data set, but has not told its replica")
             announced[replica] = None if replica.state is ReplicaState.WAIT_BGSAVE_START else history
         self._announced[node], self._was_in_sync[node] = announced, state.serves_fresh_data

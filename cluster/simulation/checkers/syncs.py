@@ -154,7 +154,7 @@ class Syncs(Rule):
 
     def ended(self, node: Node) -> None:
         if node.has_started and node.process.exit_code == 0 and node.server.aof.last_write_ok and self._keeps_log(node):
-            self._require_synced(node, "has stopped in order")
+            self._require_synced(node, "has shut down gracefully")
 
     # -- the files --------------------------------------------------------------------------------------
 
@@ -169,7 +169,7 @@ class Syncs(Rule):
         file = node.process.files.file(aof.descriptor).inode
         self._check_names(node)
         if not paths or node.disk.find(paths[-1]) is not file:
-            self.world.fail(f"{node} appends to another file than the last one of its manifest: {paths}")
+            self.world.fail(f"{node} appends to a file other than the last one in its manifest: {paths}")
         if not aof.buffer_bytes:
             unsynced.append(End(aof.position, file, len(file.data)))
         synced_bytes = 0
@@ -177,7 +177,7 @@ class Syncs(Rule):
             end = unsynced.popleft()
             synced_bytes = end.size_bytes if end.file is file else 0
         if aof.last_write_ok:
-            self._require_synced(node, "takes its append-only file for synced", synced_bytes)
+            self._require_synced(node, "considers its append-only file synced", synced_bytes)
 
     def _require_synced(self, node: Node, claim: str, last_bytes: int | None = None) -> None:
         """Fail unless a power cut leaves the manifest and its files. Of the last file it must leave so many bytes."""
@@ -192,7 +192,7 @@ class Syncs(Rule):
     def _check_snapshot(self, node: Node) -> None:
         path = node.server.saving.path()
         if node.disk.inode_at(path) is not None and not _is_synced(node, path):
-            self.world.fail(f"{node} takes its snapshot for saved, but a power cut can lose it")
+            self.world.fail(f"{node} considers its snapshot saved, but a power cut can lose it")
 
     def _check_time(self, node: Node, watch: Watch) -> None:
         """Fail if a write waits too long for its fsync. Anything that hinders the fsync restarts the timer."""

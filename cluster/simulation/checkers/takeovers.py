@@ -72,7 +72,7 @@ class Takeovers(Rule):
         elif (found := _JOINS.search(text)) and self._members[node].has_data:
             for master in self.world.nodes:
                 if master.leads and master.node_id == found[1]:
-                    self._check_loss(node, master, f"{node} joins {master} without an order")
+                    self._check_loss(node, master, f"{node} joins {master} without an operator's command")
 
     def _check_initiator(self, initiator: Node, reached: list[Node]) -> None:
         before = self._members[initiator]

@@ -33,7 +33,7 @@ def _furthest(members: list[Node]) -> Node:
 
 
 def _node(world: World, address: str) -> Node:
-    return world.node_at(address.partition(":")[0]) or world.fail(f"the advice names {address}, which is no node")
+    return world.node_at(address.partition(":")[0]) or world.fail(f"the advice names {address}, which is not a node")
 
 
 def _run(world: World, words: str) -> None:
@@ -165,7 +165,7 @@ def examine(world: World, _nodes: list[Node]) -> None:
     if all(follow_advice(world) for _ in range(ROUNDS)):
         world.fail(f"the advice does not help: {world.cli.lines[-3:]}")
     if world.cli.call("check", contact(world.rng.choice(world.present))):
-        world.fail(f"check fails in a calm cluster: {world.cli.lines[-3:]}")
+        world.fail(f"check fails in a converged cluster: {world.cli.lines[-3:]}")
 
 
 STEPS: Final[Steps] = {

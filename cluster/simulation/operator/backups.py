@@ -152,7 +152,7 @@ class Backup(Job):
         self._check_definitions(_definitions(server, self.cli.disk.read(f"{self._directory}/{USERS_NAME}") or b""))
         server.kill()
         if misfit := min((self._misfits(content, moment) for moment in self._moments), key=len):
-            self.world.fail(f"the backup holds no moment of its run. At the nearest one, {misfit[0]}")
+            self.world.fail(f"the backup matches no point in time during its run. At the nearest one, {misfit[0]}")
         if wrong := differences(self._saved, content):
             self.world.fail(f"the backup has other ballast than the masters: {wrong[:3]}")
         self.cli.last_backup = self._directory, content

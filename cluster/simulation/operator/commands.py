@@ -31,7 +31,7 @@ def colleague(world: World, _nodes: list[Node], *words: int | str) -> Iterator[W
 def expect_status(world: World, _nodes: list[Node], status: int, text: str = "") -> None:
     """Fail unless the last command has ended with this exit status, and has printed this text."""
     if world.cli.status != status or not world.cli.has_printed(text):
-        world.fail(f"the tool has the status {world.cli.status}, not {status} with {text!r}: {world.cli.lines[-3:]}")
+        world.fail(f"the CLI has the status {world.cli.status}, not {status} with {text!r}: {world.cli.lines[-3:]}")
 
 
 def until_cli(world: World, _nodes: list[Node], text: str = "", limit_ms: int = PATIENCE_MS) -> Iterator[Wait]:

@@ -103,7 +103,7 @@ class Job(abc.ABC):
             if not has_succeeded or self.missing(world.present):
                 has_succeeded = self.run()
         if not has_succeeded and not self.is_rightly_refused():
-            world.fail(f"the tool fails without a fault: {self.cli.lines[-3:]}")
+            world.fail(f"the CLI fails without a fault: {self.cli.lines[-3:]}")
         world.converge()
         if has_succeeded:
             self._require_effect(world.present)
@@ -136,7 +136,7 @@ class Job(abc.ABC):
         if self._canary_keys is not None:
             expected = (self.expected_canary_keys(self._canary_keys) if is_done else {}) | self.writer.written
             if wrong := differences(expected, canary_keys_in(self.world)):
-                self.world.fail(f"after the tool's run, {len(wrong)} keys are lost or too many: {wrong[:3]}")
+                self.world.fail(f"after the CLI's run, {len(wrong)} keys are lost or too many: {wrong[:3]}")
 
     def _wait(self) -> None:
         world, cli = self.world, self.cli
@@ -155,7 +155,7 @@ class Job(abc.ABC):
 
     def _require_effect(self, nodes: list[Node]) -> None:
         if missing := self.missing(nodes):
-            self.world.fail(f"the tool has succeeded, but {missing}: {self.cli.lines[-2:]}")
+            self.world.fail(f"the CLI has succeeded, but {missing}: {self.cli.lines[-2:]}")
 
     # -- facts ------------------------------------------------------------------------------------------
 

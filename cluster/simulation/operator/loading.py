@@ -172,7 +172,7 @@ class Load(Job):
                 value = values_in(world, [item])[item]
                 if self.has_stayed_up(master) and master.claims(item.slot) and value not in wanted:
                     found = short(value)
-                    world.fail(f"the tool has succeeded, but {master} has {item} as {found}, not in {short(wanted)}")
+                    world.fail(f"the CLI has succeeded, but {master} has {item} as {found}, not in {short(wanted)}")
             elif not self.cli.has_printed(UNCHANGED) and (item not in self.arrived or self.rule == "--replace"):
                 replies.allow(item, values)
 

@@ -155,7 +155,7 @@ class DelNode(Removal):
                 world.run_while(lambda: convergence.why_not_converged(world))
                 if _has_slots(old):
                     successors[0].try_command("CLUSTER", "FAILOVER")
-            world.run_while(lambda: _has_slots(old) or convergence.why_not_converged(world), f"{old} is no replica")
+            world.run_while(lambda: _has_slots(old) or convergence.why_not_converged(world), f"{old} is not a replica")
         return self._removal(*self._options)
 
     def has_succeeded(self) -> bool:

@@ -134,11 +134,11 @@ def mistakes(world: World, _nodes: list[Node], count: int = 0) -> None:
         for words in kind(kinds):
             known = _acquaintances(world)
             if world.cli.call(*words) == 0:
-                world.fail(f"the tool does not refuse {' '.join(map(str, words))}: {world.cli.lines[-2:]}")
+                world.fail(f"the CLI does not refuse {' '.join(map(str, words))}: {world.cli.lines[-2:]}")
             if wrong := differences(before, canary_keys_in(world)):
-                world.fail(f"the tool has refused {words[0]}, but {wrong[0]}")
+                world.fail(f"the CLI has refused {words[0]}, but {wrong[0]}")
             if not known <= _acquaintances(world):
-                world.fail(f"the tool has refused {words[0]}, but the cluster has other nodes")
+                world.fail(f"the CLI has refused {words[0]}, but the cluster has other nodes")
 
 
 STEPS: Final[Steps] = {"mistakes": mistakes}

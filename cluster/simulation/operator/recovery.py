@@ -93,7 +93,7 @@ def recover_and_return(world: World, nodes: list[Node], pause_ms: int) -> None:
     world.run(pause_ms)
     status = world.cli.call("del-node", contact(master_of(world, survivor)), fullest.node_id)
     if erased := [str(item) for item, value in sole.items() if item.value_on(fullest) != value]:
-        world.fail(f"{fullest} had the only copy of {erased}, and has erased it without an order to do so")
+        world.fail(f"{fullest} had the only copy of {erased}, and has erased it without an operator's command")
     if status == 0:
         world.retire(fullest)
         membership.add_node(world, nodes)

@@ -115,7 +115,7 @@ def _sentence_of_doubled(first: Request, again: Request) -> str:
     when = "after its restart" if has_restarted else f"{again.outer.at_ms - first.outer.at_ms} ms later"
     nodes = f"{first.node} ran both" if again.node is first.node else f"{first.node} and {again.node} ran one each"
     return (
-        f"A write ran twice: {first.outer.lane} got no reply to {_quoted(first)}, and sent the same words {when}. "
+        f"A write ran twice: {first.outer.lane} got no reply to {_quoted(first)}, and sent the same command {when}. "
         f"{nodes}.{'' if again.made else ' The second changed nothing.'}"
     )
 
@@ -148,7 +148,7 @@ def races(requests: Iterable[Request]) -> Iterator[Anomaly]:
             read, change = reads[key].pop(client, (request, None))
             if change is not None and not is_checked:
                 text = f"{client} read {_quoted(read)}, {change.outer.lane} then wrote {_quoted(change)}, "
-                text += f"and {client} went on with {_quoted(request)}."
+                text += f"and {client} continued with {_quoted(request)}."
                 yield _anomaly("race", read, key, f"Two instances raced: {text}")._replace(related=change.outer)
             if key in request.made:
                 reads[key] = {name: (each, first or request) for name, (each, first) in reads[key].items()}

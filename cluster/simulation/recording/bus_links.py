@@ -32,7 +32,11 @@ class BusLink:
             if data.startswith(MAGIC):
                 self._records = Records()
         if self._is_probe:
-            return [self._event(TraceKind.HEARTBEAT, "probe", "A byte that only the receiver's kernel confirms.")]
+            return [
+                self._event(
+                    TraceKind.HEARTBEAT, "probe", "A probe byte, which only the receiver's kernel acknowledges."
+                )
+            ]
         data = self._unfinished + (data if self._records is None else self._records.contents(data))
         self._unfinished, found = b"", []
         for kind, packet in packets_in(self._end, data):

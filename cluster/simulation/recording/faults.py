@@ -66,13 +66,13 @@ class Faults:
         if network.delay_ms[1] > USUAL_DELAY_MS[1]:
             yield f"delays of up to {network.delay_ms[1]} ms"
         if network.lost_percent:
-            yield f"{network.lost_percent} % of the packets are sent again"
+            yield f"{network.lost_percent} % of the packets are retransmitted"
         if world.bus.duplicated_percent:
             yield f"{world.bus.duplicated_percent} % of the bus messages arrive twice"
         if world.bus.uneven_ms:
-            yield f"bus links are late by up to {world.bus.uneven_ms} ms"
+            yield f"bus links are delayed by up to {world.bus.uneven_ms} ms"
         for kind, late_ms in world.bus.late_ms.items():
-            yield f"{kind.name} is late by {late_ms} ms"
+            yield f"{kind.name} is delayed by {late_ms} ms"
         for ip, port in sorted(network.closed_ports):
             yield f"port {port} of {network.hosts.get(ip, ip)} is closed"
         for node in world.machines:

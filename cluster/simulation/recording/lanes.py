@@ -91,7 +91,7 @@ def _state_of_sentinel(sentinel: Sentinel) -> State:
         return State("sentinel")
     epoch = f"epoch {sentinel.sentinel_engine.state.current_epoch}"
     watched = sentinel.world.node_at(sentinel.watched.address.ip)  # In a failover, clients get the successor earlier.
-    return State("sentinel", sentinel.master.name, epoch, note=f"takes {watched} for down" * sentinel.watched.is_down)
+    return State("sentinel", sentinel.master.name, epoch, note=f"considers {watched} down" * sentinel.watched.is_down)
 
 
 def _state_of_server(node: Node) -> State:

@@ -97,7 +97,7 @@ def _opening_of_failure(recording: Recording, suspects: list[Anomaly], failure: 
         if (suspect := most_relevant(suspects, failure)) is not None:
             return _opening_at(recording, suspect)
         last = recording.requests[-1:] or recording.events[-1:] or [None]
-        return Opening(last[0], 2400, 600, "This is the end of the run. The recording has found no suspect.")
+        return Opening(last[0], 2400, 600, "This is the end of the run. No anomaly was found.")
     # The checker names its item, so anomalies of other keys are unrelated to the failure.
     named = [suspect for suspect in suspects if suspect.kind != "stale" and names_key(verdict.text, suspect.key)]
     if named:
@@ -227,5 +227,5 @@ def _within_limit(events: list[Event], centres_ms: list[int], needed: set[Event 
     counts = ", ".join(f"{kind}: {count:,}" for kind, count in sorted(Counter(e.kind for e in dropped).items()))
     places = " and ".join(f"{centre_ms / 1000:.3f} s" for centre_ms in centres_ms)
     whole = f"Nothing is missing within {(min(map(distance_ms, dropped)) - 1) / 1000:.3f} s of {places}."
-    note = f"A page has room for {EVENTS_MAX:,} events. This one lacks {len(dropped):,} ({counts}). {whole}"
+    note = f"A page holds at most {EVENTS_MAX:,} events. This one omits {len(dropped):,} ({counts}). {whole}"
     return [event for event in events if event not in dropped], note

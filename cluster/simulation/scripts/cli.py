@@ -26,5 +26,5 @@ SCENARIOS: Final = {
     "tool-cache": Scenario(
         "a cache keeps its data over shutdown, and a later crash of a shard brings no old data back", (_CACHE,)
     ),
-    "tool-far-backup": Scenario("the masters get the orders of a backup at different times", (_FAR_BACKUP,)),
+    "tool-far-backup": Scenario("the masters get the commands of a backup at different times", (_FAR_BACKUP,)),
 }

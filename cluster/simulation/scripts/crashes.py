@@ -136,7 +136,7 @@ SCENARIOS: Final = {
         beginning=f"{_PATIENT}; {ONE_REPLICA}",
     ),
     "silent-master": Scenario(
-        "the machine of a master falls silent, in ordinary shards with a silence timeout",
+        "a master's host becomes unresponsive, in ordinary shards with a silence timeout",
         _UNRESPONSIVE_MASTERS,
         beginning=_WATCHFUL,
     ),
@@ -146,12 +146,12 @@ SCENARIOS: Final = {
         beginning=_WATCHFUL,
     ),
     "false-alarms": Scenario(
-        "a switch stalls, packets are lost or processes stand still, and the silence timeout replaces no master",
+        "a switch stalls, packets are lost or processes are paused, and the silence timeout replaces no master",
         tuple(f"{story}\nmend; wait 1700; expect node0 serving" for story in _FALSE_ALARMS),
         beginning=_WATCHFUL,
     ),
     "random-silence": Scenario(
-        "any chores and faults in ordinary shards with a silence timeout",
+        "random operations and faults in ordinary shards with a silence timeout",
         only="three-shards lone-third two-replicas silence-timeout",
     ),
 }

@@ -103,6 +103,6 @@ SCENARIOS: Final = {
         beginning=TWO_REPLICAS,
     ),
     "returning-master": Scenario(
-        "a stopped master serves again while an election to replace it goes on", (_RETURNING_MASTER,)
+        "a stopped master serves again during an election to replace it", (_RETURNING_MASTER,)
     ),
 }

@@ -95,15 +95,15 @@ _DISK_FULL: Final = """
 
 SCENARIOS: Final = {
     "rack-loss": Scenario(
-        "a rack loses its power: a master and a replica", only="three-shards lone-third rack-loss no-chore"
+        "a rack loses power: a master and a replica", only="three-shards lone-third rack-loss no-chore"
     ),
-    "switch-failure": Scenario("a rack is cut off, while its clients go on writing", (_SWITCH_FAILURE,)),
+    "switch-failure": Scenario("a rack is partitioned while its clients keep writing", (_SWITCH_FAILURE,)),
     "partial-cut": Scenario("a master reaches other replicas, but no majority of masters", (_PARTIAL_CUT,)),
     "restart-without-network": Scenario(
         "a master was replaced, and starts again without a network", (_RESTART_WITHOUT_NETWORK,)
     ),
     "frozen-master": Scenario(
-        "a master's process stands still for some seconds, and goes on",
+        "a master's process is paused for a few seconds",
         (_FROZEN_AND_REPLACED, _FROZEN_FOR_A_WHILE),
         beginning=ONE_REPLICA,
     ),

@@ -153,12 +153,12 @@ _SHARED: Final = (
 
 SCENARIOS: Final = {
     "members-founding": Scenario(
-        "nodes found a cluster from their list, among crashes, lost disks, new addresses and partitions",
+        "nodes bootstrap a cluster from their list, despite crashes, lost disks, new addresses and partitions",
         _BOOTSTRAP,
         beginning="set appendfsync always; share",
     ),
     "members-healing": Scenario(
-        "the same faults, and a longer list, after the founding", _HEALING, beginning="set appendfsync always; share"
+        "the same faults, and a longer list, after the bootstrap", _HEALING, beginning="set appendfsync always; share"
     ),
     "members-shrinking": Scenario(
         "shrink removes members, also in a second run, and they come back on their old disks",
@@ -166,7 +166,7 @@ SCENARIOS: Final = {
         beginning="set appendfsync always",
     ),
     "members-in-time": Scenario(
-        "a cluster is whole within five seconds of its last start, of new addresses and of a lost disk",
+        "a cluster converges within five seconds of its last start, of new addresses and of a lost disk",
         _IN_TIME,
         beginning="set appendfsync always; set cluster-node-timeout 15000",
     ),
@@ -179,7 +179,7 @@ SCENARIOS: Final = {
         beginning="set appendfsync always; set cluster-node-timeout 2000",
     ),
     "shared-users": Scenario(
-        "users and libraries change on several nodes, which crash, are cut off or lose their records",
+        "users and libraries change on several nodes, which crash, are partitioned or lose their records",
         _SHARED,
         beginning="share; cluster 2 2 1; clients strings",
     ),

@@ -150,7 +150,7 @@ _PASSING_FAULTS: Final = (
 
 SCENARIOS: Final[dict[str, Scenario]] = {
     "moves-once": Scenario(
-        "faults hit a whole move, which must succeed",
+        "faults hit an atomic slot migration, which must succeed",
         only=f"{_SHAPES} aof-always aof-everysec snapshots sure-move {_PASSING_FAULTS}",
     ),
     "moves-last": Scenario(
@@ -163,21 +163,23 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         ),
     ),
     "moves-plain": Scenario(
-        "whole moves between ordinary shards, with faults in each state", only=f"{_PLAIN} {_MOVES}"
+        "atomic slot migrations between ordinary shards, with faults in each state", only=f"{_PLAIN} {_MOVES}"
     ),
     "moves-everysec": Scenario("the same with appendfsync everysec", only=f"{_PLAIN} aof-everysec {_MOVES}"),
     "moves-durable": Scenario("the same between durable shards", only=f"two-durable-shards {_MOVES}"),
     "moves-mixed": Scenario("the same between ordinary and durable shards", only=f"{_MIXED} {_MOVES}"),
     "moves-drain": Scenario("shards give away all slots, and get them back", only=f"{_SHAPES} drain"),
-    "moves-flush": Scenario("FLUSHALL hits whole moves", only=f"{_SHAPES} flushed-move"),
+    "moves-flush": Scenario("FLUSHALL hits atomic slot migrations", only=f"{_SHAPES} flushed-move"),
     "moves-forget": Scenario(
         "masters forget their peers",
         only="three-shards two-durable-shards forgetful-move",
         beginning="set cluster-blacklist-ttl 2",
     ),
-    "moves-takeover": Scenario("takeovers hit whole moves", only=f"{_PLAIN} whole-move impatient-operator"),
+    "moves-takeover": Scenario("takeovers hit atomic slot migrations", only=f"{_PLAIN} whole-move impatient-operator"),
     "moves-stories": Scenario(
-        "a short story that needs one rule of whole moves", _STORIES, beginning="set cluster-allow-replica-migration no"
+        "short scripts that each need one rule of atomic slot migration",
+        _STORIES,
+        beginning="set cluster-allow-replica-migration no",
     ),
     "reshard-during-failover": Scenario(
         "slots move while another master is replaced",
@@ -185,5 +187,5 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         beginning="set cluster-require-full-coverage no",
     ),
     "half-moved-slot": Scenario("a master fails while one of its slots moves", _HALF_MOVED),
-    "old-backups": Scenario("two masters start from backups that are older than the move of a slot", _OLD_BACKUPS),
+    "old-backups": Scenario("two masters start from backups that are older than a slot migration", _OLD_BACKUPS),
 }

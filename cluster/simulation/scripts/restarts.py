@@ -133,25 +133,29 @@ SCENARIOS: Final = {
         _STALE_REPLICA.format(end="stop"),
     ),
     "restart-stale-sibling": _fixed(
-        "the same with a second replica, which reports that it was in step and then hangs", _STALE_SIBLING
+        "the same with a second replica, which reports that it was in sync and then hangs", _STALE_SIBLING
     ),
     "restart-killed-pair": _fixed(
-        "a master is killed, and then its replica, which saves less", _CARELESS_REPLICA.format(end="kill")
+        "a master is killed, and then its replica, which has weaker persistence", _CARELESS_REPLICA.format(end="kill")
     ),
     "restart-stopped-pair": _fixed(
-        "a master is shut down, and then its replica, which saves less", _CARELESS_REPLICA.format(end="stop"), _ALL_STOP
+        "a master is shut down, and then its replica, which has weaker persistence",
+        _CARELESS_REPLICA.format(end="stop"),
+        _ALL_STOP,
     ),
     "restart-old-snapshot": _fixed(
-        "a master passes its role on, and its successor is killed before it has saved", _CRASHED_SUCCESSOR
+        "a master hands over its role, and its successor is killed before it has saved", _CRASHED_SUCCESSOR
     ),
     "restart-at-once": _fixed("a master crashes, and returns at once with an old snapshot", _QUICK_RETURN),
-    "restart-planned": _fixed("a master passes its role on and returns", _PLANNED),
-    "restart-backup": _fixed("a master passes its role on and returns with a backup", _BACKUP),
+    "restart-planned": _fixed("a master hands over its role and returns", _PLANNED),
+    "restart-backup": _fixed("a master hands over its role and returns with a backup", _BACKUP),
     "restart-backup-now": _fixed("a master stops without a successor and returns with a backup", _BACKUP_NOW),
     "restart-empty": _fixed("a master returns empty, and its replica may hang for a moment", _EMPTY, _EMPTY_AT_ONCE),
     "restart-emptied": _fixed("a master returns without keys, because clients have deleted them", _EMPTIED),
     "restart-empty-no-votes": _fixed(
         "a master returns empty, and its replica reaches no other master for a moment", _EMPTY_NO_VOTES
     ),
-    "restart-cache": _fixed("a cache keeps its data over a stop of all nodes, but not over a crash", _STOPPED_CACHE),
+    "restart-cache": _fixed(
+        "a cache keeps its data across a cluster-wide shutdown, but not across a crash", _STOPPED_CACHE
+    ),
 }

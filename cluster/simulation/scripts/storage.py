@@ -223,12 +223,12 @@ def _fixed(text: str, *stories: str, machines: str = "") -> Scenario:
 
 
 SCENARIOS: Final = {
-    "storage": Scenario("orders, full disks and crashes while a node saves or loads", only=_SEARCH),
-    "storage-stories": _fixed("rare moments of loads and syncs; the seed names the story", *_RARE_MOMENTS),
-    "storage-files": _fixed("the promises of snapshots and append-only files; the seed names the story", *_FILES),
-    "storage-streams": _fixed("the content of the replication stream; the seed names the story", *_STREAMS),
+    "storage": Scenario("commands, full disks and crashes while a node saves or loads", only=_SEARCH),
+    "storage-stories": _fixed("rare timings of loads and syncs; the seed selects the script", *_RARE_MOMENTS),
+    "storage-files": _fixed("the guarantees of snapshots and append-only files; the seed selects the script", *_FILES),
+    "storage-streams": _fixed("the content of the replication stream; the seed selects the script", *_STREAMS),
     "storage-flush": _fixed(
-        "FLUSHALL meets a child that saves",
+        "FLUSHALL arrives during a background save",
         """
         # FLUSHALL ends the child, and saves the empty data set.
         set appendonly no; child-time 400; servers 1; clients log; wait 200
@@ -265,7 +265,7 @@ SCENARIOS: Final = {
         """,
     ),
     "chained-replicas": _fixed(
-        "a replica follows another replica, whose master fails or begins again",
+        "a replica follows another replica, whose master fails or restarts",
         *_CHAINS,
         machines="set appendonly no; set repl-diskless-load swapdb|disabled; servers 3 chain; clients log; wait 200",
     ),

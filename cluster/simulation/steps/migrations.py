@@ -158,7 +158,7 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
     The operator repeats the request only if the shard has lost it.
     """
     if (order := world.last_migration) is None:
-        world.fail("no move was ordered")
+        world.fail("no migration was requested")
     slot = lowest_slot(order.slots)
 
     def is_missing() -> bool:

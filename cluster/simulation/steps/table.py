@@ -105,7 +105,7 @@ _WORDS: Final[dict[tuple[str, str], Collection[str]]] = {
 """The words that a value can be, by its step and its parameter."""
 _NUMBER: Final = (r"\d[\d_]*|\d+\.\.\d+|slot\d+", "a number, such as 500 or 100..500")
 _SIGNED: Final = (r"-?\d[\d_]*|-?\d+\.\.-?\d+", "a number, such as 500 or -500..500")
-_COUNT: Final = (r"[1-9]\d*(\.\.\d+)?", "a number from 1 on")
+_COUNT: Final = (r"[1-9]\d*(\.\.\d+)?", "a positive number")
 _SLOTS: Final = (rf"{_NUMBER[0]}|every-slot|back", "a slot such as slot0, every-slot or back")
 _FORMS: Final = {
     ("cluster", "shards"): (r"[1-9]\d*(\.\.\d+|:(yes|no|on-request))?", "a shard, such as 2, 3:yes or 3:on-request"),

@@ -101,7 +101,7 @@ WORKLOADS: Final = {
         _TWO,
     ),
     "workers": Workload("Workers wait for jobs with blocking commands.", writes.job, _lists(*_TWO), _lists_of, _TWO),
-    "queue": Workload("Clients fill a list, and work it off.", writes.queue, _lists(b""), _lists_of),
+    "queue": Workload("Clients fill and drain a list.", writes.queue, _lists(b""), _lists_of),
     "sets": Workload(
         "Clients fill and empty sets.",
         writes.members,

@@ -19,7 +19,7 @@ _ENDINGS_MAX: Final = 5
 _SEEDS_MAX: Final = 10
 _HINTS: Final = {
     "MovedError": 'The servers are a cluster. For a client without cluster support, choose servers="replication".',
-    "Cluster mode is not enabled": 'The servers are no cluster. For a cluster client, choose servers="cluster".',
+    "Cluster mode is not enabled": 'The servers are not a cluster. For a cluster client, choose servers="cluster".',
 }
 """The advice for a failure without faults, by a part of its text."""
 _CAUSES: Final = (
@@ -32,7 +32,7 @@ def save_page(finding: Finding, path: Path, title: str) -> str:
     """Write the HTML trace of a run into a directory that git ignores. Return its path, or why that failed."""
     run = finding.run
     if run.recording is None:
-        return "none, because the failure has not repeated"
+        return "none, because the failure did not reproduce"
     try:
         if not path.parent.is_dir():
             path.parent.mkdir(exist_ok=True)
@@ -51,7 +51,7 @@ def _opening(finding: Finding) -> Opening | None:
         return None
     if suspect is not None:
         return Opening(suspect.anomaly.request, sentence=suspect.anomaly.sentence)
-    verdict = "The recording has found no suspect." if cause is None else f"{cause.title}: {cause.detail}."
+    verdict = "No related anomaly was found." if cause is None else f"{cause.title}: {cause.detail}."
     for _, first_ms in run.triggers.values():
         for event in run.recording.events:
             if event.kind is TraceKind.STEP and event.at_ms >= first_ms:
@@ -62,7 +62,7 @@ def _opening(finding: Finding) -> Opening | None:
 
 def no_repetition(finding: Finding) -> str:
     """Return the text about two runs that differ."""
-    return f"Seed {finding.run.seed} does not repeat. The first difference:\n{finding.difference}\n{_CAUSES}"
+    return f"Seed {finding.run.seed} is not reproducible. The first difference:\n{finding.difference}\n{_CAUSES}"
 
 
 def _source_lines(run: Run, sites: tuple[CallSite, ...]) -> list[str]:
@@ -137,8 +137,8 @@ def describe(finding: Finding) -> list[str]:
     for fault, account in run.accounts.items():
         lines += [f"  {fault}", *(f"  {line}" for line in account)]
     if suspect is not None:
-        lines += [f"Suspect {suspect.anomaly}", *_source_lines(run, suspect.anomaly.request.call_sites)]
-        lines.append(f"  It is suspect because {suspect.link}.")
+        lines += [f"Anomaly {suspect.anomaly}", *_source_lines(run, suspect.anomaly.request.call_sites)]
+        lines.append(f"  It is relevant because {suspect.link}.")
     elif cause is None and run.first_trigger:
         lines += ["The first fault began at a request", *_source_lines(run, run.first_trigger)]
     lines += _ending_lines(run)

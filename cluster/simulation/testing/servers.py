@@ -19,7 +19,7 @@ from cluster.simulation.world import World
 CONVERGENCE_MS_MAX: Final = 120_000
 _CATCH_UP_MS_MAX: Final = 2000
 """The wait for the replicas has a limit, because workers may write all the time."""
-_BLAME: Final = "\nThis is a fault of Hashslot, and not of the application."
+_BLAME: Final = "\nThis is a bug in Hashslot, not in the application."
 _DIRECTIVES: Final[Configuration] = {"appendfsync": "everysec", "repl_timeout": 7, "repl_ping_replica_period": 3}
 
 

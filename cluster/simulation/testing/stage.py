@@ -31,7 +31,9 @@ RESTART_MS: Final = 1000
 """A worker that has raised an allowed exception starts again within this time."""
 _STAGGER_MS: Final = 1000
 _STARTERS: Final = ("cluster.sim", "asyncio.", "threading")
-_ALL_HAVE_RAISED: Final = "All copies have raised although no fault has hit, so `allow` does not cover this exception."
+_ALL_HAVE_RAISED: Final = (
+    "All instances raised an exception although no fault was injected, so `allow` does not cover this exception."
+)
 _LOCAL_PORT: Final = re.compile(r"(?:localhost|127\.0\.0\.1):(\d+)")
 
 
@@ -152,7 +154,7 @@ class Stage:
         if failure is None and not have_ended():
             places = "\n".join(filter(None, (instance.where() for instance in self._wanted)))
             failure = TimeoutError(
-                f"the copies have not ended within {limit_s:g} virtual seconds. They wait at\n{places}"
+                f"the instances did not finish within {limit_s:g} virtual seconds. They are waiting at\n{places}"
             )
             self._note_hang(failure, self._wanted)
         if failure is None and self._is_trial and all(instance.failure is not None for instance in instances):
@@ -194,7 +196,7 @@ class Stage:
         self, main: Callable[[], object], count: int, allowed: Allowed, *, is_worker: bool = False
     ) -> tuple[list[AppInstance], list[Any]]:
         if self._hosting is None or self.world.scheduler.is_running:
-            raise RuntimeError("only the test itself can start copies, and only with the world of its present run")
+            raise RuntimeError("only the test itself can start instances, and only with the world of its current run")
         results: list[Any] = []
         instances = [_instance_of(self._hosting, main, results) for _ in range(count)]
         self._wanted += instances
@@ -246,7 +248,7 @@ def _is_allowed(failure: BaseException | None, allowed: Allowed) -> bool:
 
 
 def _with_origin(failure: BaseException, place: str, at_ms: int) -> BaseException:
-    failure.add_note(f"Raised in the copy {place}, at {(at_ms - EPOCH_MS) / 1000:.3f} s.")
+    failure.add_note(f"Raised in the instance {place}, at {(at_ms - EPOCH_MS) / 1000:.3f} s.")
     return failure.with_traceback(_without_simulator(failure.__traceback__))
 
 

@@ -53,7 +53,7 @@ class Send(NamedTuple):
     beginning: bytes
 
     def __str__(self) -> str:
-        what = repr(self.beginning) if self.beginning else "a message of the cluster bus"
+        what = repr(self.beginning) if self.beginning else "a cluster bus message"
         return f"at {self.at_ms / 1000:.3f} s, {self.source} sends to {self.target} {what}"
 
 

@@ -107,8 +107,8 @@ def test_sentence_says_whether_a_repetition_has_changed_the_key() -> None:
     run.connect().send("INCR n", "SET lock mine NX")
 
     assert [each.sentence.partition("got no reply to ")[2] for each in run.recording.suspects()] == [
-        "“INCR n”, and sent the same words 30 ms later. node0 ran both.",
-        "“SET lock mine NX”, and sent the same words 30 ms later. node0 ran both. The second changed nothing.",
+        "“INCR n”, and sent the same command 30 ms later. node0 ran both.",
+        "“SET lock mine NX”, and sent the same command 30 ms later. node0 ran both. The second changed nothing.",
     ]
 
 

@@ -78,7 +78,7 @@ def test_large_run_keeps_all_around_the_failure(tmp_path: Path, monkeypatch: pyt
     data = data_of(run.page(tmp_path, "failed"))
 
     assert len(data["events"]) == page.EVENTS_MAX
-    assert "This one lacks 100 (" in data["leftOut"]
+    assert "This one omits 100 (" in data["leftOut"]
     assert {event.text for event in run.recording.events[:near]} | {"ECHO last"} <= {row[3] for row in data["events"]}
 
 

@@ -50,7 +50,7 @@ def test_sentinels_show_their_votes_and_orders() -> None:
     notes = {
         state.note for bands in run.recording.lanes.bands.values() for _, state in bands if state.role == "sentinel"
     }
-    assert notes == {"", "takes node0 for down"}
+    assert notes == {"", "considers node0 down"}
 
 
 def test_faults_have_the_times_of_their_steps() -> None:

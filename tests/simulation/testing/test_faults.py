@@ -93,7 +93,7 @@ def test_a_paused_writer_loses_its_new_key_and_a_known_key_does_not_begin_that_f
 
 @pytest.mark.parametrize("text", ["kill", "nothing@SET:1", "kill@SET:0", "whole-move@SET:1"])
 def test_a_wrong_plan_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match=r"is no fault|does not fit"):
+    with pytest.raises(ValueError, match=r"is not a fault|does not fit"):
         read_plan(text, NODE.words)
 
 

@@ -70,7 +70,7 @@ SCENARIOS: Final = {
         "only a minority has heard of a master's last epoch", (_EPOCHS,), beginning=beginning(PATIENT, shards="5:yes")
     ),
     "durable-silence": Scenario(
-        "the machine of a master falls silent", (_SILENCE.format(lost="node0"),), beginning=beginning(PATIENT)
+        "a master's host becomes unresponsive", (_SILENCE.format(lost="node0"),), beginning=beginning(PATIENT)
     ),
     "durable-silence-of-five": Scenario(
         "the same in a shard of five beside another shard, perhaps together with a replica",
@@ -78,7 +78,7 @@ SCENARIOS: Final = {
         beginning=beginning(PATIENT, shards="5:yes 1"),
     ),
     "durable-false-alarms": Scenario(
-        "a switch stalls, packets are lost or processes stand still, and no election follows",
+        "a switch stalls, packets are lost or processes are paused, and no election follows",
         _FALSE_ALARMS,
         beginning=beginning(PATIENT),
     ),

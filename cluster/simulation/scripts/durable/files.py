@@ -70,13 +70,11 @@ SCENARIOS: Final = {
     ),
     "durable-storage": Scenario("a replica changes its file or fails a command", _STORAGE, beginning=beginning()),
     "durable-files": Scenario(
-        "members start from files that are outdated or cut off",
+        "members start from outdated or truncated files",
         _FILES,
         beginning=beginning("set rdbchecksum no; set enable-protected-configs yes; load-time 100"),
     ),
     "durable-blackout": Scenario("a whole durable shard loses power", _BLACKOUTS, beginning=beginning()),
-    "durable-copies": Scenario(
-        "a master loses power during full synchronisations and writes", _COPIES, beginning=beginning()
-    ),
+    "durable-copies": Scenario("a master loses power during full syncs and writes", _COPIES, beginning=beginning()),
     "durable-disks": Scenario("the master's disk fails", (_DISKS,), beginning=beginning(PATIENT)),
 }

@@ -36,8 +36,10 @@ _BEGINNINGS: Final = (
 
 SCENARIOS: Final = {
     "durable-absent": Scenario(
-        "a replica misses the beginning of durable writes", (_ABSENT,), beginning=beginning(shards="3")
+        "a replica misses that durable writes are turned on", (_ABSENT,), beginning=beginning(shards="3")
     ),
-    "durable-orders": Scenario("a cut-off master is told to end durable writes", (_ORDERS,), beginning=beginning()),
-    "durable-beginnings": Scenario("a replica misses the end of durable writes, or their new beginning", _BEGINNINGS),
+    "durable-orders": Scenario(
+        "a partitioned master is told to turn off durable writes", (_ORDERS,), beginning=beginning()
+    ),
+    "durable-beginnings": Scenario("a replica misses that durable writes are turned off, or on again", _BEGINNINGS),
 }

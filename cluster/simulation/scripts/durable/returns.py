@@ -38,7 +38,7 @@ _HISTORIES: Final = """# A restarted master takes a new replication id, because 
 
 SCENARIOS: Final = {
     "durable-returns": Scenario(
-        "writes go on soon after a majority is back", _RETURNS, beginning=beginning(PATIENT, VALKEY)
+        "writes resume soon after a majority is back", _RETURNS, beginning=beginning(PATIENT, VALKEY)
     ),
     "durable-lags": Scenario(
         "the master fails while a member lags", (_LAGS,), beginning=beginning(PATIENT, "set repl-backlog-size 16kb")

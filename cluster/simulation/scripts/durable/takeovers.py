@@ -62,7 +62,7 @@ _SPLITS: Final = (
 
 SCENARIOS: Final = {
     "durable-takeovers": Scenario(
-        "TAKEOVER reaches a node that lags, loads, votes or stands still",
+        "TAKEOVER reaches a node that lags, loads, votes or is paused",
         _TAKEOVERS,
         beginning=beginning(PATIENT, VALKEY),
     ),
