@@ -8,8 +8,10 @@ from __future__ import annotations
 import argparse
 import queue
 import shutil
+import signal
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatch
@@ -22,10 +24,12 @@ from checks.redis_suites.harness import Result
 from tests.support.real_servers import put_on_path, real_redis_missing
 
 BEHAVIORS: Final = ("hashslot", "redis")
+_PACKAGES: Final = {"tclsh": "tcl", "ps": "procps", "pgrep": "procps", "kill": "procps"}
+"""The programs that the tests call. Without ``ps``, they would take every server for stopped."""
 _FILES_PER_START: Final = 8
 """The cluster suite starts 20 servers, so several files share one start."""
-_FIRST_PORTS: Final = range(11_200, 21_000, 2 * source.PORT_COUNT)
-"""A range for each runner. With the bus ports, they all end below Linux's ephemeral ports."""
+_FIRST_PORTS: Final = range(11_200, 20_000, 2 * source.PORT_COUNT)
+"""A range for each runner. They end below the first bus port, and the bus ports below Linux's ephemeral ports."""
 
 
 class Batch(NamedTuple):
@@ -56,9 +60,9 @@ def surprises(batch: Batch, results: Sequence[Result]) -> list[str]:
         for each in EXPECTED_FAILURES
         if each.file in batch.files and not (each.only_by_default and batch.behavior == "redis")
     ]
-    failed = {(result.file, result.test) for result in results if not result.has_passed}
-    allowed = {(each.file, each.test) for each in expected}
-    certain = {(each.file, each.test) for each in expected if not each.depends_on_timing}
+    failed = Counter((result.file, result.test) for result in results if not result.has_passed)  # Names repeat.
+    allowed = Counter((each.file, each.test) for each in expected)
+    certain = Counter((each.file, each.test) for each in expected if not each.depends_on_timing)
     return [
         *(f"{file}: fails: {test}" for file, test in sorted(failed - allowed)),
         *(f"{file}: is listed, but did not fail: {test}" for file, test in sorted(certain - failed)),
@@ -73,16 +77,25 @@ def run_all(tree: Path, batches: Sequence[Batch], jobs: int, logs: Path) -> list
     def run(batch: Batch) -> list[Result]:
         log = logs / f"{batch.files[0].replace('/', '-')}.{batch.behavior}.txt"
         first_port = free_ports.get()
-        with tempfile.TemporaryDirectory() as scratch:
+        with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
             source.prepare(tree, Path(scratch), first_port)
             results = harness.run(*batch, Path(scratch), first_port, log)
         free_ports.put(first_port)
-        lines = [f"{', '.join(batch.files)} ({batch.behavior}): {_counts(results)}"]
+        if harness.stopping.is_set():
+            return results
+        lines = [
+            f"{file} ({batch.behavior}): {_counts([result for result in results if result.file == file])}"
+            for file in batch.files
+        ]
         print("\n".join(lines + [f"    {text} ({log})" for text in surprises(batch, results)]), flush=True)
         return results
 
     with ThreadPoolExecutor(jobs) as pool:
-        return list(pool.map(run, batches))
+        try:
+            return list(pool.map(run, batches))
+        except BaseException:
+            harness.stopping.set()
+            raise
 
 
 def _counts(results: Sequence[Result]) -> str:
@@ -101,8 +114,11 @@ def main() -> int:
     parser.add_argument("--logs", type=Path, default=Path("build/redis-suites"), help="where the runners' output goes")
     options = parser.parse_args()
     put_on_path()
-    if missing := real_redis_missing() or (shutil.which("tclsh") is None and "tclsh is missing: install tcl"):
+    if missing := real_redis_missing():
         sys.exit(missing)
+    for program, package in _PACKAGES.items():
+        if shutil.which(program) is None:
+            sys.exit(f"{program} is missing: install {package}")
     tree = options.source or source.debian_source()
     if unknown := [name for name in options.names or ["type"] if not batches_of(tree, [name], "redis")]:
         parser.error(f"{tree} has no tests named {', '.join(unknown)}")
@@ -111,6 +127,8 @@ def main() -> int:
     if options.behavior is None:
         batches += [batch for batch in batches_of(tree, names, "redis") if batch.suite in harness.MULTI_INSTANCE]
     options.logs.mkdir(parents=True, exist_ok=True)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda received, _frame: sys.exit(128 + received))
     outcomes = list(zip(batches, run_all(tree, batches, options.jobs, options.logs), strict=True))
     totals: dict[str, list[Result]] = {}
     for batch, results in outcomes:

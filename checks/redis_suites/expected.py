@@ -6,11 +6,15 @@ from typing import Final, NamedTuple
 
 LEFT_OUT_FILES: Final = {
     "unit/type/list-common": "other files include it",
+    "unit/printver": "it has no test",
     "unit/tls": "it runs only with the runner's option --tls",
     "integration/aof-race": "Redis's own list of files lacks it",
     "integration/corrupt-dump": "it expects the server to crash on damaged payloads",
     "integration/corrupt-dump-fuzzer": "it is a fuzzer",
     "integration/logging": "it crashes the server to read the crash report",
+    "cluster/20-half-migrated-slot": "Redis has disabled its tests",
+    "cluster/21-many-slot-migration": "Redis has disabled its tests",
+    "sentinel/04-slave-selection": "it has no test",
 }
 
 SKIPPED_TESTS: Final = {

@@ -7,6 +7,8 @@ import os
 import re
 import signal
 import subprocess
+import threading
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -17,7 +19,11 @@ from checks.redis_suites.source import PORT_COUNT
 MULTI_INSTANCE: Final = ("cluster", "sentinel")
 """The suites that start all their servers once, and have a runner of their own."""
 OUTSIDE_TESTS: Final = "(outside of a test)"
-_FILE_TIMEOUT_S: Final = 1800
+"""The name of the failure of a file that was cut short, ran no test, or made a server crash."""
+STALL_TIMEOUT_S: Final = 1200
+"""A runner that prints nothing for this long is killed."""
+stopping: Final = threading.Event()
+"""Set this to kill all runners and their servers. They have sessions of their own, which Ctrl-C does not reach."""
 
 
 class Result(NamedTuple):
@@ -50,8 +56,7 @@ def run(suite: str, files: Sequence[str], behavior: str, tree: Path, first_port:
             start_new_session=True,
         )
     try:
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            runner.wait(_FILE_TIMEOUT_S * len(files))
+        _wait(runner, log)
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(runner.pid, signal.SIGKILL)
@@ -60,32 +65,41 @@ def run(suite: str, files: Sequence[str], behavior: str, tree: Path, first_port:
     return read_multi_instance(suite, files, text) if suite in MULTI_INSTANCE else read_single(files[0], text)
 
 
+def _wait(runner: subprocess.Popen[bytes], log: Path) -> None:
+    """Wait until the runner exits or stalls, or until ``stopping`` is set."""
+    size, deadline_s = -1, 0.0
+    while runner.poll() is None and not stopping.wait(0.2):
+        if (new_size := log.stat().st_size) != size:
+            size, deadline_s = new_size, time.monotonic() + STALL_TIMEOUT_S
+        elif time.monotonic() > deadline_s:
+            return
+
+
 def read_single(file: str, output: str) -> list[Result]:
-    """Read the output of test_helper.tcl for one file. A file that did not reach its end has one more failure."""
+    """Read the output of test_helper.tcl for one file."""
     passed = re.findall(r"^\[ok\]: (.*) \(\d+ ms\)$", output, re.MULTILINE)
     failed = re.findall(r"^\[err\]: (.*?)(?: in tests/\S+)?$", output, re.MULTILINE)
-    if "[1/1 done]" not in output or "[exception]" in output:
+    if "[1/1 done]" not in output or "[exception]" in output or not passed + failed:
         failed.append(OUTSIDE_TESTS)
     return [Result(file, test, True) for test in passed] + [Result(file, test, False) for test in failed]
 
 
 def read_multi_instance(suite: str, files: Sequence[str], output: str) -> list[Result]:
-    """Read the output of run.tcl. It abandons a file at its first failure, and goes on with the next."""
+    """Read the output of run.tcl, which goes on after a failed test once ``source.prepare`` has changed it."""
     _, *parts = re.split(r"^Testing unit: (\S+)\.tcl$", output, flags=re.MULTILINE)
     sections = {f"{suite}/{name}": section for name, section in zip(parts[::2], parts[1::2], strict=True)}
     results = []
     for file in files:
-        _, *tests = re.split(r"^\d\d:\d\d:\d\d> (.*?): ", sections.get(file, ""), flags=re.MULTILINE)
-        own = [
+        section = sections.get(file, "")
+        _, *tests = re.split(r"^\d\d:\d\d:\d\d> (.*?): ", section, flags=re.MULTILINE)
+        results += [
             Result(file, test, "FAILED" not in text and re.search(r"OK$", text, re.MULTILINE) is not None)
             for test, text in zip(tests[::2], tests[1::2], strict=True)
         ]
-        has_error = file not in sections or re.search("^(FAILED|ERROR): ", sections[file], re.MULTILINE)
-        results += [*own, Result(file, OUTSIDE_TESTS, False)] if has_error and _all_passed(own) else own
-    if "GOOD! No errors." not in output and _all_passed(results):
-        results.append(Result(files[-1], OUTSIDE_TESTS, False))  # Such as a crash report in a server's log.
+        if not tests or re.search("FAILED: caught an error|ERROR: Sentinel has leaked", section):
+            results.append(Result(file, OUTSIDE_TESTS, False))
+    failures = sum(not result.has_passed for result in results)
+    verdict = f"WARNING {failures} test(s) failed." if failures else "GOOD! No errors."
+    if verdict not in output and all(result.test != OUTSIDE_TESTS for result in results):
+        results.append(Result(files[-1], OUTSIDE_TESTS, False))  # The runner was killed, or found a crash report.
     return results
-
-
-def _all_passed(results: Sequence[Result]) -> bool:
-    return all(result.has_passed for result in results)

@@ -67,6 +67,9 @@ def prepare(source: Path, target: Path, first_port: int) -> None:
     ports = {"redis_base_port": first_port, "sentinel_base_port": first_port + PORT_COUNT}
     for variable, value in (ports | {"redis_port_count": PORT_COUNT}).items():
         _replace(target / "tests/instances.tcl", rf"(?<=::{variable} )\d+$", str(value))
+    # A failed test would otherwise hide the rest of its file.
+    _replace(target / "tests/instances.tcl", r'puts .*"\(Jumping to next unit.*\s+return -code continue', "")
+    _replace(target / "tests/instances.tcl", r"# Re-raise, .*\s+error \$error \$::errorInfo", 'puts "FAILED: $error"')
     # The Sentinels would otherwise connect to an address on the user's network.
     _replace(target / "tests/sentinel/tests/includes/sentinel.conf", r"10\.0\.0\.1 \d+", "127.0.0.1 1")
 
