@@ -110,7 +110,7 @@ def runner_of(name: str) -> Callable[[Context, argparse.Namespace], bool]:
         return shell.runner_of(name)
     from cluster.admin import commands
 
-    return commands.runner_of(name)
+    return commands.RUNNERS[name]
 
 
 def run_command(name: str, arguments: argparse.Namespace) -> int:

@@ -30,21 +30,29 @@ _INVALID_CONTACT: Final = (
     "port (ie. 120.0.0.1 7000)"
 )
 
-
 _Runner: TypeAlias = Callable[[Context, argparse.Namespace], bool]
+RUNNERS: Final[dict[str, _Runner]] = {}
+"""The function of each command, by the command's name."""
 
 
-def _waits_for_loads(runner: _Runner) -> _Runner:
-    """Make a command that changes the cluster wait for loading nodes, at which it would otherwise stop halfway."""
+def _runs(name: str, *, waits_for_loads: bool = False) -> Callable[[_Runner], _Runner]:
+    """Declare the function of a command.
 
-    def run(context: Context, arguments: argparse.Namespace) -> bool:
-        context.waits_for_loads = not getattr(arguments, "simulate", False)  # A dry run changes nothing.
-        return runner(context, arguments)
+    A command that changes the cluster ``waits_for_loads``, because it would otherwise stop halfway at a loading node.
+    """
 
-    return run
+    def declare(runner: _Runner) -> _Runner:
+        def run_waiting(context: Context, arguments: argparse.Namespace) -> bool:
+            context.waits_for_loads = not getattr(arguments, "simulate", False)  # A dry run changes nothing.
+            return runner(context, arguments)
+
+        RUNNERS[name] = run_waiting if waits_for_loads else runner
+        return RUNNERS[name]
+
+    return declare
 
 
-@_waits_for_loads
+@_runs("create", waits_for_loads=True)
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.create import create_cluster
     from cluster.admin.membership.plain_hints import describe_plain_ports
@@ -81,6 +89,7 @@ def _what_to_try(console: Console, address: Address, plain_ports: list[Address])
     )
 
 
+@_runs("check")
 def run_check(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection import check
 
@@ -94,6 +103,7 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
     return healthy
 
 
+@_runs("info")
 def run_info(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.overview import show_keys
 
@@ -103,7 +113,7 @@ def run_info(context: Context, arguments: argparse.Namespace) -> bool:
     return True
 
 
-@_waits_for_loads
+@_runs("fix", waits_for_loads=True)
 def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.slots.fix import FixOptions, fix_cluster
 
@@ -115,7 +125,7 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
     return fix_cluster(context, _load(context, arguments), options, MACHINE.process.new_random())
 
 
-@_waits_for_loads
+@_runs("reshard", waits_for_loads=True)
 def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.slots.reshard import ReshardRequest, reshard
 
@@ -126,7 +136,7 @@ def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
     return reshard(context, _load(context, arguments), request, options)
 
 
-@_waits_for_loads
+@_runs("rebalance", waits_for_loads=True)
 def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.slots.rebalance import RebalanceOptions, parse_weights, rebalance
 
@@ -141,7 +151,7 @@ def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
     return rebalance(context, _load(context, arguments), options, move_options)
 
 
-@_waits_for_loads
+@_runs("meet", waits_for_loads=True)
 def run_meet(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import meet
 
@@ -149,14 +159,14 @@ def run_meet(context: Context, arguments: argparse.Namespace) -> bool:
     return meet(context, contact, newcomers)
 
 
-@_waits_for_loads
+@_runs("replicate", waits_for_loads=True)
 def run_replicate(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import replicate
 
     return replicate(context, _address(arguments.words[0]), arguments.words[1])
 
 
-@_waits_for_loads
+@_runs("add-node", waits_for_loads=True)
 def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import add_node
 
@@ -164,7 +174,7 @@ def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
     return add_node(context, newcomer, contact, arguments.slave or bool(arguments.master_id), arguments.master_id)
 
 
-@_waits_for_loads
+@_runs("del-node", waits_for_loads=True)
 def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.removal import delete_node
 
@@ -172,7 +182,7 @@ def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
     return delete_node(context, _address(arguments.words[0]), arguments.words[1], moving)
 
 
-@_waits_for_loads
+@_runs("hand-over", waits_for_loads=True)
 def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.hand_over import hand_over
 
@@ -180,7 +190,7 @@ def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     return hand_over(context, view, arguments.words[1:], arguments.yes, arguments.allow_differences)
 
 
-@_waits_for_loads
+@_runs("shrink", waits_for_loads=True)
 def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.shrink import ShrinkRequest, shrink
 
@@ -192,6 +202,7 @@ def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
     return shrink(context, _address(arguments.words[0]), request, _move_options(arguments))
 
 
+@_runs("restore")
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.loading.restore import restore
     from cluster.admin.loading.restore_offline import restore_offline
@@ -224,6 +235,7 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
     return restore(context, _address(first), paths, options)
 
 
+@_runs("import")
 def run_import(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.loading import importing
 
@@ -236,6 +248,7 @@ def run_import(context: Context, arguments: argparse.Namespace) -> bool:
         raise
 
 
+@_runs("watch")
 def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.watch.live_model import LiveModel
     from cluster.admin.watch.live_sentinels import SentinelModel
@@ -288,7 +301,7 @@ def _has_sentinel_info(link: Link) -> bool:
         return False
 
 
-@_waits_for_loads
+@_runs("set-timeout", waits_for_loads=True)
 def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.overview import set_node_timeout
 
@@ -299,6 +312,7 @@ def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
     return set_node_timeout(context, load_view(context, contact), int(timeout_text))
 
 
+@_runs("doctor")
 def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection import doctor
 
@@ -309,6 +323,7 @@ def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
     return doctor.run_doctor(context, view, arguments.certificate_days)
 
 
+@_runs("backup")
 def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.backups.backup import back_up
 
@@ -324,12 +339,14 @@ def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
     )
 
 
+@_runs("history")
 def run_history(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.history import show_history
 
     return show_history(context, _contact(arguments), only_failovers=arguments.failovers)
 
 
+@_runs("monitor")
 def run_monitor(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.bus_monitor import Monitor
 
@@ -340,6 +357,7 @@ def run_monitor(context: Context, arguments: argparse.Namespace) -> bool:
     return True
 
 
+@_runs("hotkeys")
 def run_hotkeys(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.hot_keys import show_hot_keys
 
@@ -352,7 +370,7 @@ def run_hotkeys(context: Context, arguments: argparse.Namespace) -> bool:
     return show_hot_keys(context, view, by=arguments.by, seconds=seconds, count=count, replace=arguments.replace)
 
 
-@_waits_for_loads
+@_runs("copy-config", waits_for_loads=True)
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.copy_config import copy_config
 
@@ -360,6 +378,7 @@ def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
     return copy_config(context, source, targets, arguments.setting, arguments.acl_user, arguments.library)
 
 
+@_runs("shutdown")
 def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.shutdown import shut_down
 
@@ -368,6 +387,7 @@ def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
     return shut_down(context, _load(context, arguments), arguments.yes, arguments.wait * 1000, arguments.allow_unsaved)
 
 
+@_runs("lost-writes")
 def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.recovery.lost_writes import list_lost_writes
 
@@ -375,6 +395,7 @@ def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:
     return list_lost_writes(context, _address(contact), paths, write_back=arguments.write_back)
 
 
+@_runs("call")
 def run_call(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.overview import call_everywhere
 
@@ -416,9 +437,3 @@ def _move_options(arguments: argparse.Namespace) -> MigrationOptions:
         raise UsageError("[ERR] The pipeline must be at least 1 key.")
     key_by_key = getattr(arguments, "key_by_key", False)
     return MigrationOptions(arguments.timeout, arguments.pipeline, arguments.replace, key_by_key)
-
-
-def runner_of(name: str) -> _Runner:
-    """Return the function of a command, such as ``run_add_node`` for ``add-node``."""
-    runner: _Runner = globals()[f"run_{name.replace('-', '_')}"]
-    return runner

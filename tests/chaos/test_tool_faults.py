@@ -114,7 +114,7 @@ def test_the_checker_notices_each_kind_of_loss_and_a_failure_without_a_cause(mon
                 master.link.receive()
         raise Refused("[ERR] Something has happened.")
 
-    monkeypatch.setattr(commands, "run_set_timeout", careless)
+    monkeypatch.setitem(commands.RUNNERS, "set-timeout", careless)
 
     text = "\n".join(run(Case("set-timeout", NONE, 0), patience_s=0).problems)
 

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import importlib
+import inspect
 import subprocess
 import sys
+from collections.abc import Callable
 
 import pytest
 
+from cluster.commands import modules
 from cluster.compat.table import COMPAT_MODES, REDIS_8_0, VALKEY_9_1
+from cluster.search import permissions
 from cluster.sessions.registry import load_command_table, module_commands
 from tests.support.pages import REPOSITORY
 from tests.support.sessions import HarnessClient, ServerHarness
@@ -37,6 +42,23 @@ def test_every_row_has_its_handler(bench: ServerHarness, client: HarnessClient) 
         client.ask(name, *["x"] * (abs(table.by_name[name.encode()].arity) - 1))
     assert bench.server.statistics.internal_errors == 0
     assert client.ask("FT.SUGADD", "a", "b", 1).startswith(b"-ERR unknown command 'FT.SUGADD'")
+
+
+def _annotations(function: Callable[..., object]) -> tuple[list[str], str]:
+    signature = inspect.signature(function)
+    return [parameter.annotation for parameter in signature.parameters.values()], signature.return_annotation
+
+
+def test_the_functions_that_rows_name_have_the_types_of_their_callers() -> None:
+    """mypy checks each function against its annotations, but cannot follow a name in a row to the function."""
+    for rows, package in ((modules._JSON, "documents"), (modules._SEARCH, "search")):
+        for name, (*_, module, _summary) in rows.items():
+            handler = getattr(importlib.import_module(f"cluster.{package}.{module}"), name.replace(".", "_"))
+            parameters, result = _annotations(handler)
+            assert parameters == ["Session", "list[bytes]"], name
+            assert result in ("bytes", "bytes | None"), name
+    for finder in {finder for _categories, finder in modules.SEARCH_RIGHTS.values() if finder}:
+        assert _annotations(getattr(permissions, finder)) == (["Server", "list[bytes]"], "list[NeededPrefix]"), finder
 
 
 @pytest.mark.parametrize(

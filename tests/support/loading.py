@@ -11,7 +11,7 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_line import parse
-from cluster.admin.commands import runner_of
+from cluster.admin.commands import RUNNERS
 from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, Connection, Credentials, Reply, connect
 from cluster.admin.console import Console
 from tests.support.servers import Server
@@ -71,7 +71,7 @@ def tool(
         context.open_link = open_link
     name, arguments = parse([str(word) for word in words])
     try:
-        is_ok = runner_of(name)(context, arguments)
+        is_ok = RUNNERS[name](context, arguments)
         assert (is_ok, context.console.has_left_out) == (not leaves_out, leaves_out), out.getvalue()
     finally:
         context.close()

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, TextIO, cast
 
 from cluster.admin.cli_context import Context
 from cluster.admin.command_line import parse
-from cluster.admin.commands import runner_of
+from cluster.admin.commands import RUNNERS
 from cluster.admin.console import Console
 from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.machines.node import PORT, Node
@@ -74,7 +74,7 @@ class Cli(Host):
         terminal = cast(TextIO, _Terminal(self))
         console = Console(terminal, terminal, terminal, is_terminal=False, has_colours=False, progress_stream=None)
         self.world.trace(self.name, " ".join(["$", *map(str, words)]))
-        self.run(lambda: Context(console).run(runner_of(name), arguments))
+        self.run(lambda: Context(console).run(RUNNERS[name], arguments))
 
     def wait(self, limit_ms: int = RUN_MS_MAX) -> int:
         """Let time pass until the command has ended, and return its :attr:`status`."""
