@@ -202,11 +202,6 @@ def _is_left_out(node: Node) -> bool:
     return int.__and__(node.flags, _NOT_BROADCAST) != 0
 
 
-def broadcast(ctx: Context, header: Header, body: Body) -> None:
-    """Queue one message for every known node that has a link."""
-    send(ctx, [node.link for node in ctx.state.nodes.values() if not _is_left_out(node)], header, body)
-
-
 def has_pong_table(state: ClusterState) -> bool:
     """Return whether the cluster is so large that its nodes exchange their tables of PONG times."""
     return len(state.nodes) >= PONG_TABLE_NODES_MIN

@@ -30,7 +30,7 @@ from array import array
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.errors import DeepDamage, RdbError
 from cluster.keyspace.hashes import HashValue
@@ -45,8 +45,6 @@ from cluster.persistence.added_types import read_added
 from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead, parse_double
 from cluster.persistence.rdb_format import RdbType, module_type_name
 from cluster.settings import Settings
-
-V = TypeVar("V")
 
 
 class ValueKind(enum.Enum):

@@ -160,10 +160,6 @@ class Hits:
 
     # Scores -------------------------------------------------------------------------------------------------
 
-    def best(self, count: int) -> list[bytes]:
-        """Rank without a pause."""
-        return finished(self.ranking(count))
-
     def ranking(self, count: int) -> Work[list[bytes]]:
         """Return the keys with the highest scores. Equal scores keep the order of ``keys``."""
         if not count or (self._has_equal_scores and not self._search.scorer.divides_by_best):

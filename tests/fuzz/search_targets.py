@@ -7,6 +7,7 @@ from zlib import crc32
 
 from cluster.errors import CommandError
 from cluster.search.index import Index
+from cluster.search.pacing import finished
 from cluster.search.query import Options, parse_query
 from cluster.search.schema import parse_definition
 from tests.fuzz.target import MANY, Target
@@ -26,7 +27,7 @@ def queries_target() -> Target:
     def run(data: bytes, text: bytes, dialect: int) -> list[bytes]:
         options = Options(scorer=(b"BM25STD", b"TFIDF", b"DISMAX")[crc32(data) % 3])
         query = parse_query(text, index.definition, _PARAMS, dialect, options)
-        return sorted(index.find(query).best(MANY))
+        return sorted(finished(index.find(query).ranking(MANY)))
 
     def parse(data: bytes) -> object:
         return len(run(data, data, 2))

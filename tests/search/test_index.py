@@ -29,7 +29,7 @@ from cluster.search import runs, vectors, words
 from cluster.search import texts as texts_module
 from cluster.search.hits import Hits
 from cluster.search.index import Index
-from cluster.search.pacing import Work
+from cluster.search.pacing import Work, finished
 from cluster.search.query import Options, parse_query
 from cluster.search.schema import LANGUAGES, parse_definition
 from cluster.search.scorers import SCORERS
@@ -239,7 +239,7 @@ def test_a_batch_has_the_scores_of_single_documents(scorer: bytes) -> None:
         single, batch = found(index, text, scorer), found(index, text, scorer)
         expected = {key: single.score(key) for key in single.keys()}  # noqa: SIM118
         with patch.object(index_module, "LARGE_DOCUMENTS", 0), patch.object(hits_module, "BATCH_MIN", 1):
-            best = batch.best(5)
+            best = finished(batch.ranking(5))
         assert {key: batch.score(key) for key in expected} == pytest.approx(expected, rel=1e-12), text
         assert best == sorted(expected, key=lambda key: -batch.score(key))[:5], text
 
@@ -256,7 +256,7 @@ def test_hits_outlast_their_documents(text: bytes, scorer: bytes) -> None:
     assert [document.is_current for document in hits.documents()] == [False, True, True, True, True]
     for key in keys:
         index.remove(key)
-    assert (hits.best(9), hits.values(b"0", b"n")) == (keys, (0.0,))
+    assert (finished(hits.ranking(9)), hits.values(b"0", b"n")) == (keys, (0.0,))
     assert hits.score(b"0") > 0
 
 
@@ -269,7 +269,7 @@ def test_a_write_costs_only_for_the_fields_that_it_changes() -> None:
     assert index.documents[b"k"] is document
     with counted_calls(at_most=300):
         index.put(b"k", values | {b"n": [7.0]})
-    assert found(index, b"w999 @n:[7 7] @g:{all}").best(1) == [b"k"]
+    assert finished(found(index, b"w999 @n:[7 7] @g:{all}").ranking(1)) == [b"k"]
     index.put(b"k", values, 0.5)
     assert found(index, b"*").score(b"k") == 0.5
 
@@ -296,11 +296,13 @@ def test_new_fields_are_empty_until_a_key_is_put_again() -> None:
         index.put(key, values)
     index.extend(parse_definition(SCHEMA.replace(b"NUMERIC", b"NUMERIC SORTABLE").split()))
     index.put(b"a", values)
-    assert found(index, b"common", b"TFIDF").best(9) == [b"b", b"a"]
-    assert found(index, b"common (@n:[1 1] | @p:[0 0 9 km] | @g:{al*} | @v:[VECTOR_RANGE 9 $q])").best(9) == [b"a"]
+    assert finished(found(index, b"common", b"TFIDF").ranking(9)) == [b"b", b"a"]
+    assert finished(
+        found(index, b"common (@n:[1 1] | @p:[0 0 9 km] | @g:{al*} | @v:[VECTOR_RANGE 9 $q])").ranking(9)
+    ) == [b"a"]
     assert [index.sort_value(each, index.field_ids[b"n"]) for each in index.documents.values()] == [None, 1.0]
     index.put(b"b", {b"t": values[b"t"]})
-    assert found(index, b"ismissing(@g)").best(9) == [b"b"]
+    assert finished(found(index, b"ismissing(@g)").ranking(9)) == [b"b"]
 
 
 def test_a_sortable_field_keeps_its_first_value() -> None:
@@ -353,7 +355,7 @@ def test_a_query_costs_by_its_result(text: bytes) -> None:
         index.find(query)
         with counted_calls() as calls:
             hits = index.find(query)
-            assert hits.best(10)
+            assert finished(hits.ranking(10))
         costs.append((calls.count, hits._search._steps))
     assert costs[1][0] < 1.5 * costs[0][0]
     assert costs[1][1] <= 1.5 * costs[0][1]
@@ -420,7 +422,7 @@ def test_a_frequency_may_need_more_than_16_bits(is_batch: bool) -> None:
         index.put(key, {b"t": [b"x " * count]})
     hits = found(index, b"x", b"DISMAX")
     with patch.object(Hits, "_is_batch", return_value=is_batch):
-        assert hits.best(3) == [b"b", b"a", b"c"]
+        assert finished(hits.ranking(3)) == [b"b", b"a", b"c"]
     assert {key: hits.score(key) for key in counts} == counts
 
 
@@ -495,4 +497,4 @@ def test_every_language_has_a_stemmer() -> None:
         index.put(
             language.encode(), {b"t": ["Kindern ψυχές \udcffabc".encode(errors="surrogateescape")]}, 1.0, language
         )
-    assert b"german" in index.find(parse_query(b"kind", index.definition, {}, 2)).best(99)
+    assert b"german" in finished(index.find(parse_query(b"kind", index.definition, {}, 2)).ranking(99))

@@ -11,6 +11,7 @@ import pytest
 from cluster.errors import CommandError
 from cluster.search.hits import Hits
 from cluster.search.index import Index
+from cluster.search.pacing import finished
 from cluster.search.query import NESTING_MAX, Options, parse_query
 from cluster.search.schema import parse_definition
 
@@ -101,7 +102,7 @@ def test_precedence(text: str, in_dialect_1: str, in_later_ones: str) -> None:
 )
 def test_syntax(text: str, expected: str) -> None:
     assert keys(text) == expected
-    assert len(find(text, scorer=b"TFIDF").best(9)) == len(expected)
+    assert len(finished(find(text, scorer=b"TFIDF").ranking(9))) == len(expected)
 
 
 @pytest.mark.parametrize(
@@ -186,18 +187,18 @@ def test_scores_are_those_that_redis_py_expects_of_redis(scorer: bytes | None, e
     index.put(b"short", {b"t": [b"The quick brown fox jumps over the lazy dog"]})
     index.put(b"long", {b"t": [b"quick quick" + b"".join(b" w%d" % number for number in range(12))]})
     hits = find("quick", index=index, scorer=scorer)
-    assert hits.score(hits.best(1)[0]) == expected
+    assert hits.score(finished(hits.ranking(1))[0]) == expected
 
 
 def test_weights_and_the_score_of_a_document_change_the_order() -> None:
-    assert find("moon|kings").best(1) == [b"b"]
-    assert find("moon=>{$weight: 5}|kings").best(1) == [b"c"]
+    assert finished(find("moon|kings").ranking(1)) == [b"b"]
+    assert finished(find("moon=>{$weight: 5}|kings").ranking(1)) == [b"c"]
     index = Index(parse_definition([b"i", b"SCHEMA", b"t", b"TEXT", b"u", b"TEXT", b"WEIGHT", b"5"]))
     index.put(b"low", {b"t": [b"x"]}, 0.5)
     index.put(b"light", {b"t": [b"x"]})
     index.put(b"heavy", {b"u": [b"x"]})
-    assert find("x", index=index).best(3) == [b"heavy", b"light", b"low"]
-    assert find("*", index=index).best(3) == [b"light", b"heavy", b"low"]
+    assert finished(find("x", index=index).ranking(3)) == [b"heavy", b"light", b"low"]
+    assert finished(find("*", index=index).ranking(3)) == [b"light", b"heavy", b"low"]
 
 
 @pytest.mark.parametrize("scorer", [b"BM25STD", b"BM25STD.NORM", b"TFIDF", b"DISMAX"])
@@ -215,14 +216,14 @@ def test_weights_and_the_score_of_a_document_change_the_order() -> None:
     ],
 )
 def test_a_boost_ranks_a_clause_without_words(text: str, best: bytes, scorer: bytes) -> None:
-    assert find(text, scorer=scorer).best(1) == [best]
+    assert finished(find(text, scorer=scorer).ranking(1)) == [best]
 
 
 def test_normalized_scores_keep_their_proportions() -> None:
     plain, normalized = find("hello|moon"), find("hello|moon", scorer=b"BM25STD.NORM")
-    ranked = plain.best(9)
+    ranked = finished(plain.ranking(9))
     expected = [plain.score(key) / plain.score(ranked[0]) for key in ranked]
-    assert [normalized.score(key) for key in normalized.best(9)] == pytest.approx(expected)
+    assert [normalized.score(key) for key in finished(normalized.ranking(9))] == pytest.approx(expected)
 
 
 @pytest.mark.parametrize("text", ["οδός", "ΟΔΌΣ", "ΚΟΣ*", "istanbul", "@g:{izmir}", "über izmit", "ÜBER İZMİT"])

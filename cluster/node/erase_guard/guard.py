@@ -82,11 +82,6 @@ class EraseGuard:
 
     # Keys in memory -----------------------------------------------------------------------------------------
 
-    @property
-    def is_writing(self) -> bool:
-        """True while a child writes a file."""
-        return bool(self._writings)
-
     def before_erasing(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> None:
         """Save the keys of these slots, or all keys, unless the evidence suffices. The caller erases them at once."""
         if (writing := self.begin_safety_snapshot(reason, evidence, slots)) is not None:

@@ -37,7 +37,6 @@ _ENGINE_COMMANDS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", 
 _CONTROL_NAME: Final = b"hashslot-control"
 _SENTINEL_NAME: Final = re.compile(rb"sentinel-[0-9a-f]{8}-(?:cmd|pubsub)")
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
-_EXPIRE_STEP_US: Final = 100_000
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
