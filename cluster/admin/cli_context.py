@@ -50,7 +50,6 @@ class Context:
         self.wait_until(has_loaded, _LOAD_TIMEOUT_MS, _LOAD_POLL_MS)
 
     def close(self) -> None:
-        """Close all connections."""
         for link in self._links:
             link.close()
         self._links.clear()

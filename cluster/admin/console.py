@@ -65,7 +65,6 @@ class Console:
 
     @classmethod
     def from_process(cls, environ: Mapping[str, str]) -> Console:
-        """Return the console of this process."""
         is_terminal = _is_terminal(sys.stdout)
         is_dumb = environ.get("TERM", "dumb") == "dumb"
         if _is_terminal(sys.stderr):

@@ -341,7 +341,6 @@ class Node:
         return self.known_bits
 
     def owns(self, slot: int) -> bool:
-        """Return whether this node owns ``slot``."""
         return bool(self.slots[slot >> 3] & (1 << (slot & 7)))
 
     def set_flag(self, flag: NodeFlags, on: bool) -> None:

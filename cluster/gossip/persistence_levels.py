@@ -33,7 +33,6 @@ def persistence_level_of(appendonly: bool, appendfsync: str, save_seconds: Itera
 
 
 def my_persistence_level(settings: Settings) -> int:
-    """Return the persistence level of this node."""
     persistence_level = persistence_level_of(
         settings.appendonly, settings.appendfsync, (point.seconds for point in settings.save)
     )

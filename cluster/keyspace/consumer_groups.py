@@ -107,7 +107,6 @@ class PendingList:
         return position if ids[position] == entry_id else -1
 
     def get(self, entry_id: StreamId) -> Pending | None:
-        """Return the entry with this id, or None."""
         position = self._position(entry_id)
         return None if position < 0 else self._entries[position]
 

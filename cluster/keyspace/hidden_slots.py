@@ -50,7 +50,6 @@ class HiddenSlots:
         self._spare.clear()
 
     def has_slot(self, slot: int) -> bool:
-        """Return whether a slot is hidden."""
         return bool(self._bitmap[slot >> 3] >> (slot & 7) & 1)
 
     def has_key(self, key: bytes) -> bool:

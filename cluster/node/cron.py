@@ -147,7 +147,6 @@ class Cron:
         )
 
     def run_due(self, now_ms: int) -> None:
-        """Run the jobs that are due."""
         server = self._server
         statistics = server.statistics
         statistics.iterations += 1

@@ -89,7 +89,6 @@ class Cursor:
         self.repair(what)
 
     def take(self, count: int) -> bytes:
-        """Return the next ``count`` bytes."""
         start = self.position
         end = start + count
         if end > len(self.data):
@@ -98,7 +97,6 @@ class Cursor:
         return self.data[start:end]
 
     def byte(self) -> int:
-        """Return the next byte."""
         position = self.position
         if position >= len(self.data):
             raise ShortRead(1)

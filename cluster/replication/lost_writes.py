@@ -60,7 +60,6 @@ class LostStream:
 
     @property
     def writes(self) -> int:
-        """The number of writes."""
         return sum(command[0].upper() not in _NO_WRITES for _, command in self.commands)
 
 

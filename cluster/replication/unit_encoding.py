@@ -23,7 +23,6 @@ encode_command: Final = pack_command
 
 
 def encode_select(database: int) -> bytes:
-    """Encode a SELECT command."""
     text = b"%d" % database
     return b"*2\r\n$6\r\nSELECT\r\n$%d\r\n%b\r\n" % (len(text), text)
 

@@ -140,7 +140,6 @@ class FunctionStore:
         return [library.code for library in self.current.libraries.values()]
 
     def replace_all(self, collection: Collection) -> None:
-        """Replace all libraries."""
         self.current = collection
         if self._engine is not None:
             self._engine.expect_garbage()

@@ -102,7 +102,6 @@ class Cursors:
             self.close(number)
 
     def close(self, number: int) -> None:
-        """Forget a cursor."""
         cursor = self.by_id.pop(number)
         self.memory_bytes -= sum(cursor.sizes)
         if cursor.timer is not None:

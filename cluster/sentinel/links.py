@@ -193,7 +193,6 @@ def ping(ctx: Context, instance: Instance) -> None:
 
 
 def ask_info(ctx: Context, instance: DataInstance) -> None:
-    """Send INFO."""
     instance.info_is_pending = send(ctx, instance, RequestKind.INFO, "INFO")
 
 

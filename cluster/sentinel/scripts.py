@@ -46,7 +46,6 @@ class ScriptQueue:
 
     @property
     def running(self) -> int:
-        """The number of running scripts."""
         return sum(job.is_running for job in self.jobs)
 
     def schedule(self, *argv: str) -> None:

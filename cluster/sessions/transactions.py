@@ -43,7 +43,6 @@ class WatchTable:
         client.watched_bytes += len(key)
 
     def remove_all(self, client: Session) -> None:
-        """Remove all watches of ``client``."""
         for watch in client.watching:
             by_key = self._watches[watch.database.index]
             if len(by_key[watch.key]) > 1:

@@ -83,7 +83,6 @@ def _run(options: argparse.Namespace) -> int:
 
 
 def parser() -> argparse.ArgumentParser:
-    """Return the parser of the options."""
     result = argparse.ArgumentParser(prog="python -m cluster.simulation", description="Simulate clusters with faults.")
     add = result.add_argument
     add("first", type=int, nargs="?", metavar="FIRST", help="the first seed")

@@ -52,7 +52,6 @@ _OnSkip: TypeAlias = Callable[[str, list[str]], None]
 
 
 def steps_in(text: str) -> tuple[str, ...]:
-    """Return the steps of a text."""
     lines = (re.sub(r"^\s*#.*|\s#(\s.*|$)", "", line) for line in text.splitlines())
     return tuple(filter(None, (step.strip() for line in lines for step in line.split(";"))))
 

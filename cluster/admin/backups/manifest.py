@@ -56,7 +56,6 @@ class ShardFile:
 
     @property
     def owned_slots(self) -> set[int]:
-        """The slots of ``slots`` as a set."""
         return {slot for first, last in self.slots for slot in range(first, last + 1)}
 
 

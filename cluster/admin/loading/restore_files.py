@@ -71,7 +71,6 @@ class RdbFile:
 
     @property
     def is_safety_snapshot(self) -> bool:
-        """Whether this file is a safety snapshot."""
         return _is_safety_snapshot(self.path)
 
 

@@ -89,7 +89,6 @@ def can_be_durable(nodes: Sequence[ClusterNode]) -> bool:
 
 
 def rules_of(node: ClusterNode) -> ShardRules:
-    """Return the rules of a node's shard."""
     return ORDINARY if _field(node, "writes") is None else DURABLE
 
 

@@ -47,7 +47,6 @@ class NodeRow:
 
     @property
     def slots(self) -> set[int]:
-        """The slots of ``slot_ranges`` as a set."""
         return {slot for first, last in self.slot_ranges for slot in range(first, last + 1)}
 
     @property

@@ -15,7 +15,6 @@ from cluster.slots.hashing import SLOT_COUNT
 
 
 def has_plain_port(info: Mapping[str, str]) -> bool:
-    """Return whether a node with this INFO has a plain port."""
     return PLAIN_PORT_FIELD in info
 
 

@@ -21,7 +21,6 @@ def module_names(link: Link, info: Mapping[str, str]) -> set[str]:
 
 
 def has_type(link: Link, info: Mapping[str, str], kind: AddedType) -> bool:
-    """Return whether a node has a type."""
     if kind.in_redis_from is not None:
         return is_hashslot(info) or is_redis_from(info, kind.in_redis_from)
     return not module_names(link, info).isdisjoint(kind.modules)

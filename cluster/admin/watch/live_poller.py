@@ -74,7 +74,6 @@ class Poller:
         return answers
 
     def close(self) -> None:
-        """Close all connections."""
         for address in list(self._streams):
             self._drop(address)
 

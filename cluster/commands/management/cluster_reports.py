@@ -55,7 +55,6 @@ class Reporter:
 
     @classmethod
     def of(cls, client: Session, state: ClusterState) -> Reporter:
-        """Create a reporter for one client."""
         server = client.server
         replication = server.replication.state
         reporter = cls(state, server.settings.compat_mode, client.encoder)

@@ -51,14 +51,12 @@ class SortedSet(Collection):
         return 0 if self._value is None else len(self._value.scores)
 
     def score(self, member: bytes) -> float | None:
-        """Return the score of a member, or None."""
         if self._is_packed:
             score: float | None = self.db.table.item(self.key, _KIND, member)
             return score
         return None if self._value is None else self._value.scores.get(member)
 
     def rank(self, member: bytes) -> int | None:
-        """Return the rank of a member, or None."""
         if self._is_packed:
             rank: int | None = self.db.table.rank(self.key, _KIND, member)
             return rank

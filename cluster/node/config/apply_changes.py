@@ -101,7 +101,6 @@ class SettingsListeners:
         self._listening = _listening_on(server.settings)
 
     def register(self) -> None:
-        """Register the listeners with the configuration."""
         server = self._server
         on_change = server.config.on_change
         on_change("maxclients", self._maxclients)

@@ -241,7 +241,6 @@ class Faults:
     # The end ------------------------------------------------------------------------------------------------
 
     def heal(self) -> None:
-        """End all faults of this node."""
         server = self._server
         for listener in self._listeners:
             server.reactor.acceptor.listen(listener.resume(server.settings.tcp_backlog))

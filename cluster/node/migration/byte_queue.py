@@ -20,7 +20,6 @@ class ByteQueue:
         self.size = 0
 
     def add(self, data: bytes) -> None:
-        """Append bytes."""
         self.size += len(data)
         last = self._chunks[-1] if self._chunks else None
         if len(data) >= CHUNK_BYTES:
@@ -40,7 +39,6 @@ class ByteQueue:
         other.clear()
 
     def clear(self) -> None:
-        """Drop all bytes."""
         self._chunks.clear()
         self.size = 0
 

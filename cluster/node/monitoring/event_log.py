@@ -62,7 +62,6 @@ class EventLog:
         self._must_check, self._must_write = trio.Event(), trio.Event()
 
     def start(self, nursery: trio.Nursery) -> None:
-        """Start the tasks."""
         nursery.start_soon(self._check_forever)
         nursery.start_soon(self._write_forever)
 

@@ -51,7 +51,6 @@ class Roles:
         return b""
 
     def is_ping_overdue(self, node: Node, now_ms: int) -> bool:
-        """Return whether a node's reply to a ping is overdue."""
         limit_ms = min(UNANSWERED_MS, self._server.settings.cluster_node_timeout // 2)
         return node.ping_sent_ms != 0 and now_ms - node.ping_sent_ms > limit_ms
 

@@ -163,7 +163,6 @@ class SentinelAdapter:
     # Running ------------------------------------------------------------------------------------------------
 
     def start(self, nursery: trio.Nursery) -> None:
-        """Start to monitor."""
         settings = self.server.settings
         self._nursery = nursery
         self._connections = InstanceConnections(

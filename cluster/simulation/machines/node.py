@@ -100,7 +100,6 @@ class Node(Host):
     # -- the process ----------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the process."""
         self._write_configuration()
         self.is_starting, self.has_started = True, False
         self.checker.before_start(self)

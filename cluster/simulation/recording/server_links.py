@@ -32,7 +32,6 @@ class ServerLink:
         self._reader = Reader()
 
     def events(self, data: bytes) -> list[Event]:
-        """Return the event for ``data``."""
         parts = [self._describe(value) for value in self._reader.values(data)]
         if not parts:
             what = "part of a snapshot" if self._reader.awaits_snapshot else "data"

@@ -29,7 +29,6 @@ class Scheduler:
         """Called at the end of :meth:`run_until`."""
 
     def after(self, delay_ms: int, action: Action) -> None:
-        """Run ``action`` after ``delay_ms``."""
         self._issued += 1
         heapq.heappush(self._queue, (self.now_ms + delay_ms, self._issued, action))
 
