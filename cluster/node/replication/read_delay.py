@@ -3,7 +3,8 @@
 Waking up costs as much CPU time as applying dozens of commands, so a replica applies a busy stream in batches. Its
 clients never see older data because of that: the reactor ends the delay and reads the stream before any request runs.
 The delay is shorter for those who could still notice it, and there is none while the master's clients use WAIT.
-A single WAIT, as at the end of an import, does not predict another, so only the second one changes the delay.
+A replica cannot see a WAIT without reading, so it has to predict one. A single WAIT, as at the end of an import,
+predicts none. After a second one, however much later, the delay stays short for the life of the link.
 """
 
 from __future__ import annotations
@@ -21,9 +22,6 @@ BUSY_READS: Final = 16
 """The stream is busy after this many reads that follow each other within the delay on average."""
 ASKED_MS: Final = 1000
 """The stream is read at once for this long after a repeated WAIT."""
-SELDOM_ASKED_MS: Final = 60_000
-"""A WAIT counts as repeated within this time after another, and the delay then stays short for as long."""
-_NEVER_MS: Final = -(1 << 60)
 SHORT_DELAY_MS: Final = 100
 """The delay is short for this long after a client's request, because the next one has to wait for the whole batch. The
 same applies after a batch that was too large for one read."""
@@ -40,8 +38,7 @@ class ReadDelay:
         self._client_bytes = 0
         self._short_until_ms = 0
         self._asked_ms = 0
-        self._asked_again_ms = _NEVER_MS
-        """The time of the last repeated WAIT."""
+        self._is_asked_repeatedly = False
 
     def note_empty_read(self) -> None:
         """Note that the socket had no data, so the stream is not busy."""
@@ -58,9 +55,7 @@ class ReadDelay:
         """
         now_ms = self._server.event_loop.now_ms
         if asked_ms != self._asked_ms:
-            if self._asked_ms and asked_ms - self._asked_ms <= SELDOM_ASKED_MS:
-                self._asked_again_ms = asked_ms
-            self._asked_ms = asked_ms
+            self._is_asked_repeatedly, self._asked_ms = self._asked_ms != 0, asked_ms
         if self._reads == BUSY_READS:
             return self._longest_delay_s(now_ms)
         self._reads += 1
@@ -71,11 +66,11 @@ class ReadDelay:
 
     def _longest_delay_s(self, now_ms: int) -> float:
         server = self._server
-        if now_ms - self._asked_again_ms <= ASKED_MS:
+        if self._is_asked_repeatedly and now_ms - self._asked_ms <= ASKED_MS:
             return 0
         if server.statistics.net_input_bytes != self._client_bytes:
             self._client_bytes, self._short_until_ms = server.statistics.net_input_bytes, now_ms + SHORT_DELAY_MS
-        if now_ms <= self._short_until_ms or now_ms - self._asked_again_ms <= SELDOM_ASKED_MS or self._is_awaited():
+        if now_ms <= self._short_until_ms or self._is_asked_repeatedly or self._is_awaited():
             return LINGER_S
         return UNOBSERVED_S
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from cluster.node.clients.poller import LINGER_S
-from cluster.node.replication.read_delay import ASKED_MS, SELDOM_ASKED_MS, SHORT_DELAY_MS, UNOBSERVED_S, ReadDelay
+from cluster.node.replication.read_delay import ASKED_MS, SHORT_DELAY_MS, UNOBSERVED_S, ReadDelay
 from tests.support.sessions import HarnessClient, ServerHarness
 
 NEVER_ASKED_MS = 0
+DAY_MS = 86_400_000
 
 
 def delay_after_reads(bench: ServerHarness, gap_ms: int, pauses_ms: tuple[int, ...] = ()) -> float:
@@ -33,10 +34,9 @@ def test_reads_wait_only_if_more_data_arrives_meanwhile(bench: ServerHarness, ga
     ("pauses_ms", "delay_s"),
     [
         ((0,), UNOBSERVED_S),
-        ((SELDOM_ASKED_MS + 1, 0), UNOBSERVED_S),
-        ((SELDOM_ASKED_MS, 0), 0),
+        ((DAY_MS, 0), 0),
         ((1, ASKED_MS), LINGER_S),
-        ((1, SELDOM_ASKED_MS), UNOBSERVED_S),
+        ((1, DAY_MS), LINGER_S),
     ],
 )
 def test_a_repeated_wait_shortens_the_delay(bench: ServerHarness, pauses_ms: tuple[int, ...], delay_s: float) -> None:
