@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster.acl.databases import used_databases
-from cluster.acl.selectors import READ, READ_AND_WRITE, WRITE, Selector, c_string
+from cluster.acl.selectors import READ, WRITE, Selector, c_string
 from cluster.acl.users import User
 from cluster.lazy_attrs import frozen
 
@@ -211,7 +211,9 @@ class Checker:
 def _has_full_access(selector: Selector, row: Command, argv: list[bytes]) -> bool:
     """Return True if all keys are easy to find and may be read and written. After False, the key specs decide."""
     if row.single_key:
-        return selector.allows_key(argv[1], READ_AND_WRITE)
+        return selector.allows_full_access(argv[1])
+    if row.runs_script and len(argv) > 3 and argv[2] == b"1":
+        return selector.allows_full_access(argv[3])
     if row.runs_script and len(argv) > 2 and len(argv[2]) < 4 and argv[2].isdigit():
         position, last, step = 3, 2 + int(argv[2]), 1
     elif row.has_key_range and row.declaration.find_keys is None and row.key_step > 0:
@@ -220,7 +222,7 @@ def _has_full_access(selector: Selector, row: Command, argv: list[bytes]) -> boo
     else:
         return False
     while position <= last:
-        if position >= len(argv) or not selector.allows_key(argv[position], READ_AND_WRITE):
+        if position >= len(argv) or not selector.allows_full_access(argv[position]):
             return False
         position += step
     return True

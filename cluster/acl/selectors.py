@@ -19,6 +19,7 @@ from cluster.keyspace.glob import Glob, GlobSet, ends_with_star
 
 _BLANKS: Final = frozenset(b" \t\n\v\f\r\0")
 _DATABASE_WORDS: Final[dict[bytes, frozenset[int] | None]] = {b"alldbs": None, b"resetdbs": frozenset()}
+_CACHED_KEY_BYTES: Final = 1024
 
 READ: Final = 1
 WRITE: Final = 2
@@ -48,8 +49,9 @@ class Selector:
         """Under redis-7.0: whether each command of JSON and search is allowed, if a rule has named it."""
         self.databases: frozenset[int] | None = None
         """The databases that may be used; None: all."""
-        # These four caches are filled on first use, and cleared by each new rule.
-        self._allowed_names: set[bytes] = set()
+        # These caches are filled on first use, and cleared by each new rule.
+        self._allowed_names: set[bytes] = set()  # The commands that may run whatever their first argument.
+        self._last_key: bytes | None = None  # Pipelines, transactions and scripts often use one key repeatedly.
         self._key_globs: list[GlobSet] = []  # By the needed permissions.
         self._prefix_globs: list[tuple[Glob, int]] = []
         self._channel_globs: list[Glob] = []
@@ -71,20 +73,21 @@ class Selector:
 
     def allows_request(self, name: bytes, needed: tuple[bytes, ...], argv: list[bytes]) -> bool:
         """Return whether a command may run. ``needed`` are the commands whose permissions it needs."""
+        if name in self._allowed_names:
+            return True
         if name in self.module_rules:
             return self.module_rules[name]
-        for each in needed:  # noqa: SIM110 - A generator would slow down each request.
-            if not self.allows_command(each, argv):
-                return False
-        return True
+        if all(self.allows_command(each, []) for each in needed):
+            self._allowed_names.add(name)
+            return True
+        return all(self.allows_command(each, argv) for each in needed)
 
     def allows_command(self, name: bytes, argv: list[bytes]) -> bool:
         """Return whether the command of this full name may run with the first argument of ``argv``."""
-        if self.all_commands or name in self._allowed_names:
+        if self.all_commands:
             return True
         command = self.catalog.by_name[name]
         if self.commands & command.bit or command.needs_no_permission:
-            self._allowed_names.add(name)
             return True
         return len(argv) > 1 and argv[1].lower() in self.first_arguments.get(command.bit, ())
 
@@ -97,6 +100,16 @@ class Selector:
                 for wanted in range(READ_AND_WRITE + 1)
             ]
         return self._key_globs[needed].matches(key)
+
+    def allows_full_access(self, key: bytes) -> bool:
+        """Return whether a single key pattern allows reading and writing the key."""
+        last_key = self._last_key
+        if last_key is not None and key == last_key:
+            return True
+        is_allowed = self.allows_key(key, READ_AND_WRITE)
+        if is_allowed and len(key) <= _CACHED_KEY_BYTES:
+            self._last_key = key
+        return is_allowed
 
     def allows_prefix(self, prefix: bytes, needed: int) -> bool:
         """Return whether a single key pattern gives all ``needed`` permissions on every key that begins with a text.
@@ -122,6 +135,7 @@ class Selector:
     def apply(self, rule: bytes) -> None:
         """Apply one rule. On RuleError nothing has changed."""
         self._allowed_names, self._key_globs, self._prefix_globs, self._channel_globs = set(), [], [], []
+        self._last_key = None
         word = c_string(rule)
         action = _WORDS.get(word.lower())
         if action is not None:

@@ -517,7 +517,7 @@ class Database:
     def notify(self, event_class: str, event: bytes, key: bytes) -> None:
         """Publish a keyspace event, if notifications are on. Its class is a letter of ``g $ l s h z x e t m d n``."""
         notifier = self.keyspace.notifier
-        if notifier is not None:
+        if notifier is not None and self.keyspace.silent_events.get(event, -1) != self.index:
             notifier(event_class, event, key, self.index)
 
     # Walking ------------------------------------------------------------------------------------------------

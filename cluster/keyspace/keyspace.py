@@ -89,6 +89,8 @@ class Keyspace:
         self.keeps_value = False
         """True while the observers are called for a key of which only the expiry time has changed."""
         self.notifier: Notifier | None = None
+        self.silent_events: dict[bytes, int] = {}
+        """Events that are known to reach no subscriber, each with the index of its database. They skip ``notifier``."""
         self.hits = 0
         self.misses = 0
         self.expired_keys = 0

@@ -266,7 +266,8 @@ class AppendOnlyFile:
         except OSError as failure:
             problem = failure.errno or errno.EIO
         elapsed_us = clock.monotonic_us() - began_us
-        self._host.note_latency(self._write_event(), elapsed_us)
+        if elapsed_us >= 1000:  # The lowest latency-monitor-threshold.
+            self._host.note_latency(self._write_event(), elapsed_us)
         self._host.note_latency(b"aof-write", elapsed_us)
         self._postponed_since_unix_s = 0
         if problem:

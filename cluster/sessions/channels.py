@@ -124,6 +124,8 @@ class ChannelTable:
         """The number of subscribed channels and patterns that a ``__keyspace@`` message might reach."""
         self.unheard_events: dict[bytes, int] = {}
         """Events whose ``__keyevent@`` channel is known to have no subscriber, each with the index of its database."""
+        self.silent_events: dict[bytes, int] = {}
+        """The same for events that have no subscriber on any channel. The keyspace shares this table."""
 
     # Subscribing ----------------------------------------------------------------------------------------------
 
@@ -143,6 +145,7 @@ class ChannelTable:
             table[name] = {}
             self.keyspace_names += _may_hear_keyspace(kind, name)
             self.unheard_events.clear()
+            self.silent_events.clear()
             if kind is ChannelKind.PATTERN:
                 self._texts[name] = text_within(name).decode("latin-1")
             elif kind is ChannelKind.SHARD:

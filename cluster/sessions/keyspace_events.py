@@ -19,6 +19,7 @@ class KeyspaceEvents:
         self._keyspace = keyspace
         self._channels = channels
         self._settings = settings
+        keyspace.silent_events = channels.silent_events
         self.settings_changed()
 
     def settings_changed(self) -> None:
@@ -31,10 +32,9 @@ class KeyspaceEvents:
 
     def _notify(self, event_class: str, event: bytes, key: bytes, database_index: int) -> None:
         channels = self._channels
-        if not channels.has_subscribers():
-            return
         is_unheard = channels.unheard_events.get(event, -1) == database_index
-        if is_unheard and not channels.keyspace_names:
+        if (is_unheard and not channels.keyspace_names) or not channels.has_subscribers():
+            channels.silent_events[event] = database_index
             return
         wanted = self._settings.notify_keyspace_events
         if not wanted & EVENT_CLASSES[event_class] or self._keyspace.hidden.has_key(key):

@@ -376,7 +376,8 @@ class CommandTable:
 
     def find(self, name: bytes) -> Command | None:
         """Return the row of a top-level command, in any case, or None."""
-        return self.by_spelling.get(name) or self.by_name.get(name.lower())
+        row = self.by_spelling.get(name)
+        return self.by_name.get(name.lower()) if row is None else row
 
     def resolve(self, argv: list[bytes]) -> Command | None:
         """Return the row that a request runs: for a container command that of the subcommand."""

@@ -226,3 +226,17 @@ def test_a_key_pattern_is_compiled_once_for_all_permissions(monkeypatch: pytest.
     assert [selector.allows_key(key, READ) for key in (b"a1", b"b1", b"c1d", b"d")] == [True, True, True, False]
     assert [selector.allows_key(key, READ_AND_WRITE) for key in (b"a1", b"b1", b"c1d")] == [True, False, True]
     assert translated == [b"a?", b"b[0-9]"]
+
+
+def test_a_new_rule_revokes_the_key_and_the_command_that_were_last_allowed() -> None:
+    [selector] = user_of("~a* +get").selectors
+    assert selector.allows_full_access(b"a1")
+    assert not selector.allows_full_access(b"b1")
+    assert selector.allows_request(b"get", (b"get",), [b"get", b"a1"])
+
+    for rule in (b"resetkeys", b"%R~a*", b"-get", b"+get|a1"):
+        selector.apply(rule)
+
+    assert not selector.allows_full_access(b"a1")
+    assert selector.allows_request(b"get", (b"get",), [b"get", b"a1"])
+    assert not selector.allows_request(b"get", (b"get",), [b"get", b"a2"])

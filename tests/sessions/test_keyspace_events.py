@@ -132,3 +132,21 @@ def test_a_new_subscriber_gets_an_event_that_nobody_heard_before(bench: ServerHa
     client.pipeline(("SELECT", 1), ("SET", "x", "v"), ("SELECT", 0), ("SET", "k", "v"), ("SET", "k", "v"))
 
     assert listener.read().count(b"@0__:") == 2
+
+
+@pytest.mark.parametrize("earlier", ["news", None])
+@pytest.mark.parametrize("pattern", ["__keyspace@0__:*", "__keyevent@0__:set"])
+def test_a_new_subscriber_hears_an_event_that_nobody_heard_before(
+    bench: ServerHarness, client: HarnessClient, earlier: str | None, pattern: str
+) -> None:
+    listener = bench.connect()
+    client.ask("CONFIG", "SET", "notify-keyspace-events", "KEA")
+    if earlier is not None:
+        listener.ask("SUBSCRIBE", earlier)
+    client.pipeline(*[("SET", "k", "v")] * 3)
+    assert bench.server.keyspace.silent_events == {b"set": 0}
+
+    listener.ask("PSUBSCRIBE", pattern)
+    client.ask("SET", "k", "v")
+
+    assert len(events(listener)) == 1

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 NO_SLOT: Final = -1
 SEVERAL_SLOTS: Final = -2
+_FEW_KEYS: Final = 8
+"""For so many keys, computing each slot is faster than finding their common hash tag."""
 
 
 def slot_of(cmd: Command, argv: list[bytes]) -> int:
@@ -31,7 +33,7 @@ def slot_of(cmd: Command, argv: list[bytes]) -> int:
         return NO_SLOT
     slot = key_slot(keys[0])
     if len(keys) > 1:
-        head = through_hash_tag(keys[0]) if len(keys) > 3 else b""
+        head = through_hash_tag(keys[0]) if len(keys) > _FEW_KEYS else b""
         for index in range(1, len(keys)):
             if not (head and keys[index].startswith(head)) and key_slot(keys[index]) != slot:
                 return SEVERAL_SLOTS

@@ -8,7 +8,8 @@ second. Clients are evicted before keys.
 are not evicted. The connections to the master and to replicas neither count nor are evicted. As in Redis, clients are
 kept in buckets by the power of two of their size, so that an eviction does not have to compare them all.
 
-Without a limit, there is no overhead. With a limit, the usage of one client is computed for each request.
+Without a limit, there is no overhead. While less than half of the limit is used, a pipeline's usage is computed only
+for its first request, and in transactions. Its replies are always added up, because they can be much larger than it.
 
 Source: networking.c (getClientMemoryUsage, evictClients), server.c (updateClientMemUsageAndBucket).
 """
@@ -114,6 +115,8 @@ class ClientLimit:
         self._summed_replies = 0
         self._summed_bytes = 0
         """The size of that client's first ``_summed_replies`` replies, so that a pipeline adds up each only once."""
+        self._summed_input = 0
+        """That client's ``received_bytes`` at the last check. Another value means that a new pipeline has begun."""
         self._was_over = False
         """The limit was exceeded at the last check with no client left to evict. This is logged once."""
         self.limit_bytes = 0
@@ -178,10 +181,13 @@ class ClientLimit:
         if last is not client or len(client.out) < self._summed_replies:
             self._served_last = client
             self._summed_replies = self._summed_bytes = 0
+        is_first = self._summed_input != client.received_bytes or last is not client
+        self._summed_input = client.received_bytes
         while self._summed_replies < len(client.out):
             self._summed_bytes += len(client.out[self._summed_replies])
             self._summed_replies += 1
-        self._note(client, self._summed_bytes)
+        if is_first or client.transaction is not None or self._total + self._summed_bytes > self.limit_bytes // 2:
+            self._note(client, self._summed_bytes)
         if self._total > self.limit_bytes:
             self.enforce()
         if client.closed:
