@@ -58,6 +58,8 @@ AFTER_SHORT_READ: Final = READ_BYTES - 1
 after another one are small requests expected again, so that the next pipeline is read at once."""
 ITERATION_NS: Final = 2_000_000
 """The time budget of an event-loop iteration. Clients that were not served go first in the next one."""
+GROUP_AFTER_NS: Final = 50_000
+"""After a shorter iteration, so few requests have arrived that another poll costs more than it saves."""
 TIME_SLICE_NS: Final = 5_000_000
 """How long event-loop iterations may run back to back before the reactor yields to other trio tasks.
 
@@ -294,9 +296,6 @@ class Reactor:
         server = self._server
         self._in_iteration = True
         server.event_loop.begin()
-        clients = self._clients
-        to_write = self.output.scheduled
-        dispatcher = server.dispatcher
         if server.event_loop.is_idle and not all(self._is_replica(fd) for fd, _mask in events):
             server.cron.leave_idle_mode()
         if self._watched:
@@ -307,14 +306,45 @@ class Reactor:
                     began_ns = 0  # The clients get their full time.
         if self._run_queue.has_clients:
             self._time_slices.is_over = True  # New requests join the run queue.
-        received = 0
-        receive, clock_ns = self._receive, clock.SOURCE.monotonic_ns
-        ends_ns = (began_ns or clock_ns()) + ITERATION_NS
+        ends_ns = (began_ns or clock.monotonic_ns()) + ITERATION_NS
         if len(events) == 2 and events[0][0] == self._served_fd and server.client_limit.limit_bytes:
             # epoll may list the client served last ahead of one that has waited longer. With maxmemory-clients, the
             # waiting client goes first, even if its request arrived later: its memory must be measured in time.
             events.reverse()
-        not_read = 0
+        left = self._serve_events(events, ends_ns)
+        if not left and (server.aof.buffer_bytes or server.replication.feed.has_news_for_replicas()):
+            if began_ns and GROUP_AFTER_NS < clock.monotonic_ns() - began_ns < ITERATION_NS // 2:
+                left = self._serve_latecomers(ends_ns)
+        if left:
+            self.output.retry_replicas()
+        self._in_iteration = False
+        self.output.flush()
+        return left
+
+    def _serve_latecomers(self, ends_ns: int) -> list[tuple[int, int]]:
+        """Serve the clients that became ready during this iteration; return the events for which there was no time.
+
+        Their writes share the iteration's write to the AOF and to each replica, which costs as much as ten requests
+        (group commit). A client with unsent replies waits for the next iteration: its input may have ended, and
+        reading that end would drop the replies. All clients wait if a master's stream has to be read before them.
+        """
+        if self._watched or self._run_queue.has_clients or self._time_slices.is_over or self._server.event_loop.is_idle:
+            return []
+        events: list[tuple[int, int]] = []
+        for fd, mask in self.poller.poll(0, EVENTS_MAX):
+            client = self._clients.get(fd) or self._tls_clients.get(fd)
+            if client is not None and mask == READ and not client.write_scheduled and client.replica is None:
+                events.append((fd, mask))
+        if not events:
+            return events
+        self._server.keyspace.now_ms = clock.unix_ms()
+        return self._serve_events(events, ends_ns)
+
+    def _serve_events(self, events: list[tuple[int, int]], ends_ns: int) -> list[tuple[int, int]]:
+        """Read and run the input of ready sockets until ``ends_ns``; return the events for which there was no time."""
+        server, clients, to_write = self._server, self._clients, self.output.scheduled
+        dispatcher, receive, clock_ns = server.dispatcher, self._receive, clock.SOURCE.monotonic_ns
+        received = not_read = 0
         waiting = iter(events)
         for fd, mask in waiting:
             client = clients.get(fd)
@@ -363,12 +393,8 @@ class Reactor:
                 client.read_bytes = READ_BYTES_MIN if client.read_bytes == AFTER_SHORT_READ else AFTER_SHORT_READ
         self._served_fd = events[-1][0] if events else -1
         left = list(waiting)
-        if left:
-            self.output.retry_replicas()
         server.statistics.net_input_bytes += received
         server.statistics.reads_processed += len(events) - len(left) - not_read
-        self._in_iteration = False
-        self.output.flush()
         return left
 
     def _writes_to_other_nodes(self) -> bool:
@@ -453,7 +479,7 @@ class Reactor:
         return len(data)
 
     def _serve_tls_client(self, client: Client, mask: int) -> int:
-        """Do for a client that uses TLS what :meth:`_run_iteration` does for the others; return the size of its
+        """Do for a client that uses TLS what :meth:`_serve_events` does for the others; return the size of its
         input.
         """
         if mask & WRITE:
