@@ -115,7 +115,7 @@ NONE: Final = "none"
 FAULTS: Final = {
     NONE: Fault(_nothing, is_from_start=True, skips_waits=False),  # The control: each command must succeed.
     "down": Fault(_down),
-    "loading": Fault(_loading, "LOADING|is loading its data"),
+    "loading": Fault(_loading, "LOADING|loading its data"),
     "full": Fault(_full, r"\bOOM\b|maxmemory"),
     OTHER_VERSION: Fault(_nothing, is_from_start=True, skips_waits=False),  # The victim is Redis 7.0 or Valkey 9.1.
     "cut": Fault(_cut, "Could not connect|Lost the connection|does not answer"),

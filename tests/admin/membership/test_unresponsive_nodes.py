@@ -47,7 +47,7 @@ def test_del_node_takes_no_loading_node_for_an_unresponsive_one(monkeypatch: pyt
         patch.setattr(
             ModelNode, "do_cluster_nodes", lambda node, words: loading if node is replica else listed(node, words)
         )
-        with pytest.raises(Refused, match="is loading its data"):
+        with pytest.raises(Refused, match="still loading its data"):
             delete_node(person_at(cluster).context, A, replica.node_id)
 
     assert all(replica.node_id in node.known for node in cluster.nodes)
