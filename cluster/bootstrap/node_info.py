@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
+from cluster.durability.records import MODES
 from cluster.gossip.membership import is_host
 from cluster.net.hosts import parse_member
 from cluster.slots.ranges import SlotRangeError, bits_to_ranges, is_node_id, parse_range, ranges_to_bits
@@ -20,8 +21,6 @@ from cluster.slots.ranges import SlotRangeError, bits_to_ranges, is_node_id, par
 GONE_MAX: Final = 64
 """The number of replaced nodes that a node remembers."""
 SHORT_ID_LENGTH: Final = 12
-MODES: Final = ("no", "on-request", "yes")
-"""The values of ``durable-writes``, from the weakest promise to the strongest."""
 
 
 class Stage(enum.Enum):

@@ -11,7 +11,7 @@ from cluster.compat.families import Family
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
 from cluster.keyspace.access.sorted_sets import SortedSet
-from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
+from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, UNITS_M, Shape
 from cluster.keyspace.strings import INT64_MIN
 from cluster.native.partial_sort import FIRST_OF, sorted_positions
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
@@ -19,7 +19,6 @@ from cluster.sessions.arguments import parse_double, parse_int32, parse_integer
 from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
 
-_UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _ADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"CH"})
 _TWO_TO_63: Final = 2.0**63
 
@@ -44,7 +43,7 @@ def _parse_place(longitude: bytes, latitude: bytes) -> tuple[float, float]:
 
 
 def _parse_unit(word: bytes) -> float:
-    unit_m = _UNITS_M.get(word.lower())
+    unit_m = UNITS_M.get(word.lower())
     if unit_m is None:
         raise CommandError(b"ERR unsupported unit provided. please use M, KM, FT, MI")
     return unit_m

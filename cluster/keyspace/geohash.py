@@ -22,6 +22,7 @@ STEP_MAX: Final = 26
 LATITUDE_MAX: Final = 85.05112878
 """The limit of the map projection EPSG:900913, which cannot show the poles."""
 LONGITUDE_MAX: Final = 180.0
+UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _EARTH_RADIUS_M: Final = 6372797.560856
 _MERCATOR_MAX_M: Final = 20037726.37
 _RADIANS: Final = math.pi / 180.0

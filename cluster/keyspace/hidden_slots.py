@@ -18,9 +18,8 @@ from typing import Final
 
 from cluster.native.table import Table
 from cluster.slots.hashing import key_slot
-from cluster.slots.ranges import BITMAP_BYTES, bits_to_slots
+from cluster.slots.ranges import ALL_SLOT_BITS, BITMAP_BYTES, bits_to_slots
 
-_ALL_SLOTS: Final = int.from_bytes(b"\xff" * BITMAP_BYTES)
 _ATTEMPTS: Final = 32
 _SPARE_KEYS: Final = 1024
 KEYS_TO_COUNT: Final = 10_000
@@ -115,7 +114,7 @@ class HiddenSlots:
                 return key
         if not self.count_visible(table):
             return None
-        slots = bits_to_slots(_ALL_SLOTS & ~self.bits)
+        slots = bits_to_slots(ALL_SLOT_BITS & ~self.bits)
         slots = list(compress(slots, table.slot_sizes(slots)))
         for slot in self._rng.sample(slots, min(len(slots), _SPARE_KEYS)):
             spare += table.slot_keys(slot, _SPARE_KEYS)

@@ -126,7 +126,6 @@ class LoadCounts:
     keys_loaded: int = 0
     keys_expired: int = 0
     empty_keys_skipped: int = 0
-    functions: int = 0
 
 
 @frozen
@@ -459,18 +458,14 @@ class RdbParser:
         self.sink.log("warning", _describe_skipped(module, texts))
 
     def _on_function2(self) -> None:
-        self._function(self._cursor.string())
+        self.sink.function(self._cursor.string())
 
     def _on_function(self) -> None:
         cursor = self._cursor
         name, engine = cursor.string(), cursor.string()
         if cursor.length():
             cursor.string()  # A description, which the final format does not have.
-        self._function(b"#!%b name=%b\n%b" % (engine, name, cursor.string()))
-
-    def _function(self, source: bytes) -> None:
-        self.counts.functions += 1
-        self.sink.function(source)
+        self.sink.function(b"#!%b name=%b\n%b" % (engine, name, cursor.string()))
 
     def _on_end(self) -> None:
         cursor = self._cursor

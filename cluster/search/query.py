@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from cluster.errors import CommandError
-from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
+from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, UNITS_M, Shape
 from cluster.search import matching, words
 from cluster.search.matching import Intersection, Plan, Terms, Union, nothing
 from cluster.search.schema import LANGUAGES, Definition, Field, FieldType
@@ -52,7 +52,6 @@ _OLD_TOKEN: Final = re.compile(
 """The same in dialect 1, where a single quote only separates. A clear wildcard is a token, so that it is refused."""
 _ARGUMENT: Final = re.compile(rb"(?:\(\s*+)?(?:[^\s,(\\]|\\.)++|\(", re.DOTALL)
 _ATTRIBUTE: Final = re.compile(rb"\s*+\$(\w++)\s*+:\s*+(\S++)\s*+")
-_UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _COMPARISONS: Final[dict[bytes, tuple[bytes, bytes]]] = {
     b"==": (b"%b", b"%b"),
     b"!=": (b"%b", b"%b"),
@@ -532,7 +531,7 @@ class _Parser:
 
     def _circle(self, name: bytes, arguments: list[bytes]) -> Plan:
         longitude, latitude, radius = map(self._number, arguments[:3])
-        unit_m = _UNITS_M.get(self._value(arguments[3]).lower())
+        unit_m = UNITS_M.get(self._value(arguments[3]).lower())
         if unit_m is None:
             raise CommandError(b"Invalid GeoFilter unit")
         if abs(longitude) > LONGITUDE_MAX or abs(latitude) > LATITUDE_MAX:

@@ -20,6 +20,7 @@ from typing import NamedTuple
 from cluster.slots.hashing import SLOT_COUNT
 
 BITMAP_BYTES = SLOT_COUNT // 8
+ALL_SLOT_BITS = (1 << SLOT_COUNT) - 1  # Not Final, or mypyc would write its thousands of digits out.
 NODE_ID_LENGTH = 40
 
 

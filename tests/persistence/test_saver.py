@@ -401,11 +401,10 @@ def test_a_function_library_is_handed_on_or_mentioned(tmp_path: Path) -> None:
     keyspace = Keyspace(16)
     path = str(tmp_path / "dump.rdb")
     list(load_file(path, KeyspaceSink(keyspace, lambda *_: None, on_function=sources.append), LoadPolicy(), None))
-    _keyspace, parser, lines = load(tmp_path / "dump.rdb")
+    _keyspace, _parser, lines = load(tmp_path / "dump.rdb")
 
     assert sources == [b"#!lua name=l\n"]
     assert content(keyspace) == {}
-    assert parser.counts.functions == 1
     assert any("function library" in text for _level, text in lines)
 
 

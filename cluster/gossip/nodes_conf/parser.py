@@ -21,6 +21,7 @@ from cluster.keyspace.strings import atoll
 from cluster.lazy_attrs import define, frozen
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import (
+    ALL_SLOT_BITS,
     Direction,
     OpenSlot,
     SlotRangeError,
@@ -79,7 +80,7 @@ class _Reader:
     epochs: dict[str, int] = attrs.field(factory=lambda: {"currentepoch": 0, "lastvoteepoch": 0})
     variables: dict[Variable, object] = attrs.field(factory=dict)
     warnings: list[str] = attrs.field(factory=list)
-    free_slots: int = (1 << SLOT_COUNT) - 1
+    free_slots: int = ALL_SLOT_BITS
     """A bit for each slot that no line has claimed yet."""
 
     def read_line(self, line: str) -> None:

@@ -15,14 +15,11 @@ from __future__ import annotations
 
 from itertools import takewhile
 from operator import itemgetter
-from typing import Final
 
 import attrs
 
 from cluster.gossip.nodes import Node
-from cluster.slots.hashing import SLOT_COUNT
-
-ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
+from cluster.slots.ranges import ALL_SLOT_BITS
 
 
 @attrs.define(eq=False)
@@ -59,7 +56,7 @@ class MigrationState:
     undeleted: int = 0
     """The slots whose outdated keys this master still has. stale_keys.py writes this and the next four fields."""
     undeleted_since_ms: int = 0
-    unconfirmed: int = ALL_SLOTS
+    unconfirmed: int = ALL_SLOT_BITS
     """The slots that can have left the shard at a point of the stream that this replica has not reached."""
     master_report: tuple[int, int] | None = None
     """An offset of this replica's master, and the slots that the master has claimed at that offset or later."""

@@ -26,10 +26,9 @@ from cluster.gossip import persistence_levels
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel
 from cluster.gossip.engine_context import SAVE, Context
 from cluster.gossip.nodes import ClusterHealth, Node
-from cluster.gossip.ownership.migration_state import ALL_SLOTS
 from cluster.gossip.state import Backup, Todo
 from cluster.gossip.wire.messages import Header
-from cluster.slots.ranges import bits_to_slots
+from cluster.slots.ranges import ALL_SLOT_BITS, bits_to_slots
 
 
 def register(ctx: Context) -> None:
@@ -98,7 +97,7 @@ def has_deleted_keys_of(ctx: Context, master: Node) -> bool:
 def forget(ctx: Context) -> None:
     """Drop the record, because this node is about to follow a new master, or leaves its cluster."""
     if ctx.state.myself.is_master:
-        ctx.state.migrations.unconfirmed, ctx.state.migrations.has_foreign_master = ALL_SLOTS, False
+        ctx.state.migrations.unconfirmed, ctx.state.migrations.has_foreign_master = ALL_SLOT_BITS, False
     ctx.state.migrations.outdated_slots = ctx.state.migrations.undeleted = 0
     ctx.state.migrations.master_report = None
 

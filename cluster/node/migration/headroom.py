@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import ALL_SLOT_BITS
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
 RESERVE_BYTES: Final = 512 * 1024
 """The memory headroom that an import leaves below maxmemory, for its own stream and for new clients."""
-_ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 
 
 def room_bytes(server: Server) -> int | None:
@@ -28,7 +27,7 @@ def room_bytes(server: Server) -> int | None:
 
 def _evictable_bytes(server: Server) -> int:
     keyspace = server.keyspace
-    size = keyspace.size_of(_ALL_SLOTS & ~keyspace.hidden.bits)
+    size = keyspace.size_of(ALL_SLOT_BITS & ~keyspace.hidden.bits)
     if server.memory_limit.policy.takes_all_keys or not size.keys:
         return size.memory_bytes
     expiring = sum(keyspace.hidden.count_visible_expiring(database.table) for database in keyspace.used.values())

@@ -27,11 +27,11 @@ from cluster.errors import CommandError
 from cluster.resp.encode import error
 from cluster.search.catalog import WAIT_MS, catalog_of
 from cluster.search.cluster.messages import ShardRequest, ShardResponse, to_bitmap, to_bits
-from cluster.search.cluster.shard import ALL_SLOTS, PURGE, answer, command_for, is_about
+from cluster.search.cluster.shard import PURGE, answer, command_for, is_about
 from cluster.search.long_queries import INTERNAL_ERROR, LongQuery
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState, Session
-from cluster.slots.ranges import bits_to_ranges
+from cluster.slots.ranges import ALL_SLOT_BITS, bits_to_ranges
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
@@ -79,7 +79,7 @@ class _Collection:
         self._request = msgspec.structs.replace(request, needs_commit=needs_commit)
         self._is_purge = request.argv[0] == PURGE
         self._finish = finish
-        self._missing = ALL_SLOTS
+        self._missing = ALL_SLOT_BITS
         self._targets: dict[int, str] = {}
         """The masters that the next round asks in place of the owners of these slots."""
         self._skipped: set[bytes] = set()

@@ -15,7 +15,7 @@ from cluster.errors import CommandError
 from cluster.search.catalog import catalog_of
 from cluster.search.cluster.collecting import collect
 from cluster.search.cluster.messages import ShardRequest, decode_part, to_bits
-from cluster.search.cluster.shard import ALL_SLOTS, INFO, PURGE, checksum_of, usable_slots
+from cluster.search.cluster.shard import INFO, PURGE, checksum_of, usable_slots
 from cluster.search.pacing import Work
 from cluster.search.parts import Budget, Part
 from cluster.search.permissions import check_again, may_use
@@ -24,6 +24,7 @@ from cluster.search.schema import Definition
 from cluster.sessions.redirections import has_foreign_data
 from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
+from cluster.slots.ranges import ALL_SLOT_BITS
 
 Counters = dict[bytes, float]
 _MERGES: Final[dict[bytes, Callable[[list[float]], float]]] = {b"indexing": max, b"percent_indexed": min}
@@ -40,8 +41,8 @@ def needs_other_shards(client: Session) -> bool:
     if state is None or client.is_plain or _is_replayed(client):
         return False
     if (master := state.myself.master) is not None and client.readonly:
-        return to_bits(master.slots) != ALL_SLOTS or has_foreign_data(server)
-    return bool(state.migrating) or to_bits(state.myself.slots) & usable_slots(server) != ALL_SLOTS
+        return to_bits(master.slots) != ALL_SLOT_BITS or has_foreign_data(server)
+    return bool(state.migrating) or to_bits(state.myself.slots) & usable_slots(server) != ALL_SLOT_BITS
 
 
 def on_all_nodes(handler: Handler) -> Handler:

@@ -39,7 +39,8 @@ from cluster.search.searching import Search
 from cluster.search.tag_values import TagValues
 from cluster.search.visibility import admits_of
 from cluster.sessions.session import Session
-from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.slots.hashing import key_slot
+from cluster.slots.ranges import ALL_SLOT_BITS
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
@@ -47,7 +48,6 @@ if TYPE_CHECKING:
     from cluster.search.index import Index
 
 _OTHER_RELEASE: Final = b"ERR this request comes from an unsupported release: upgrade a cluster one release at a time"
-ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 PURGE: Final = b"FT._PURGE"
 """The command in a shard request that deletes documents."""
 INFO: Final = b"FT.INFO"
@@ -76,7 +76,7 @@ def usable_slots(server: Server) -> int:
     is_down = state.health and not server.settings.cluster_allow_reads_when_down
     if is_down or state.restart.lacks_data or server.replication.state.is_replica:
         return 0
-    return ALL_SLOTS & ~server.keyspace.hidden.bits & ~server.pauses.closed_slots
+    return ALL_SLOT_BITS & ~server.keyspace.hidden.bits & ~server.pauses.closed_slots
 
 
 def _served(server: Server, request: ShardRequest) -> int:
