@@ -263,7 +263,7 @@ class Election:
 
     def _win(self, voter_ids: list[str]) -> None:
         shard, ctx, state = self._shard, self._ctx, self._ctx.state
-        shard.log(f"this node is the master of term {shard.term}.")
+        shard.log(f"I am the master of term {shard.term}.")
         promotion = promotions.describe(ctx, self._cause(), voter_ids, self._loss(voter_ids), shard.term)
         self.lead()
         if state.turn_into_master(state.myself):
