@@ -47,4 +47,16 @@ EXPECTED_FAILURES: Final = (
         "MULTI propagation of XREADGROUP",
         "the stream also has an XGROUP SETID, which keeps a group's lag right on replicas",
     ),
+    Expected(
+        "cluster/27-endpoints",
+        "Test restart will keep hostname information",
+        "it looks for a restarted master first in CLUSTER SLOTS, but after the handover that node is a replica",
+        only_by_default=True,
+    ),
+    Expected(
+        "cluster/28-cluster-shards",
+        "Kill a node and tell the replica to immediately takeover",
+        "the handover has already promoted the replica, which therefore refuses CLUSTER FAILOVER",
+        only_by_default=True,
+    ),
 )
