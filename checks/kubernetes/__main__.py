@@ -1,7 +1,7 @@
 """examples/containers/kubernetes.yaml under the real controllers of Kubernetes, while a client checks its writes.
 
     python -m checks.kubernetes                       the first start, and then all steps
-    python -m checks.kubernetes update lost-zone      the first start, and then these steps
+    python -m checks.kubernetes update lost-zone      the first start, and then these steps, which may repeat
 
 The commands come from docs/how-to/run-in-containers.md. After each step, all pods must form one cluster that has every
 acknowledged write. The first fault, a step's deadline, SIGTERM or Ctrl-C prints the state of all pods, ends all
@@ -56,7 +56,7 @@ def run(names: list[str], programs: dict[str, str], directory: Path) -> None:
         view = Containers(network, directory, password="")
         with (
             control_plane(programs, view.client, directory / "control-plane") as api,
-            Kubelet(api, network, directory) as kubelet,
+            Kubelet(api, network, directory, spare_volumes=names.count("lost-volume")) as kubelet,
         ):
             deployment = Deployment(kubelet, Terminal(api, programs["kubectl"], directory), view)
             try:

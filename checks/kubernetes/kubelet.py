@@ -18,21 +18,22 @@ from checks.kubernetes.pod import CORE, TURN, ZONE, Pod, Site
 from tests.support.machines import Network
 
 ZONES: Final = {f"machine-{zone}{number}": f"zone-{zone}" for zone in "abc" for number in (1, 2)}
-_VOLUMES_OF_A_ZONE: Final = 8
+_VOLUMES_PER_ZONE: Final = 8
 
 
 class Kubelet:
     """All machines. Leaving the block kills their containers."""
 
-    def __init__(self, api: Api, network: Network, directory: Path) -> None:
+    def __init__(self, api: Api, network: Network, directory: Path, spare_volumes: int) -> None:
         self.site = Site(api, network, directory, api.mirror(f"{CORE}/pods"), api.mirror(f"{CORE}/secrets"), ZONES)
         self.pods: dict[str, Pod] = {}
         """The latest pod of each name."""
         self._slices = api.mirror("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices")
         self._threads: list[threading.Thread] = []
+        self._volumes_per_zone = _VOLUMES_PER_ZONE + spare_volumes
 
     def __enter__(self) -> Self:
-        for path, body in _inventory():
+        for path, body in _inventory(self._volumes_per_zone):
             self.site.api.send("POST", path, body)
         self._start_thread(self._follow)
         return self
@@ -78,7 +79,7 @@ class Kubelet:
         thread.start()
 
 
-def _inventory() -> Iterator[tuple[str, Object]]:
+def _inventory(volumes_per_zone: int) -> Iterator[tuple[str, Object]]:
     """Yield the machines, and the volumes that are bound to their zones, each with the path of its collection."""
     room = {"cpu": "4", "memory": "16Gi", "pods": "20"}
     status = {"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]}
@@ -90,7 +91,7 @@ def _inventory() -> Iterator[tuple[str, Object]]:
     yield "/apis/storage.k8s.io/v1/storageclasses", {"metadata": default, **kind}
     for zone in sorted(set(ZONES.values())):
         in_zone = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": [zone]}]}
-        for number in range(_VOLUMES_OF_A_ZONE):
+        for number in range(volumes_per_zone):
             name = f"volume-{zone}-{number}"
             spec = {
                 "storageClassName": "zonal",
