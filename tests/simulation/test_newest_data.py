@@ -321,3 +321,24 @@ def test_a_flushed_cache_does_not_return_from_the_file_of_a_full_sync(is_diskles
     assert b"old" in (world.nodes[1].disk.read(DUMP) or b"")
 
     assert outcome(world, "send node0 FLUSHALL; wait 10; stop nodes NOW; start nodes")[1] is None
+
+
+@pytest.mark.parametrize("settings", [AOF, SNAPSHOTS], ids=["aof", "snapshot"])
+def test_a_master_that_crashes_again_right_after_a_full_sync_keeps_its_role(settings: Configuration) -> None:
+    """The replica has the master's new replication id, which the master's files lack, but no write under it."""
+    world = shard(settings, "send node0 SAVE; wait 1200")
+    perform(world, "kill node0 node1; start node0; expect node0 serving 2500")
+    world.nodes[1].directives |= {"dbfilename": "other.rdb"}  # Without a snapshot, it needs a full sync.
+    perform(world, "start node1")
+    world.run_until(lambda: world.nodes[1].replication.state.link_up, 10_000)
+
+    assert outcome(world, CRASH) == ("node0", b"old")
+
+
+def test_a_master_yields_for_the_first_write_after_a_full_sync() -> None:
+    world = shard(SNAPSHOTS, "send node0 SAVE; wait 1200; kill node0 node1; start node0; expect node0 serving 2500")
+    world.nodes[1].directives |= {"dbfilename": "other.rdb"}
+    perform(world, "start node1")
+    world.run_until(lambda: world.nodes[1].replication.state.link_up, 10_000)
+
+    assert outcome(world, f"{NEW}; {CRASH}") == ("node1", b"new")

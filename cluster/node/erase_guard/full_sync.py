@@ -67,6 +67,8 @@ class OldData:
         """The first bytes of the snapshot; None after the decision."""
         self._writing: Writing | None = None
         self.master_history = ReplicationHistory()
+        self.snapshot_position: Span | None = None
+        """The position that the snapshot names, which can be earlier than the point of the sync."""
         server.discarded_files.keep()
 
     async def note_data(self, data: bytes) -> None:
@@ -89,7 +91,8 @@ class OldData:
     async def _decide(self, data: bytes) -> None:
         self._head = None
         guard, head = self._server.erase_guard, parse_head(data)
-        ancestors = history_of_snapshot(head.aux).ancestors
+        snapshot_history = history_of_snapshot(head.aux)
+        ancestors, self.snapshot_position = snapshot_history.ancestors, snapshot_history.position
         # A master that knows only SYNC names no history.
         self.master_history = ReplicationHistory(
             None, with_ancestor(self._sync_point, ancestors) if self._sync_point.offset >= 0 else ()

@@ -54,6 +54,8 @@ class HistoryTracker:
         self._loaded = ReplicationHistory()
         self._loaded_version: tuple[int, int] | None = None
         self._branch: Span | None = None
+        self._synced_position: Span | None = None
+        self._synced_version: tuple[int, int] | None = None
         self._lacks_record = False
         self._recorded: tuple[object, ...] = ()
         self._base: tuple[str, str] = ("", "")
@@ -76,6 +78,8 @@ class HistoryTracker:
         """
         stream = self._stream
         position = (self._branch or self._loaded.position) if self.is_as_loaded else None
+        if self.version == self._synced_version:
+            position = self._synced_position
         if self._server.replication.feed.backlog is None:
             if not self.is_as_loaded and self.version[1]:
                 position = self._note_unreplicated_writes()
@@ -114,7 +118,7 @@ class HistoryTracker:
         """
         stream = self._stream
         self._branch = position or Span.exactly(stream.replid, stream.master_repl_offset)
-        self._loaded_version, self._recorded = self.version, ()
+        self._loaded_version, self._synced_version, self._recorded = self.version, None, ()
         stream.ancestors = with_ancestor(self._branch, stream.ancestors)
         return self._branch
 
@@ -151,9 +155,19 @@ class HistoryTracker:
         self._loaded, self._loaded_version = repl_history, self.version
         self._stream.ancestors = repl_history.ancestors
 
+    def synced(self, position: Span | None, ancestors: tuple[Span, ...]) -> None:
+        """Take the replication history of a full sync's snapshot. Its position holds until the next write.
+
+        Suppose that master A restarts, syncs replica B under its new id, and crashes before its files name that id.
+        If B reported the point of the sync as its position, it would seem to be ahead, and A would yield for nothing.
+        """
+        self._stream.ancestors = ancestors
+        self._synced_position, self._synced_version = position, self.version
+
     def forget(self) -> None:
         """Forget the replication history, because the node erases the data set and takes no other in its place."""
-        self._loaded_version, self._stream.ancestors = None, ()
+        self._loaded_version = self._synced_version = None
+        self._stream.ancestors = ()
 
     # The record beside the append-only file -----------------------------------------------------------------
 

@@ -373,7 +373,7 @@ class ReplicaLink:
                 case SnapshotEnd(streamed):
                     await old_data.release(self._keep_link_alive)
                     loaded = await receiver.finish()
-                    self._replication.state.ancestors = old_data.master_history.ancestors
+                    self._server.history_tracker.synced(old_data.snapshot_position, old_data.master_history.ancestors)
                     self._snapshot_loaded(loaded, streamed)
         except ReceiveError as problem:
             if self._closed:
