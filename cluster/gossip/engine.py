@@ -18,7 +18,7 @@ from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.failure_detection import crashes, failure_detector, health, unresponsive_hosts
 from cluster.gossip.failure_detection.heartbeats import Heartbeats
 from cluster.gossip.failure_detection.quorum_check import LATE_TICK_MS_MIN, QuorumCheck
-from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, has_flag
+from cluster.gossip.nodes import ClusterHealth, Extensions, Link, Node, NodeFlags, has_flag
 from cluster.gossip.ownership import open_slots, slot_config, successor_by_shard_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.gossip.wire.messages import (
@@ -165,7 +165,8 @@ class GossipEngine:
                 hook(header)
             if not is_meet:
                 membership.resume_handshake(ctx, link, header)
-                outgoing.pong_unknown_node(ctx, link)
+                reads = extensions.read_by_sender(header, message.body)
+                outgoing.pong_unknown_node(ctx, link, reads_shard_id=reads is not Extensions.REDIS_7)
                 self._on_gossip(link, None, message)
                 return
             membership.meet_sender(ctx, link, header)

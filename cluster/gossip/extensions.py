@@ -38,6 +38,13 @@ def _as_on_bus(text: str) -> str:
     return text.encode("utf-8", "surrogateescape").decode("latin-1")
 
 
+def read_by_sender(header: Header, gossip: Gossip) -> Extensions:
+    """Return the extensions that the sender of a message knows."""
+    if int.__and__(header.flags, _READS_ALL):
+        return Extensions.VALKEY
+    return Extensions.REDIS_8 if gossip.shard_id else Extensions.REDIS_7
+
+
 def process(ctx: Context, sender: Node, header: Header, gossip: Gossip) -> None:
     """Store what ``sender`` announces. A message without a hostname or a profile removes the old one."""
     state = ctx.state
@@ -45,10 +52,7 @@ def process(ctx: Context, sender: Node, header: Header, gossip: Gossip) -> None:
         if kind not in state.unknown_extensions:
             state.unknown_extensions.add(kind)
             ctx.log(LogLevel.WARNING, f"Received unknown extension type {kind}")
-    if int.__and__(header.flags, _READS_ALL):
-        sender.reads = Extensions.VALKEY
-    else:
-        sender.reads = Extensions.REDIS_8 if gossip.shard_id else Extensions.REDIS_7
+    sender.reads = read_by_sender(header, gossip)
     hostname = gossip.hostname or ""
     if hostname != sender.hostname and membership.is_hostname(hostname):
         sender.hostname = hostname

@@ -251,13 +251,17 @@ def send_ping(
     send(ctx, (link,), build_header(ctx, kind, mflags, slots), body)
 
 
-def pong_unknown_node(ctx: Context, link: Link) -> None:
+def pong_unknown_node(ctx: Context, link: Link, *, reads_shard_id: bool) -> None:
     """Answer the PING of an unknown node, without gossip.
 
     Suppose that B is reset and joins another cluster, while its former peer A still pings it. From B's gossip, A would
-    add the nodes of that cluster, and lose its slots to those with a greater epoch.
+    add the nodes of that cluster, and lose its slots to those with a greater epoch. The answer does name B's new
+    shard id, because A would otherwise keep B in its former shard, as a second master.
     """
-    send(ctx, (link,), build_header(ctx, MessageType.PONG, MessageFlags.EXT_DATA), _gossip_for(ctx, None, (), None))
+    myself = ctx.state.myself
+    shard_id = myself.own_shard_id if reads_shard_id and myself.master is None else ""
+    body = Gossip((), myself.hostname or None, (), None, shard_id)
+    send(ctx, (link,), build_header(ctx, MessageType.PONG, MessageFlags.EXT_DATA), body)
 
 
 def ping_unless_pending(ctx: Context, node: Node) -> None:

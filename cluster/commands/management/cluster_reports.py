@@ -126,7 +126,8 @@ class Reporter:
         shards = {master: [master] for master in masters}
         serving = {master.shard_id: master for master in masters if master.slot_count}
         for master in masters:
-            if not master.slot_count and master.shard_id in serving:  # A failed master, in the shard of its successor.
+            # A failed master is listed with its successor. One that answers may be a Redis replica that was reset.
+            if master.is_suspected and not master.slot_count and master.shard_id in serving:
                 shards[serving[master.shard_id]] += shards.pop(master)
         listed = [(shard, self._members(shard)) for shard in shards.values()]
         return array([self._shard(shard, members) for shard, members in listed if members])
