@@ -54,6 +54,8 @@ _ENTRY_BYTES: Final = 160
 _WORKING_SET_SCRIPTS: Final = 500
 """The number of recently used EVAL scripts that may stay cached under memory pressure. Redis 7.4 keeps as many."""
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
+SHUTDOWN_SCRIPT_MS: Final = 500
+"""The time limit of a script that starts during a shutdown."""
 
 
 class CachedScript:
@@ -374,6 +376,9 @@ class Scripting:
         run = self.current
         if run is None:
             return None
+        if not run.is_killed and self._delays_shutdown(run, now_ms):
+            self._server.log.warning("Killing a script that has started during the shutdown, and delays it.")
+            run.is_killed = True
         if not self.is_busy and not run.is_killed:
             threshold_ms = self._server.settings.busy_reply_threshold
             elapsed_ms = now_ms - run.began_ms
@@ -389,6 +394,17 @@ class Scripting:
                 self._server.dispatcher.busy_request = BusyRequest(self._server, run)
             self._server.conditions.refresh()
         return 1 if run.is_killed or self._pump(run) else None
+
+    def _delays_shutdown(self, run: ScriptRun, now_ms: int) -> bool:
+        """Return whether a script has started after the request to shut down, runs for too long, and can be killed.
+
+        A node serves while it waits for other nodes, where Redis would have exited. An endless script in that time
+        would keep it from its final save until the supervisor kills it.
+        """
+        requested_ms = self._server.stopping.requested_ms
+        if requested_ms is None or run.has_written or run.caller.is_master_link:
+            return False
+        return requested_ms <= run.began_ms <= now_ms - SHUTDOWN_SCRIPT_MS
 
     def _pump(self, run: ScriptRun) -> bool:
         """Serve the other clients and the cluster bus for a moment; return whether the script must end.

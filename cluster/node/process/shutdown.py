@@ -75,6 +75,8 @@ class Stopping:
         self._queries: RunningQueries | None = None
         self._waiting: list[Session] = []
         """Clients whose SHUTDOWN waits for replicas."""
+        self.requested_ms: int | None = None
+        """The time of the first signal or SHUTDOWN command, until the shutdown is cancelled."""
         self.has_saved = False
         """True if the shutdown has written a snapshot."""
 
@@ -124,6 +126,7 @@ class Stopping:
         if server.loader.is_loading:
             options = attrs.evolve(options, save=False)
         self._options = options
+        self.requested_ms = self.requested_ms or clock.monotonic_ms()
         server.log.warning("User requested shutdown...")
         if server.events is not None:
             by_signal = Trigger(Cause.SHUTDOWN, self._signal or "")
@@ -285,6 +288,7 @@ class Stopping:
         else:
             server.log.from_handler(f"Received {name} scheduling shutdown...")
         self._signal = name
+        self.requested_ms = self.requested_ms or clock.monotonic_ms()
         server.reactor.call_soon(self._handle_signal)
 
     def _handle_signal(self) -> None:
@@ -424,7 +428,7 @@ class Stopping:
     def _cancel(self) -> None:
         self._end_wait()
         self._options = None
-        self._signal = None
+        self._signal = self.requested_ms = None
         self._deadline_ms = 0
         self._handover = None
         self._queries = None

@@ -6,6 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster import clock
+from cluster.node.execution import scripts
 from cluster.node.process.shutdown import ShutdownOptions
 from tests.support.sessions import ServerHarness
 
@@ -25,3 +27,33 @@ def test_no_final_snapshot_is_saved_if_a_load_has_begun_during_the_wait(
     server.stopping.check()
 
     assert server.exit_requested.is_set() and save.called is not is_loading
+
+
+FINITE = "for i = 1, 3000000 do end return 1"
+
+
+@pytest.mark.parametrize("by_signal", [False, True])
+def test_a_long_script_that_starts_during_the_wait_is_killed_unless_it_has_written(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, by_signal: bool
+) -> None:
+    stopping, client = bench.server.stopping, bench.connect()
+    monkeypatch.setattr(scripts, "SHUTDOWN_SCRIPT_MS", 0)
+    monkeypatch.setattr(stopping, "_must_wait", lambda: True)
+    if by_signal:
+        stopping.signal("SIGTERM")
+    else:
+        stopping.begin(ShutdownOptions())
+
+    assert b"Script killed" in client.ask("EVAL", FINITE, "0")
+    assert client.ask("EVAL", f"redis.call('SET', 'k', 'v') {FINITE}", "0") == b":1\r\n"
+    assert stopping.abort()
+    assert client.ask("EVAL", FINITE, "0") == b":1\r\n"
+
+
+def test_a_script_that_has_started_before_the_signal_runs_to_its_end(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scripts, "SHUTDOWN_SCRIPT_MS", 0)
+    bench.server.stopping.requested_ms = clock.monotonic_ms() + 3_600_000
+
+    assert bench.connect().ask("EVAL", FINITE, "0") == b":1\r\n"
