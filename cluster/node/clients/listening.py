@@ -8,10 +8,12 @@ import os
 import resource
 import shutil
 import socket
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from cluster import system
 from cluster.errors import ConfigError, reason_of
+from cluster.files.atomic_files import remove_quietly
 from cluster.gossip.transport import sockets
 from cluster.machine import MACHINE
 
@@ -133,6 +135,8 @@ def _listen_on_unix(settings: Settings) -> socket.socket:
         sock.listen(settings.tcp_backlog)
     except OSError as failure:
         sock.close()
+        if step != "bind":
+            remove_quietly(settings.unixsocket)
         raise OSError(failure.errno, f"{step}: {reason_of(failure)}") from failure
     return sock
 
@@ -153,6 +157,12 @@ def remove_unix_socket(settings: Settings, log: Log) -> None:
             MACHINE.files.unlink(os.fsencode(settings.unixsocket))
         except OSError as failure:
             log.warning(f"Error removing the unix socket file: {reason_of(failure)}")
+
+
+def clean_up_after_failure(listeners: Sequence[socket.socket], settings: Settings) -> None:
+    """Remove the file of ``unixsocket`` if the server ends without a shutdown, which would have closed the socket."""
+    if any(sock.family == socket.AF_UNIX and sock.fileno() >= 0 for sock in listeners):
+        remove_quietly(settings.unixsocket)
 
 
 def raise_descriptor_limit(settings: Settings, log: Log) -> None:

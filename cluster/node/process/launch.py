@@ -18,7 +18,7 @@ from cluster import __version__, lazy_attrs
 from cluster.compat.table import REDIS_7_0
 from cluster.errors import ConfigError, reason_of
 from cluster.machine import MACHINE
-from cluster.node.clients.listening import listen_at_start, raise_descriptor_limit
+from cluster.node.clients.listening import clean_up_after_failure, listen_at_start, raise_descriptor_limit
 from cluster.node.config.command_line import HELP, Action, LaunchOptions, parse_command_line, version_line
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log, log_start
@@ -88,7 +88,10 @@ def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], N
         return 1
     from cluster.node.process.start import run_node  # noqa: PLC0415
 
-    return run_node(config, supervisor, listeners, on_server)
+    try:
+        return run_node(config, supervisor, listeners, on_server)
+    finally:
+        clean_up_after_failure(listeners, settings)
 
 
 def _command_names(options: LaunchOptions) -> Iterator[bytes]:

@@ -12,7 +12,12 @@ import trio
 from cluster import __version__, clock
 from cluster.errors import ConfigError
 from cluster.machine import MACHINE
-from cluster.node.clients.listening import listen_at_start, raise_descriptor_limit, remove_unix_socket
+from cluster.node.clients.listening import (
+    clean_up_after_failure,
+    listen_at_start,
+    raise_descriptor_limit,
+    remove_unix_socket,
+)
 from cluster.node.clients.migrate_connections import MigrateConnections
 from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.command_line import LaunchOptions
@@ -52,6 +57,7 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
     if MACHINE.process.owns_interpreter:
         raise_descriptor_limit(settings, log)
     log.main_pid = MACHINE.process.pid()
+    listeners = None
     try:
         server = _make_server(config, engine)
         server.supervisor = supervisor
@@ -67,10 +73,12 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
             warn_of_backlog(settings, log)
             SettingsListeners(server).show_title()
             gc.enable()  # The program's start has disabled it.
+        return loop.run(lambda: _serve(server))
     except ConfigError as failure:
         log.warning(str(failure))
         return 1
-    return loop.run(lambda: _serve(server))
+    finally:
+        clean_up_after_failure(listeners or (), settings)
 
 
 def _can_save(config: Config) -> bool:

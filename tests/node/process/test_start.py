@@ -7,12 +7,14 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
 
 from cluster.node.process.start import _load
-from tests.support.servers import REPOSITORY
+from tests.support.sentinels import OurSentinel
+from tests.support.servers import REPOSITORY, OurNode, StartFailure
 from tests.support.sessions import ServerHarness
 
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -72,3 +74,22 @@ def test_a_start_that_fails_says_why(tmp_path: Path) -> None:
         )
         assert done.returncode == 1
         assert log.read_text().endswith(f" # {reason}\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("program", "directives", "reason"),
+    [
+        (OurNode, {"tls_replication": "yes", "tls_cert_file": "no.crt"}, "Failed to configure TLS"),
+        (OurSentinel, {"tls_replication": "yes", "tls_cert_file": "no.crt"}, "Failed to configure TLS"),
+        (OurNode, {"aclfile": "no.acl"}, "ACL"),
+        (OurNode, {"unixsocketgroup": "no-such-group", "compatible_with": "valkey-9.1"}, "chown"),
+    ],
+)
+def test_a_start_that_fails_leaves_no_socket_file(
+    program: type[OurNode], directives: dict[str, Any], reason: str, short_tmp_path: Path
+) -> None:
+    with pytest.raises(StartFailure, match=reason), program(unixsocket=str(short_tmp_path / "sock"), **directives):
+        pass
+
+    assert not (short_tmp_path / "sock").exists()
