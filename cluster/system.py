@@ -61,6 +61,14 @@ _TITLE_BYTES: Final = 4096
 """The most that Linux reads of a title that is longer than the original arguments."""
 
 
+def is_linux_without_glibc() -> bool:
+    """Return whether this is Linux with another C library, such as Alpine's musl."""
+    with contextlib.suppress(OSError, ValueError):
+        if os.confstr("CS_GNU_LIBC_VERSION"):
+            return False
+    return IS_LINUX
+
+
 def is_retransmitting(sock: socket.socket) -> bool:
     """Return whether TCP has repeated the same bytes several times in vain. False where the system does not tell.
 

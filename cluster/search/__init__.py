@@ -5,7 +5,8 @@
 - Commands: ``commands``, ``result_commands``, ``configuration``, ``description``, ``permissions``.
 - Index maintenance: ``catalog`` (start here), ``schema``, ``follower``, ``extraction``, ``reading``, ``progress``,
   ``needs``.
-- Data structures: ``index``, ``structures``, ``texts``, ``vectors``, ``arrays``; tokenising: ``words``, ``letters``.
+- Data structures: ``index``, ``structures``, ``texts``, ``vectors``, ``arrays``, ``numpy_import``.
+- Tokenising: ``words``, ``letters``.
 - Query evaluation: ``query``, ``matching``, ``hits``, ``visibility``, ``scorers``, ``batches``.
 - Results: ``requests``, ``searching``, ``tag_values``, ``loading``, ``parts``, ``values``.
 - Aggregation: ``aggregating``, ``steps``, ``reducers``, ``expressions``, ``functions``, ``cursors``.

@@ -30,6 +30,7 @@ from cluster.search.cursors import Cursors
 from cluster.search.follower import Follower
 from cluster.search.index import Index
 from cluster.search.long_queries import LongQueries
+from cluster.search.numpy_import import numpy_failure
 from cluster.search.pacing import Work
 from cluster.search.parts import Budget
 from cluster.search.pieces import Result
@@ -197,6 +198,8 @@ class Catalog:
 
     def define(self, definition: Definition, *, scans: bool = True) -> Follower:
         """Add an index, or extend or replace the one with this name. Raises CommandError."""
+        if any(field.vector is not None for field in definition.fields) and (reason := numpy_failure()):
+            raise CommandError(b"ERR Vector fields need numpy, but %b" % reason.encode())
         follower = self.followers.get(definition.name)
         if follower is None:
             self._check_room()

@@ -5,7 +5,6 @@ A field id is the field's position in the schema.
 
 from __future__ import annotations
 
-import importlib
 import marshal
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -17,6 +16,7 @@ from xxhash import xxh3_128_digest
 
 from cluster.errors import CommandError
 from cluster.search.hits import Hits
+from cluster.search.numpy_import import numpy_failure
 from cluster.search.pacing import Work, finished
 from cluster.search.query import Query
 from cluster.search.schema import Definition, Field, FieldType
@@ -173,7 +173,7 @@ class Index:
                 documents[new] = None
                 self._own_bytes += ENTRY_BYTES
         if self.text_field_ids and len(self.documents) == LARGE_DOCUMENTS:
-            importlib.import_module("cluster.search.batches")  # No query waits for numpy.
+            numpy_failure()  # Import it now, so that no query waits for that.
 
     def remove(self, key: bytes) -> bool:
         """Remove a key, and return whether the index had it."""

@@ -1,0 +1,54 @@
+"""A node on which the import of numpy crashes, as with musl 1.2.3, refuses vector fields and serves everything else."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from cluster.search.index import LARGE_DOCUMENTS
+from tests.support.servers import OurNode, eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
+
+WITHOUT_GLIBC = "import os; os.confstr = lambda name: None"
+CRASH = "import os, resource, signal; resource.setrlimit(resource.RLIMIT_CORE, (0, 0)); os.kill(os.getpid(), 11)"
+VECTOR = ("v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
+
+
+class MuslNode(OurNode):
+    """A node that finds no glibc, and a numpy with the given source, if there is one."""
+
+    def __init__(self, modules: Path, numpy: str = "") -> None:
+        super().__init__()
+        self._modules = modules
+        modules.mkdir()
+        (modules / "sitecustomize.py").write_text(WITHOUT_GLIBC)
+        if numpy:
+            (modules / "numpy.py").write_text(numpy)
+
+    def environment(self) -> dict[str, str]:
+        variables = super().environment()
+        return variables | {"PYTHONPATH": os.pathsep.join([str(self._modules), variables["PYTHONPATH"]])}
+
+
+def test_only_vector_fields_depend_on_numpy(tmp_path: Path) -> None:
+    with MuslNode(tmp_path / "working") as master, MuslNode(tmp_path / "crashing", CRASH) as node, node.raw() as client:
+        assert "need numpy" in str(client.ask("FT.CREATE", "vectors", "SCHEMA", *VECTOR))
+        client.call("FT.CREATE", "texts", "SCHEMA", "t", "TEXT")
+        assert "need numpy" in str(client.ask("FT.ALTER", "texts", "SCHEMA", "ADD", *VECTOR))
+        fill = "for i = 1, ARGV[1] do redis.call('HSET', i, 't', 'word ' .. (i == 7 and 'word' or 'other')) end"
+        client.call("EVAL", fill, 0, LARGE_DOCUMENTS + 1)
+        assert client.call("FT.SEARCH", "texts", "word", "NOCONTENT", "LIMIT", 0, 1) == [LARGE_DOCUMENTS + 1, b"7"]
+
+        master.call("FT.CREATE", "in-snapshot", "SCHEMA", *VECTOR)
+        master.call("HSET", "first", "v", bytes(8))
+        client.call("REPLICAOF", "127.0.0.1", master.port)
+        eventually(lambda: client.call("EXISTS", "first"))
+        master.call("FT.CREATE", "in-stream", "SCHEMA", *VECTOR)
+        master.call("HSET", "second", "v", bytes(8))
+        eventually(lambda: client.call("EXISTS", "second"))
+
+        assert client.call("FT._LIST") == []
+        assert node.log_text().count("need numpy") == 2
