@@ -308,13 +308,9 @@ class Lifecycle(ABC):
         }
 
     def _launch(self, nodes: Sequence[Server]) -> None:
-        """Start servers and return when they answer.
-
-        Masters start first, because a replica that cannot connect to its master waits for a second.
-        """
+        """Start servers and return when they answer."""
         assert self._processes is not None
-        masters = [node for node in nodes if node in self._first_masters()]
-        for group in (masters, [node for node in nodes if node not in masters]):
+        for group in self._start_groups(nodes):
             for node in group:
                 node.pid = self._processes.start(
                     self._command(node), node.directory / LOG_FILE, None, self._variables(node)
@@ -324,6 +320,14 @@ class Lifecycle(ABC):
                 node.hang_up()
             for node in group:
                 self.wait_for(partial(node.call, "PING"), f"{node!r} to start")
+
+    def _start_groups(self, nodes: Sequence[Server]) -> list[Sequence[Server]]:
+        """Return the groups of servers that start together.
+
+        Masters start first, because a replica that cannot connect to its master waits for a second.
+        """
+        masters = [node for node in nodes if node in self._first_masters()]
+        return [masters, [node for node in nodes if node not in masters]]
 
     @abstractmethod
     def _variables(self, node: Server) -> dict[str, str] | None:

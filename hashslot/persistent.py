@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -77,6 +78,14 @@ class PersistentNode(_PersistentSet, Node):
 
 class PersistentCluster(_PersistentSet, Cluster):
     """A cluster that keeps its data."""
+
+    def _start_groups(self, nodes: Sequence[Server]) -> list[Sequence[Server]]:
+        """Start all nodes together.
+
+        On a busy machine, replicas that wait for the masters can miss a short node timeout, and the cluster's history
+        would then begin with their failures.
+        """
+        return [nodes]
 
     def _use_files(self) -> None:
         for node in self.nodes:

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -84,3 +85,17 @@ def test_the_examples_delete_only_their_own_directories(example: str, port: int,
     program = f"from {Path(example).stem} import EXAMPLE; EXAMPLE.stop = lambda: None; EXAMPLE.clean()"
     subprocess.run([sys.executable, "-B", "-c", program], cwd=directory, check=True, timeout=120)
     assert read(directory / "data") == files
+
+
+@pytest.mark.slow
+def test_no_node_of_a_persistent_cluster_starts_only_after_another_has_answered(tmp_path: Path) -> None:
+    """On a busy machine, the masters would mark such a node as failed before it has started."""
+    unstarted = []
+
+    class Watched(PersistentCluster):
+        def wait_for(self, *arguments: Any, **options: Any) -> None:
+            unstarted.extend(node.name for node in self.nodes if not node.pid)
+            super().wait_for(*arguments, **options)
+
+    with Watched(masters=1, replicas=1, directives={}, directory=tmp_path):
+        assert not unstarted
