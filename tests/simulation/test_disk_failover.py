@@ -126,3 +126,13 @@ def test_a_replica_whose_first_aof_rewrite_fails_is_asked_only_after_it_has_a_fi
     assert not replica.server.aof.rewrites.last_ok and not replica.server.aof.write_error
     assert not master.has_logged(ASKS)
     perform(world, "repair-disk node3; send node3 BGREWRITEAOF; expect node3 serving 4000")
+
+
+@pytest.mark.parametrize("appendonly", [True, False])
+def test_a_replica_that_has_not_noticed_its_full_disk_does_not_take_over(appendonly: bool) -> None:
+    world = World(0, appendonly=appendonly, save="3600 1")
+    perform(world, "cluster 2 1 1; wait 1000")
+
+    perform(world, "fill-disk node0 node3; send node0 BGSAVE; wait 9000; expect node0 master")
+
+    assert not world.nodes[3].is_master and sum(ASKS in line for line in world.nodes[0].log) <= 1
