@@ -8,6 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from checks.kubernetes.control_plane import Object
 from checks.kubernetes.kubelet import Kubelet
 from checks.kubernetes.pod import Pod
 from checks.kubernetes.terminal import Terminal
@@ -92,6 +93,11 @@ class Deployment:
 
     def masters_by_zone(self) -> Counter[str]:
         return Counter(master.zone for master in self.shards())
+
+    def status(self) -> Object:
+        """Return the status of the StatefulSet, which `kubectl rollout status` reads."""
+        status: Object = self.site.api.get(_STATEFUL_SET)["status"]
+        return status
 
     def wait_until_ready(self) -> None:
         """Wait until the controller has finished, and all pods are ready in shards with one replica each."""

@@ -109,7 +109,7 @@ def lost_volume(deployment: Deployment) -> None:
     volume = master.volumes["data"]
     deployment.site.blocked.add(volume.name)
     deployment.cut_power(master)
-    eventually(lambda: not master.is_ready)
+    eventually(lambda: deployment.status()["readyReplicas"] < 2 * len(shards), interval=0.2)
     shutil.rmtree(volume)
     (block,) = blocks("A lost volume")
     deployment.terminal.type(block.replace("hashslot-1", master.name))
