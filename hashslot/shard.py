@@ -75,7 +75,7 @@ class Shard(Cluster):
     # Roles --------------------------------------------------------------------------------------------------
 
     def node(self, name: AnyServer | None = None) -> Server:
-        """Also accepts the address or number of a plain port."""
+        """Return the server with this name, address or port, which can also be its plain port."""
         for node, port in zip(self.nodes, self._plain_ports, strict=False):
             if str(name) in (str(port), f"{node.host}:{port}"):
                 return node
