@@ -16,12 +16,12 @@ The comment behind each field is its entry in docs/reference/directives.md; ``# 
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
 from cluster.compat.table import COMPAT_MODES, REDIS_7_0, CompatMode
-from cluster.lazy_attrs import frozen
+from cluster.lazy_attrs import define, frozen
 
 
 def decode_text(value: bytes) -> str:
@@ -116,13 +116,8 @@ def _default_output_buffer_limits() -> dict[str, OutputBufferLimit]:
     }
 
 
-def _choose_compat_mode(settings: Settings, _field: object, name: str) -> str:
-    settings.compat_mode = COMPAT_MODES[name]
-    return name
-
-
-# No generated __repr__, which would print passwords, and no __eq__. Both would double this class's import time.
-@attrs.define(eq=False, repr=False)
+# A generated __repr__ would print passwords.
+@define(eq=False, repr=False)
 class Settings:
     """The current configuration, with an attribute for each directive."""
 
@@ -175,9 +170,7 @@ class Settings:
     tls_session_cache_timeout: int = 300  # most seconds for which a session can be resumed
 
     # --- General
-    compatible_with: str = attrs.field(
-        default=REDIS_7_0, on_setattr=_choose_compat_mode
-    )  # compatibility mode; see compatibility-modes.md
+    compatible_with: str = REDIS_7_0  # compatibility mode; see compatibility-modes.md
     strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
     failover_behavior: str = "hashslot"  # redis: fail over only when, and as slowly as, Redis does; see differences.md
     extended_redis_compatibility: bool = False  # identify as Redis in HELLO, INFO and errors
@@ -424,6 +417,13 @@ class Settings:
 
     def __attrs_post_init__(self) -> None:
         self.compat_mode = COMPAT_MODES[self.compatible_with]
+
+    if not TYPE_CHECKING:  # mypy would accept assignments to any name.
+
+        def __setattr__(self, name, value):
+            object.__setattr__(self, name, value)
+            if name == "compatible_with":
+                self.__attrs_post_init__()
 
     def database_count(self) -> int:
         """Return the number of databases. The plain port never takes away one that cluster-databases gives."""

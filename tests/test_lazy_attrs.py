@@ -1,6 +1,8 @@
 """Classes of lazy_attrs behave like those of attrs."""
 
 import copy
+import functools
+import itertools
 import weakref
 from typing import ClassVar
 
@@ -54,25 +56,95 @@ def test_a_member_that_is_replaced_before_the_first_instance_stays_replaced(libr
     assert point_type(1).total == "patched"
 
 
-def test_methods_are_generated_for_the_first_instance(library):
-    point_type = point_class(library.frozen)
-    assert attrs.has(point_type) is (library is attrs)
-    with pytest.raises(TypeError, match="missing 1 required"):
-        point_type()
-    assert [field.name for field in attrs.fields(point_type)] == ["x", "y", "_tags"]
+def test_the_first_instances_are_like_the_later_ones(library):
+    calls = itertools.count()
+
+    @library.define
+    class Job:
+        name: str
+        _queue: str = attrs.field(default="low", alias="to")
+        steps: list = attrs.Factory(list)
+        number: int = attrs.field(factory=lambda: next(calls), init=False)
+        label: str = attrs.field(init=False)
+        is_urgent: bool = attrs.field(default=False, kw_only=True)
+
+        def __attrs_post_init__(self):
+            self.label = f"{self._queue}/{self.name}"
+
+    jobs = [Job("mail", to="high", is_urgent=True) for _ in range(2 * lazy_attrs.GENERAL_INSTANCES)]
+    assert [(job.label, job.steps, job.number, job.is_urgent) for job in jobs] == [
+        ("high/mail", [], number, True) for number in range(len(jobs))
+    ]
+    assert jobs[0].steps is not jobs[1].steps
 
 
 @pytest.mark.parametrize(
-    "declare",
-    [
-        lambda decorator: type("Child", (point_class(decorator),), {}),
-        lambda decorator: decorator(type("Child", (Exception,), {})),
-        lambda decorator: decorator(type("Counted", (), {"__annotations__": {"count": ClassVar[int]}})),
-    ],
+    ("arguments", "keywords"),
+    [((), {}), ((1, 2, (), 4), {}), ((1,), {"x": 1}), ((1,), {"_tags": ()})],
 )
-def test_what_only_attrs_supports_is_refused(library, declare):
-    if library is attrs:
-        assert declare(library.define)
-    else:
-        with pytest.raises(TypeError, match="use attrs directly"):
-            declare(library.define)
+def test_a_wrong_call_is_refused(library, arguments, keywords):
+    with pytest.raises(TypeError, match="argument"):
+        point_class(library.frozen)(*arguments, **keywords)
+
+
+def test_no_code_is_compiled_for_the_first_instances(library, monkeypatch):
+    compiled, real_compile = [], compile
+    monkeypatch.setattr("builtins.compile", lambda *arguments: compiled.append(arguments) or real_compile(*arguments))
+    point_type = point_class(library.frozen)
+    assert point_type(1).total == 3
+    assert bool(compiled) is (library is attrs)
+    assert [field.name for field in attrs.fields(point_type)] == ["x", "y", "_tags"]
+    assert compiled
+
+
+@pytest.mark.parametrize(
+    "use",
+    [repr, hash, copy.copy, attrs.asdict, attrs.evolve, lambda point: point == point, lambda point: point != point],  # noqa: PLR0124
+)
+def test_each_generated_member_can_be_the_first_that_is_used(library, use):
+    point = point_class(library.frozen)(1)
+    first = use(point)
+    assert attrs.has(type(point))
+    assert first == use(point)
+
+
+def test_a_field_is_frozen_from_the_first_instance_on(library):
+    with pytest.raises(attrs.exceptions.FrozenInstanceError):
+        point_class(library.frozen)(1).x = 5
+    with pytest.raises(attrs.exceptions.FrozenInstanceError):
+        del point_class(library.frozen)(1).x
+
+
+def test_a_converter_and_a_validator_apply_to_the_first_instance(library):
+    @library.define
+    class Port:
+        number: int = attrs.field(converter=int, validator=attrs.validators.gt(0))
+
+    with pytest.raises(ValueError, match="must be > 0"):
+        Port("0")
+    assert Port("7000").number == 7000
+
+
+def test_rare_features_work(library):
+    @library.frozen
+    class Child(point_class(library.frozen)):
+        z: int = 3
+
+    @library.define
+    class Counted:
+        count: ClassVar[int] = 7
+
+    @library.define(repr=False)
+    class Marked:
+        def __repr__(self):
+            return f"!{super().__repr__()}"
+
+    @library.define
+    class Cached:
+        @functools.cached_property
+        def value(self):
+            return object()
+
+    cached = Cached()
+    assert (attrs.astuple(Child(1)), Counted.count, repr(Marked())[:2]) == ((1, 2, (), 3), 7, "!<")
+    assert cached.value is cached.value

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from cluster.causes import Cause, Loss
+from cluster.lazy_attrs import frozen
 
 TEXT_MAX: Final = 100
 """The maximum length of a name, an address, or a list of slots."""
@@ -50,7 +51,7 @@ class Party(NamedTuple):
         return self.address or self.node_id
 
 
-@attrs.frozen
+@frozen
 class Event:
     """An event as one node observed it."""
 

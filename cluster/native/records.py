@@ -1,17 +1,17 @@
 """The decorator for attrs classes whose fields compiled code reads directly: ``@record(auto_attribs=True)``.
 
 mypyc makes a C struct of an attrs class only if it sees ``attr.attrs`` and ``attr.attrib``, and if attrs does not
-replace the class by one with slots. So the type checker sees those names, and both builds run ``attrs.define``.
+replace the class by one with slots. So the type checker sees those names, and both builds run lazy_attrs.py.
 The Python build uses slots. In both builds, a record has no other attributes than its fields.
 """
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
 import attrs
 
+from cluster import lazy_attrs
 from cluster.native import kernel
 
 __all__ = ["field", "record"]
@@ -21,4 +21,4 @@ if TYPE_CHECKING:
     from attr import attrs as record
 else:
     field = attrs.field
-    record = partial(attrs.define, slots=not kernel.IS_COMPILED)
+    record = lazy_attrs.define_in_place if kernel.IS_COMPILED else lazy_attrs.define

@@ -105,7 +105,7 @@ class Transfer:
     """True if the whole snapshot is in a file. The load then continues even if the master is lost."""
 
 
-@attrs.define
+@define
 class ReplicationState:
     """The replication state of a server."""
 

@@ -56,7 +56,7 @@ class Library:
     functions: dict[bytes, Function] = attrs.field(factory=dict)
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Collection:
     """A set of libraries whose functions all have different names."""
 

@@ -110,7 +110,7 @@ class Ask(Generic[NodeT_co]):
 Outcome = Serve | Refusal | Moved[NodeT] | Ask[NodeT]
 
 
-@attrs.frozen
+@frozen
 class Request:
     """The properties of a command, or of all commands of a transaction, that routing reads."""
 

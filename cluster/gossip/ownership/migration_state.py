@@ -19,10 +19,11 @@ from operator import itemgetter
 import attrs
 
 from cluster.gossip.nodes import Node
+from cluster.lazy_attrs import define
 from cluster.slots.ranges import ALL_SLOT_BITS
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class MigrationState:
     """This shard's open atomic slot migrations, mirrored from the ledger, and its latest migrations.
 

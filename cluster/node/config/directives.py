@@ -11,9 +11,8 @@ import enum
 import socket
 from typing import Final
 
-import attrs
-
 from cluster.compat.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
+from cluster.lazy_attrs import frozen
 from cluster.net.hosts import MEMBERS_MAX
 from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (
@@ -72,7 +71,7 @@ class Effect(enum.Enum):
     REFUSED = "refused"  # Only the value that turns the feature off is accepted.
 
 
-@attrs.frozen(eq=False, repr=False)
+@frozen(eq=False, repr=False)
 class Directive:
     """A row of the table."""
 
