@@ -10,4 +10,5 @@
 * Connections: connection.py, ping.py, client_caching.py, pubsub.py.
 * Transactions and Lua: transactions.py, scripting.py, functions.py.
 * Administration and node-to-node commands: management/.
+* handlers.py imports the modules of its directory.
 """

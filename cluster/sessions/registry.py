@@ -77,67 +77,6 @@ class Flag:
     """Reports the used memory. Therefore the buffers are counted for maxmemory before it."""
 
 
-_HANDLER_MODULES: Final = (
-    "cluster.commands.management.acl",
-    "cluster.commands.ping",
-    "cluster.commands.connection",
-    "cluster.commands.client_caching",
-    "cluster.commands.management.client_filters",
-    "cluster.commands.management.command_logs",
-    "cluster.commands.pubsub",
-    "cluster.commands.strings",
-    "cluster.commands.bounded_counters",
-    "cluster.commands.bitmaps",
-    "cluster.commands.bitfield",
-    "cluster.commands.sort",
-    "cluster.commands.hyperloglog",
-    "cluster.commands.vector_sets",
-    "cluster.commands.modules",
-    "cluster.commands.existence",
-    "cluster.commands.keys",
-    "cluster.commands.hashes",
-    "cluster.commands.expiring_fields",
-    "cluster.commands.lists",
-    "cluster.commands.blocking_lists",
-    "cluster.commands.sets",
-    "cluster.commands.sorted_sets",
-    "cluster.commands.sorted_set_ranges",
-    "cluster.commands.sorted_set_algebra",
-    "cluster.commands.blocking_sorted_sets",
-    "cluster.commands.geo",
-    "cluster.commands.streams",
-    "cluster.commands.stream_groups",
-    "cluster.commands.stream_reading",
-    "cluster.commands.stream_info",
-    "cluster.commands.stream_producers",
-    "cluster.commands.stream_references",
-    "cluster.commands.stream_releasing",
-    "cluster.commands.transactions",
-    "cluster.commands.scripting",
-    "cluster.commands.functions",
-    "cluster.commands.management.server",
-    "cluster.commands.management.introspection",
-    "cluster.commands.management.latency",
-    "cluster.commands.management.hot_keys",
-    "cluster.commands.lcs",
-    "cluster.commands.management.lolwut",
-    "cluster.commands.management.memory",
-    "cluster.commands.management.modules",
-    "cluster.commands.management.debug",
-    "cluster.commands.management.persistence",
-    "cluster.commands.management.replication",
-    "cluster.commands.management.cluster",
-    "cluster.commands.management.cluster_events",
-    "cluster.commands.management.cluster_migrations",
-    "cluster.commands.management.cluster_scan",
-    "cluster.commands.management.cluster_setslot",
-    "cluster.commands.management.cluster_slot_stats",
-    "cluster.commands.management.cluster_syncslots",
-    "cluster.commands.dump",
-    "cluster.commands.management.migrate",
-)
-
-
 LATENCY_BUCKETS: Final = 64
 _BIT_LENGTHS: Final = bytes(number.bit_length() for number in range(2048))
 """Bit lengths of durations in units of 64 ns. The latency histogram needs no precision below a microsecond."""
@@ -517,8 +456,8 @@ def _records_of_redis_8_8(names: Iterable[str]) -> list[list[Any]]:
 
 def load_command_table(compat_mode: str, *, is_strict: bool = False) -> CommandTable:
     """Import every command module and join its handlers to the metadata. A strict table has no backported commands."""
-    for module in _HANDLER_MODULES:
-        importlib.import_module(module)
+    importlib.import_module("cluster.commands.handlers")
+    importlib.import_module("cluster.commands.management.handlers")
     declared = dict(_declarations)
     borrows = COMPAT_MODES[compat_mode].borrows_commands and not is_strict
     records = recorded.with_additions(read_records(compat_mode), recorded.borrowed_records() if borrows else [])

@@ -126,9 +126,6 @@ def test_the_start_fails_for_what_nobody_could_call(monkeypatch: pytest.MonkeyPa
     command("nosuch")(lambda client, argv: b"")
     with pytest.raises(RuntimeError, match="without metadata: \\['nosuch'\\]"):
         load_command_table(REDIS_7_0)
-    monkeypatch.setattr(registry, "_HANDLER_MODULES", ("cluster.commands.strigns",))
-    with pytest.raises(ModuleNotFoundError):
-        load_command_table(REDIS_7_0)
 
 
 def test_metadata_becomes_the_record_that_redis_would_give() -> None:
@@ -153,4 +150,5 @@ def test_every_module_with_handlers_is_loaded() -> None:
         if re.search(r"^\s*@?command\(", path.read_text(), re.MULTILINE)
     }
 
-    assert declaring == set(registry._HANDLER_MODULES), "correct _HANDLER_MODULES in cluster/sessions/registry.py"
+    lists = "".join(path.read_text() for path in (REPOSITORY / "cluster" / "commands").rglob("handlers.py"))
+    assert declaring == set(re.findall(r"^import (\S+)", lists, re.MULTILINE)), "correct handlers.py"
