@@ -11,15 +11,12 @@ from cluster.commands.management.cluster_reports import info_lines
 from cluster.node.metrics.exporter_names import BEGINNINGS, beginning
 from cluster.node.metrics.page import Page, labels
 from cluster.node.monitoring.info import section_fields
-from cluster.node.sentinel.commands import INFO_SECTIONS, quorum_report
-from cluster.node.sentinel.replies import info_fields, status_of
 from cluster.replication.info import info_replication
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.sessions.statistics import percentile_us
 from cluster.settings import decode_text
 
 if TYPE_CHECKING:
-    from cluster.node.sentinel.adapter import SentinelAdapter
     from cluster.node.server import Server
 
 _SECTIONS: Final = (b"server", b"clients", b"memory", b"persistence", b"stats", b"cpu", b"cluster")
@@ -34,9 +31,9 @@ _PERCENTILES_MAX: Final = 10
 def add_exporter_metrics(page: Page, server: Server) -> None:
     """Add all that the exporter reports without options, except the metrics about the exporter itself."""
     fields: dict[str, str] = {}
-    for section in _SECTIONS if server.sentinel is None else INFO_SECTIONS:
-        fields.update(section_fields(server, section))
     if server.sentinel is None:
+        for section in _SECTIONS:
+            fields.update(section_fields(server, section))
         replication = server.replication
         of_replication = info_replication(replication.state, replication.feed, server.settings, clock.monotonic_ms())
         fields.update([(field, str(value)) for field, value in of_replication])
@@ -45,8 +42,10 @@ def add_exporter_metrics(page: Page, server: Server) -> None:
         if replication.state.is_replica:
             _add_master(page, fields)
     else:
-        fields.update([(field, str(value)) for field, value in info_fields(server.sentinel.engine.ctx)])
-        _add_monitored_masters(page, server.sentinel)
+        from cluster.node.metrics import sentinel  # noqa: PLC0415 - A node starts without Sentinel's modules.
+
+        fields = sentinel.all_info_fields(server)
+        sentinel.add_monitored_masters(page, server.sentinel)
     page.parts += [
         f"{BEGINNINGS[field]}{_NUMBERS.get(value, value)}\n" for field, value in fields.items() if field in BEGINNINGS
     ]
@@ -153,26 +152,3 @@ def _add_cluster(page: Page, server: Server) -> None:
         value = _NUMBERS.get(value, value)
         if field.startswith("cluster_") and value.isdecimal():
             page.parts.append(f"{BEGINNINGS.get(field) or beginning(field.replace('-', '_'))}{value}\n")
-
-
-def _add_monitored_masters(page: Page, sentinel: SentinelAdapter) -> None:
-    state = sentinel.state
-    found: dict[str, dict[str, float]] = {}
-    for master in state.masters.values():
-        master_labels = {
-            "master_name": master.name,
-            "master_address": f"{state.shown(master.address)}:{master.address.port}",
-        }
-        which, status = labels(**master_labels), status_of(master)
-        has_quorum, message = quorum_report(sentinel.engine.operations.usable_sentinels(master), master)
-        for name, series, value in (
-            ("status", labels(**master_labels, master_status=status), status == "ok"),
-            ("slaves", which, len(master.replicas)),
-            ("sentinels", which, len(master.sentinels) + 1),
-            ("ok_slaves", which, sum(not each.is_down for each in master.replicas.values())),
-            ("ok_sentinels", which, sum(not each.is_down for each in master.sentinels.values()) + 1),
-            ("ckquorum_status", labels(master_name=master.name, message=message.decode()), has_quorum),
-        ):
-            found.setdefault(name, {})[series] = value
-    for name, values in found.items():
-        page.add(f"redis_sentinel_master_{name}", f"The {name.replace('_', ' ')} of a monitored master.", values)
