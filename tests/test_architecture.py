@@ -156,6 +156,7 @@ NOT_SIMULATED = {
     "node/execution/script_debugging.py": "the Lua debugger",
     "node/process/background.py": "daemonize",
     "node/process/crash_report.py": "SIGABRT",
+    "node/process/imports.py": "the start of the interpreter",
     "node/process/oom_score.py": "oom-score-adj",
     "node/process/shutdown.py": "DEBUG RESTART",
     "node/process/supervision.py": "systemd and upstart",
@@ -185,14 +186,17 @@ def called_names(path: Path) -> list[str]:
     return [ast.unparse(call) for call in calls if isinstance(call, ast.Name | ast.Attribute)]
 
 
-def test_no_compiled_module_calls_attrs_field() -> None:
-    """The compiled module would raise TypeError at its import. cluster/native/records.py has the replacement."""
+def compiled_files() -> list[Path]:
     setup = ast.parse((PACKAGE.parent / "setup.py").read_text())
     values = {ast.unparse(node.targets[0]): node.value for node in setup.body if isinstance(node, ast.Assign)}
     patterns = [pattern for library in ast.literal_eval(values["COMPILED"]).values() for pattern in library]
     paths = [path for pattern in patterns for path in PACKAGE.parent.glob(pattern)]
-    compiled = [path for path in paths if not str(path).endswith(ast.literal_eval(values["UNCOMPILED"]))]
+    return [path for path in paths if not str(path).endswith(ast.literal_eval(values["UNCOMPILED"]))]
 
+
+def test_no_compiled_module_calls_attrs_field() -> None:
+    """The compiled module would raise TypeError at its import. cluster/native/records.py has the replacement."""
+    compiled = compiled_files()
     assert PACKAGE / "gossip" / "state.py" in compiled
     assert [path for path in compiled if "attrs.field(" in path.read_text()] == []
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import grp
 import os
 import resource
-import shutil
 import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
@@ -144,9 +144,9 @@ def _listen_on_unix(settings: Settings) -> socket.socket:
 def _give_to_group(path: bytes, group: str) -> None:
     """Change the group of a file. Raises OSError."""
     try:
-        shutil.chown(path, group=group)
-    except LookupError as unknown:
-        raise OSError(errno.EINVAL, str(unknown)) from None
+        os.chown(path, -1, grp.getgrnam(group).gr_gid)
+    except KeyError:
+        raise OSError(errno.EINVAL, f"no such group: {group!r}") from None
 
 
 def remove_unix_socket(settings: Settings, log: Log) -> None:

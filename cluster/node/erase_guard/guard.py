@@ -16,7 +16,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import shutil
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -293,4 +292,5 @@ def _link(path: str, second_path: str) -> None:
             MACHINE.files.open_file(path, "rb") as source,
             Replacement(second_path, second_path + directory.PART, mode=0o600) as target,
         ):
-            shutil.copyfileobj(source, target)
+            while block := source.read(1 << 16):
+                target.write(block)

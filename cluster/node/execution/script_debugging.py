@@ -22,7 +22,6 @@ from cluster.errors import CommandError
 from cluster.node.tls.socket import TlsSocket
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.resp.encode import error
-from cluster.scripting.debugger import DebugSession
 from cluster.scripting.engine import MISSING, LuaMissing
 from cluster.sessions.session import Session
 
@@ -144,6 +143,8 @@ class ScriptDebugging:
         engine = self._scripting.engine
         timeout_ms = self._server.settings.busy_reply_threshold or _DEFAULT_TIMEOUT_MS
         console = _Console(self._server, client)
+        from cluster.scripting.debugger import DebugSession  # noqa: PLC0415 - See process/launch.py.
+
         engine.debugger = DebugSession(
             source, console, engine.call_for_debugger, timeout_ms=timeout_ms, settings=self._server.settings
         )

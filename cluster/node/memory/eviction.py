@@ -140,7 +140,7 @@ class MemoryLimit:
         """Return the size of the buffers and deleted values that do not count towards the limit."""
         server = self._server
         for_replicas = max(server.replication.feed.buffer_bytes - server.settings.repl_backlog_size, 0)
-        for_migrations = 0 if server.migrations is None else server.migrations.exports.buffer_bytes
+        for_migrations = 0 if server.migrations is None else server.migrations.buffer_bytes
         return for_replicas + for_migrations + server.aof.buffer_bytes + RECLAIMER.counted_bytes()
 
     def _counted_bytes(self) -> int:

@@ -56,7 +56,7 @@ class MemoryMeter:
         used += server.scripting.cached_bytes() + server.scripting.library_bytes()
         used += server.acl.log.text_bytes + RECLAIMER.counted_bytes()
         used += server.slow_log.text_bytes + server.large_requests.text_bytes + server.large_replies.text_bytes
-        used += self.indexes_bytes() + (0 if server.migrations is None else server.migrations.exports.buffer_bytes)
+        used += self.indexes_bytes() + (0 if server.migrations is None else server.migrations.buffer_bytes)
         self.peak_bytes = max(self.peak_bytes, used)
         return used
 

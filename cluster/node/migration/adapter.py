@@ -14,8 +14,10 @@ Units: monotonic milliseconds. Sets of slots are integer bitmaps.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
 from typing import TYPE_CHECKING, assert_never
 
+import cluster.node.migration.import_stream  # noqa: F401 - Compiled, so it cannot wait for import_link.py.
 from cluster import clock
 from cluster.durability.replica_acks import ReplicaAcks
 from cluster.failover.slot_owners import SlotOwners
@@ -23,10 +25,8 @@ from cluster.gossip.state import Todo
 from cluster.housekeeping import attempt
 from cluster.node.migration import ledger_records
 from cluster.node.migration.cached_keys import invalidate_slots
-from cluster.node.migration.export_link import ExportLinks
 from cluster.node.migration.headroom import room_bytes
 from cluster.node.migration.held_replies import HeldReplies
-from cluster.node.migration.import_link import ImportLinks
 from cluster.node.migration.trimming import Trimming
 from cluster.persistence.aof_adapter import AofState
 from cluster.slots.migration_effects import (
@@ -47,6 +47,8 @@ if TYPE_CHECKING:
     from cluster.durability.engine import Durability
     from cluster.gossip.engine_context import Context
     from cluster.node.clients.timers import Timer
+    from cluster.node.migration.export_link import ExportLinks
+    from cluster.node.migration.import_link import ImportLinks
     from cluster.node.server import Server
     from cluster.slots.migration_context import Size
 
@@ -125,8 +127,6 @@ class MigrationAdapter:
         self.engine: MigrationEngine = MigrationEngine(
             server.settings, self._owners, replica_acks, ServerData(server), server.rng
         )
-        self.exports: ExportLinks = ExportLinks(server)
-        self.imports: ImportLinks = ImportLinks(server)
         self.trimming: Trimming = Trimming(server)
         self.held_replies: HeldReplies = HeldReplies(server, replica_acks)
         self._tick: Timer | None = None
@@ -138,6 +138,23 @@ class MigrationAdapter:
         """The closed slots whose requests get an error, and do not wait."""
         self._slots_with_subscribers = 0
         """The closed slots that the shard has given away. Their subscribers stay until the new owner serves."""
+
+    @cached_property
+    def exports(self) -> ExportLinks:
+        from cluster.node.migration.export_link import ExportLinks  # noqa: PLC0415 - See process/launch.py.
+
+        return ExportLinks(self._server)
+
+    @cached_property
+    def imports(self) -> ImportLinks:
+        from cluster.node.migration.import_link import ImportLinks  # noqa: PLC0415 - See process/launch.py.
+
+        return ImportLinks(self._server)
+
+    @property
+    def buffer_bytes(self) -> int:
+        """The memory of the output that waits for targets."""
+        return self.exports.buffer_bytes if "exports" in vars(self) else 0
 
     def wake(self) -> None:
         """Let an event-loop iteration end soon, so that the engine takes its next steps. Any task may call this."""

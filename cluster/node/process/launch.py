@@ -1,8 +1,9 @@
 """The first steps of a server's process: it reads the configuration and opens the client ports.
 
 Importing the rest takes most of the start-up time, so it comes afterwards, and clients wait instead of being refused.
-A process imports Sentinel, cluster mode and the plain port only if it is configured for them. None of these can be
-turned on later, so a node never needs their files after an upgrade has replaced them.
+A process imports Sentinel, cluster mode and the plain port only if it is configured for them, and some other parts at
+their first use. imports.py keeps the source of those, so they work after an upgrade has replaced their files. It cannot
+keep a compiled module, so no late import may be the first to need one.
 """
 
 from __future__ import annotations
@@ -31,11 +32,18 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 IMPORTED_IF_CONFIGURED: Final = ("cluster.node.cluster_mode", "cluster.node.plain.port", "cluster.node.sentinel.start")
+IMPORTED_AT_FIRST_USE: Final = (
+    "cluster.node.replication.master_link",
+    "cluster.node.migration.export_link",
+    "cluster.node.migration.import_link",
+    "cluster.scripting.debugger",
+)
+"""The parts that take only milliseconds. JSON, search and shared records are imported at first use too."""
 
 
 def import_everything() -> None:
     """Import what any configuration needs, in a process that will run or fork many servers."""
-    for name in ("cluster.node.process.start", *IMPORTED_IF_CONFIGURED):
+    for name in ("cluster.node.process.start", *IMPORTED_IF_CONFIGURED, *IMPORTED_AT_FIRST_USE):
         importlib.import_module(name)
     load_command_table(REDIS_7_0)  # This imports the commands of all compatibility modes.
     lazy_attrs.generate_all()
@@ -72,6 +80,7 @@ def run_process(argv: list[str], on_server: Callable[[Server], None] = lambda _s
 
 def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], None]) -> int:
     if options.sentinel_mode:
+        lazy_attrs.import_library("trio")
         from cluster.node.sentinel.start import run_sentinel  # noqa: PLC0415
 
         return run_sentinel(options, config, on_server)
@@ -86,6 +95,7 @@ def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], N
     listeners = listen_at_start(settings, log)
     if listeners is None:
         return 1
+    lazy_attrs.import_library("trio")
     from cluster.node.process.start import run_node  # noqa: PLC0415
 
     try:

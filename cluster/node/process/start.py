@@ -27,6 +27,7 @@ from cluster.node.execution.threads import Resolver
 from cluster.node.faults import set_time
 from cluster.node.monitoring.log import Log, log_mode
 from cluster.node.persistence.aof import load_at_start
+from cluster.node.process import imports
 from cluster.node.process.background import DEFAULT_PID_FILE, write_pid_file
 from cluster.node.process.cpu_affinity import confine
 from cluster.node.process.crash_report import report_and_die
@@ -111,6 +112,8 @@ async def _serve(server: Server) -> int:
             except ConfigError as failure:  # Logged here: the nursery would wrap it in a group.
                 server.log.warning(str(failure))
                 return 1
+        if MACHINE.process.owns_interpreter:
+            imports.end_start()
         _announce(server)
         server.replication.follow_configured_master()
         server.memory.note_start()

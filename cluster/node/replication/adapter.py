@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, assert_never
 
 import attrs
 
+import cluster.node.replication.master_stream  # noqa: F401 - Compiled, so it cannot wait for master_link.py.
 from cluster import clock
 from cluster.causes import NOTICED_SUFFIX
 from cluster.compat.families import Family
@@ -22,7 +23,6 @@ from cluster.files.atomic_files import remove_quietly
 from cluster.gossip.ownership import open_slots
 from cluster.housekeeping import attempt
 from cluster.node.provenance.replaced_data import save_replaced_data
-from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replica_types import ReplicaTypes
 from cluster.replication import foreign_commands
 from cluster.replication.effects import (
@@ -208,6 +208,8 @@ class ReplicationAdapter:
 
     def _connect_to_master(self, host: str, port: int) -> None:
         self._drop_master_link()
+        from cluster.node.replication.master_link import ReplicaLink  # noqa: PLC0415 - See process/launch.py.
+
         self._link = ReplicaLink(self._server, host, port)
         self._link.start(self._server.nursery)
 

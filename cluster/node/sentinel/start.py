@@ -25,6 +25,7 @@ from cluster.node.config.live import Config
 from cluster.node.cron import Cron
 from cluster.node.execution.threads import Resolver
 from cluster.node.monitoring.log import log_mode, log_start
+from cluster.node.process import imports
 from cluster.node.process.background import write_pid_file
 from cluster.node.process.ports import start_listening
 from cluster.node.process.supervision import Supervisor
@@ -68,6 +69,8 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
         server.access.load_at_start()
         if supervisor.in_background or settings.pidfile:
             write_pid_file(settings, log)
+        if MACHINE.process.owns_interpreter:
+            imports.end_start()
         log_mode(log, settings, version=__version__, sentinel_mode=True)
         if MACHINE.process.owns_interpreter:
             warn_of_backlog(settings, log)

@@ -7,8 +7,10 @@ import sys
 
 import pytest
 
+from cluster.node.process.launch import IMPORTED_AT_FIRST_USE
 from tests.support.ports import lease_port
 from tests.support.servers import package_path
+from tests.test_architecture import PACKAGE, compiled_files
 
 OPTIONAL = {
     "sentinel": "cluster.sentinel.state",
@@ -49,6 +51,34 @@ def test_a_node_imports_only_the_modes_that_are_configured(tmp_path, port, words
         imported = node.communicate()[0].split()
     assert "cluster.node.server" in imported
     assert {mode for mode, module in OPTIONAL.items() if module in imported} == expected
+    assert set(IMPORTED_AT_FIRST_USE).isdisjoint(imported)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_cluster", [False, True])
+def test_no_late_import_needs_a_compiled_module(tmp_path, port, is_cluster):
+    """Such a module could not be loaded after an upgrade has removed its file."""
+    code = """if True:
+        import importlib, os, pkgutil, sys
+        from cluster.node.process import launch, start
+        def import_the_rest(settings, _log):
+            before = set(sys.modules)
+            names = [name for name in launch.IMPORTED_AT_FIRST_USE if settings.cluster_enabled or "migr" not in name]
+            for package in ("cluster.search", "cluster.documents", "cluster.node.sharing"):
+                path = importlib.import_module(package).__path__
+                names += [module.name for module in pkgutil.walk_packages(path, f"{package}.")]
+            for name in names:
+                importlib.import_module(name)
+            print(*set(sys.modules) - before, flush=True)
+            os._exit(0)
+        start._log_ready = import_the_rest
+        launch.run_process(sys.argv)
+    """
+    words = ("--port", port, "--logfile", "log", "--cluster-enabled", "yes" if is_cluster else "no")
+    with run_python(code, *words, cwd=tmp_path) as node:
+        late = {f"{name.replace('.', '/')}.py" for name in node.communicate()[0].split()}
+    assert "cluster/search/catalog.py" in late
+    assert late & {path.relative_to(PACKAGE.parent).as_posix() for path in compiled_files()} == set()
 
 
 @pytest.mark.slow
@@ -56,7 +86,7 @@ def test_a_client_that_connects_during_the_imports_is_answered(tmp_path, port):
     code = """if True:
         import sys
         def hold(event, arguments):
-            if event == "import" and arguments[0] == "trio":
+            if event == "import" and arguments[0] == "trio._core":
                 print("importing trio", flush=True)
                 sys.stdin.readline()
         sys.addaudithook(hold)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 import signal
 import tempfile
@@ -65,7 +66,8 @@ def lose_program(server: OurNode, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def late_imports(server: OurNode) -> list[str]:
-    lines = iter(server.log_text().splitlines())
+    """Return the imports that needed files, and errors. The server keeps the source of its own modules."""
+    lines = (line for line in server.log_text().splitlines() if not re.fullmatch(r"import time:.* cluster\.\S+", line))
     next(line for line in lines if "Running mode=" in line)
     return [line for line in lines if line.startswith("import time:") or "Traceback" in line]
 
@@ -94,6 +96,15 @@ def test_a_server_does_all_its_work_without_its_files(is_encrypted: bool, monkey
         assert node.wait_exit() == -signal.SIGABRT
         assert "WATCHDOG TIMER EXPIRED" in node.log_text() and "REDIS BUG REPORT END" in node.log_text()
         assert late_imports(node) == []
+
+
+@pytest.mark.slow
+def test_json_and_search_load_without_their_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    with contextlib.closing(OurNode()) as node:
+        lose_program(node, monkeypatch)
+        node.call("JSON.SET", "document", "$", '{"size": 1}')
+        node.call("FT.CREATE", "sizes", "ON", "JSON", "SCHEMA", "$.size", "AS", "size", "NUMERIC")
+        eventually(lambda: node.call("FT.SEARCH", "sizes", "@size:[1 1]", "NOCONTENT") == [1, b"document"])
 
 
 @pytest.mark.slow
