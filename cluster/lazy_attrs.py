@@ -58,7 +58,7 @@ class _Declaration:
         self.result: Any = declared
         self._decorator = decorator
         self._options = options
-        self._instances = GENERAL_INSTANCES if options.get("kw_only") else 0
+        self._instances = 0
 
     def generate(self) -> None:
         # attrs works on a class of its own, so two threads may do this at once.
@@ -85,6 +85,8 @@ class _Declaration:
 
     def _bind(self, arguments: tuple[object, ...], keywords: dict[str, object]) -> list[tuple[str, Any, bool]] | None:
         """Return each field's value or factory. None leaves a wrong call, or a field with rare options, to attrs."""
+        if arguments and self._options.get("kw_only"):
+            return None
         values: list[tuple[str, Any, bool]] = []
         positional, named = list(reversed(arguments)), dict(keywords)
         for name in self.fields:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import calendar
-import re
-from typing import Final, NamedTuple
+from typing import Final
+
+from cluster.lazy_regex import regex
+from cluster.named_tuples import NamedTuple
 
 _VERSION_TAG: Final = 0xA0
-_TIME: Final = re.compile(rb"(\d\d|\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
+_TIME: Final = regex(rb"(\d\d|\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
 
 
 class Certificate(NamedTuple):

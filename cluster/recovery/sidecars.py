@@ -9,10 +9,11 @@ import contextlib
 import os
 import zlib
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Final
 
 from cluster.files.atomic_files import Replacement, write_all
 from cluster.machine import MACHINE
+from cluster.named_tuples import NamedTuple
 
 RESTORE: Final = "restore"
 """The word that an operator writes to the FILES sidecar to declare a restore."""

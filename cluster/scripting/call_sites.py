@@ -8,11 +8,12 @@ the compiler here, never from a client.
 
 from __future__ import annotations
 
-import re
 from struct import Struct
 from typing import Final
 
-_HEADER: Final = re.compile(rb"\x1bLua\x51\x00\x01\x04([\x04\x08])\x04\x08\x00")
+from cluster.lazy_regex import regex
+
+_HEADER: Final = regex(rb"\x1bLua\x51\x00\x01\x04([\x04\x08])\x04\x08\x00")
 """Version 5.1, little-endian, the sizes of int, size_t, instruction and number, and that numbers are floating point."""
 _INT: Final = Struct("<i")
 _SIZES: Final = {b"\x04": Struct("<I"), b"\x08": Struct("<Q")}

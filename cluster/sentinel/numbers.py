@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_LEADING: Final = re.compile(r"\s*([+-]?\d{1,20})", re.ASCII)
+from cluster.lazy_regex import regex
+
+_LEADING: Final = regex(r"\s*([+-]?\d{1,20})", re.ASCII)
 
 
 def leading_integer(text: str) -> int:

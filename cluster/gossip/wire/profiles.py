@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-import re
-from typing import Final, NamedTuple
+from typing import Final
 
-_WORD: Final = re.compile(r"(?:[-./:\w`]|[^\x00-\x7f])*")
+from cluster.lazy_regex import regex
+from cluster.named_tuples import NamedTuple
+
+_WORD: Final = regex(r"(?:[-./:\w`]|[^\x00-\x7f])*")
 TEXT_LENGTH_MAX: Final = 255
 
 
