@@ -12,7 +12,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable
 from functools import cached_property, partial
-from types import FunctionType
+from types import FunctionType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -37,10 +37,11 @@ class _Placeholder:
         return getattr(owner if instance is None else instance, self._name)
 
 
-_METHODS: Final = ("__eq__", "__hash__", "__repr__", "__getstate__", "__setstate__", "__replace__", "__match_args__")
-_PLACEHOLDERS: Final = {
-    name: _Placeholder(name) for name in (*_METHODS, "__attrs_attrs__", "__setattr__", "__delattr__")
-}
+_OF_MUTABLE: Final = (
+    *("__eq__", "__hash__", "__repr__", "__getstate__", "__setstate__"),
+    *("__replace__", "__match_args__", "__attrs_attrs__"),
+)
+_PLACEHOLDERS: Final = {name: _Placeholder(name) for name in (*_OF_MUTABLE, "__setattr__", "__delattr__")}
 _SPECIAL: Final = frozenset(("__init__", "__init_subclass__", "__attrs_pre_init__", "__slots__"))
 _FIELD: Final[Any] = type(attrs.field())
 _FACTORY: Final[Any] = attrs.Factory
@@ -145,7 +146,7 @@ def _with_slots(decorator: Callable[..., Any], declared: type | None = None, /, 
         return decorator(declared, **options)
     declaration = _Declaration(declared, decorator, options)
     members = {name: value for name, value in declaration.body.items() if name not in declaration.fields}
-    members |= declaration.stand_ins(tuple(_PLACEHOLDERS) if decorator is _FROZEN else (*_METHODS, "__attrs_attrs__"))
+    members |= declaration.stand_ins(tuple(_PLACEHOLDERS) if decorator is _FROZEN else _OF_MUTABLE)
     members["__slots__"] = (*declaration.fields, "__weakref__")
     members["__init_subclass__"] = lambda _subclass: declaration.generate()
     declaration.result = type(declared.__name__, (), members)
@@ -154,13 +155,17 @@ def _with_slots(decorator: Callable[..., Any], declared: type | None = None, /, 
 
 
 def define_in_place(declared: type | None = None, /, **options: bool) -> Any:
-    """``define`` for a class of which mypyc has made a struct. mypyc would use a placeholder for ``attrs.fields``."""
+    """``define`` for a class of which mypyc may have made a struct, which no other class can replace."""
     if declared is None:
         return partial(define_in_place, **options)
+    if "__mypyc_attrs__" not in vars(declared):
+        return _with_slots(_DEFINE, declared, **options)
     declaration = _incomplete[declared] = _Declaration(declared, _DEFINE, options)
-    for name, member in declaration.stand_ins(_METHODS).items():
+    members = declaration.stand_ins(_OF_MUTABLE)
+    for name, member in members.items():
         setattr(declared, name, member)
-    return declared
+    # mypyc copies __init__ and __attrs_attrs__ from the result. Reading them from the class would generate it.
+    return SimpleNamespace(**members)
 
 
 if TYPE_CHECKING:

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 import attrs
 
 from cluster import lazy_attrs
-from cluster.native import kernel
 
 __all__ = ["field", "record"]
 
@@ -21,4 +20,4 @@ if TYPE_CHECKING:
     from attr import attrs as record
 else:
     field = attrs.field
-    record = lazy_attrs.define_in_place if kernel.IS_COMPILED else lazy_attrs.define
+    record = lazy_attrs.define_in_place
