@@ -318,3 +318,10 @@ def test_the_operator_takes_over_if_one_member_is_reset_and_another_has_a_trunca
         {OPERATIONS["reset-member"].steps}; heal; expect nodes durable
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_no_command_is_misspelled_after_durable_writes_have_ended() -> None:
+    world = World(0)
+    perform(world, "cluster 3:yes; switch node0 no; wait 100; misspell node1 SET; send node0 SET k v; wait 50")
+
+    assert world.nodes[1].key_count == 1

@@ -109,14 +109,17 @@ def cut_at_saved_position(_world: World, nodes: list[Node], kept_bytes: int = 0)
 
 
 def misspell(replica: Node, word: str) -> None:
-    """Change the last letter of the next occurrence of a word in the stream to a replica."""
+    """Change the last letter of the next occurrence of a word in the stream to a replica.
+
+    It waits while the replica is in no durable shard, because it would skip the command and diverge, as in Redis.
+    """
     network = replica.world.network
     usual, is_due = network.tamper, True
 
     def tamper(end: Endpoint, data: bytes) -> Iterable[tuple[bytes, int]]:
         nonlocal is_due
         assert end.peer is not None and usual is not None
-        if is_due and end.port == PORT and end.peer.host is replica and word.encode() in data:
+        if is_due and end.port == PORT and end.peer.host is replica and replica.is_durable and word.encode() in data:
             is_due, data = False, data.replace(word.encode(), f"{word[:-1]}_".encode(), 1)
             replica.expected_errors += 1
         return usual(end, data)

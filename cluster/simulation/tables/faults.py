@@ -147,8 +147,13 @@ FAULTS: Final = {
         "send replica-of-{x}|replicas-of-{x} CLUSTER FAILOVER FORCE", "wait 0", "any-leader", needs="durable", weight=2
     ),
     "deaf-master": Fault("close-port {x}; reset-links {x} data", "mend", "any-leader", needs="durable", weight=0.5),
+    # As in Redis, a replica diverges if durable writes end before the command arrives.
     "failed-command": Fault(
-        "misspell replica-of-{x} SET|APPEND; hurry 200", "wait 0", "any-leader", needs="durable", weight=0.7
+        "misspell replica-of-{x} SET|APPEND; hurry 200",
+        "wait 0",
+        "any-leader",
+        needs="durable !pause-durable-writes",
+        weight=0.7,
     ),
     "restarted-witness": _witness("wait 0", "stop|kill|cut-power {x}w", weight=2),
     "witness-without-last-writes": _witness("wait 0", "lose-unsynced {x}w", "files !aof-always", weight=6),
