@@ -34,6 +34,8 @@ COMPILED := build/compiled
 TEST_BUILD := build/test-build
 # The same with all of the compiler's optimisation, as in the wheels, for `make bench` only.
 BENCH_BUILD := $(VENV)/optimised
+# The build that pip compiles, which `make bench` measures beside it.
+BENCH_PIP_BUILD := $(VENV)/compiled
 SOURCES := setup.py pyproject.toml $(PINS) $(shell find cluster -name '*.py' -o -name '*.[ch]')
 install-wheel = $(PIP) install --quiet --disable-pip-version-check --no-deps --target $(1) \
 	--no-index --find-links dist hashslot && touch $(1)/.done
@@ -156,8 +158,8 @@ bench:  ## benchmark against redis-server and update the published figures; ONLY
 	@$(MAKE) --no-print-directory VENV=.venvs/bench-$(firstword $(shell echo "$(PYTHON)" | cksum)) bench-in-venv
 
 bench-in-venv: $(VENV)/.development redis
-	@if .ci/can-compile $(BIN)/python; then $(MAKE) --no-print-directory $(BENCH_BUILD)/.done; fi
-	@if .ci/can-compile $(BIN)/python 2>/dev/null; then export HASHSLOT_PACKAGE=$(BENCH_BUILD); \
+	@if .ci/can-compile $(BIN)/python; then $(MAKE) --no-print-directory $(BENCH_BUILD)/.done $(BENCH_PIP_BUILD)/.done; fi
+	@if .ci/can-compile $(BIN)/python 2>/dev/null; then export HASHSLOT_PACKAGE=$(BENCH_BUILD) HASHSLOT_PIP_PACKAGE=$(BENCH_PIP_BUILD); \
 		echo "Measuring the compiled build, optimised as for the wheels."; fi; \
 	$(BIN)/python -m benchmarks $(ONLY)
 
@@ -306,9 +308,9 @@ $(VENV)/.development: pyproject.toml $(PINS) | $(BIN)/python
 	$(PIP) install --quiet --disable-pip-version-check -e '.[dev]'
 	@touch $@ $(VENV)/.runtime $(VENV)/.wheels $(VENV)/.testing $(VENV)/.docs
 
-$(COMPILED)/.done: $(SOURCES) | $(BIN)/python
-	@rm -rf $(COMPILED)
-	@.ci/install-build $(BIN)/python $(COMPILED)
+$(COMPILED)/.done $(BENCH_PIP_BUILD)/.done: $(SOURCES) | $(BIN)/python
+	@rm -rf $(@D)
+	@.ci/install-build $(BIN)/python $(@D)
 	@touch $@
 
 $(TEST_BUILD)/.done: $(SOURCES) | $(BIN)/python

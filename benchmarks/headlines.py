@@ -19,6 +19,8 @@ SHOWN: Final = (
         "production",
         "production, master",
     ),
+    ("the same with the build that `pip install` compiles", "production", "production, pip's build, master"),
+    ("the same with the Python build, which `make six-node` runs", "production", "production, Python build, master"),
     ("time without writes after a master's process dies (`kill -9`)", "outage", "SIGKILL"),
     ("time without writes after an ordinary shard's master becomes unresponsive", "outage", "SIGSTOP"),
     ("memory per key with a 64-byte string", "key-memory", "string of 64 bytes"),

@@ -20,17 +20,20 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final
+from unittest import mock
 
 from benchmarks.everyday import cpu_ns, encode_runs, exchange, join_runs
 from benchmarks.figures import DIRECTORY, Progress, Row, Section
 from benchmarks.memory_watch import children, status_bytes
 from benchmarks.throughput import own_all_slots
 from tests.support.certificates import shared_certificates
-from tests.support.servers import Kind, Server, make_server
+from tests.support.servers import BUILD_VARIABLE, Kind, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection
 
 KINDS: Final[tuple[Kind, Kind]] = ("ours", "valkey-9.1")
+PIP_BUILD_VARIABLE: Final = "HASHSLOT_PIP_PACKAGE"
+"""Names the directory with the build that pip compiles, if the other measurements run that of the wheels."""
 CONNECTIONS: Final = 20
 USERS: Final = 10_000
 STORM_CLIENTS: Final = 3000
@@ -83,6 +86,11 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         for name, is_production in (("replica only", False), ("production", True)):
             shards = {kind: _WebShard(stack, kind, int(USERS * scale), is_production) for kind in KINDS}
             scenarios.append(partial(_page_views, name, shards))
+        others: dict[str, _WebShard] = {}
+        for build, directory in _other_builds().items():
+            with mock.patch.dict(os.environ, {BUILD_VARIABLE: directory}):
+                others[build] = _WebShard(stack, "ours", int(USERS * scale), is_production=True)
+        scenarios.append(partial(_page_views_of_builds, others, shards[KINDS[1]]))
         if shutil.which("npm"):
             modules = _install_bullmq(stack.enter_context(tempfile.TemporaryDirectory()))
             scenarios.append(partial(_bullmq, modules, int(JOBS * scale)))
@@ -152,6 +160,17 @@ def _page_views(name: str, shards: dict[Kind, _WebShard], kind: Kind) -> Figures
     shard.wait_for_replica()
     for role, node, before_ns in zip(("master", "replica"), shard.nodes, before, strict=True):
         yield f"{name}, {role}", "µs", (cpu_ns(node) - before_ns) / 1000 / requests
+
+
+def _other_builds() -> dict[str, str]:
+    """Return the directories of the builds that a user gets without a wheel."""
+    directories = {"pip's build": os.environ.get(PIP_BUILD_VARIABLE), "Python build": str(DIRECTORY.parent)}
+    return {build: directory for build, directory in directories.items() if directory}
+
+
+def _page_views_of_builds(builds: dict[str, _WebShard], peer: _WebShard, kind: Kind) -> Figures:
+    for build, shard in builds.items():
+        yield from _page_views(f"production, {build}", {KINDS[0]: shard, KINDS[1]: peer}, kind)
 
 
 def _reconnect_storm(clients: int, kind: Kind) -> Figures:

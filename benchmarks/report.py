@@ -65,6 +65,8 @@ SHOWN: Final = {
         ("of its replica", "production", "replica only, replica"),
         ("the same master with AOF, ACL, `maxmemory`, notifications and TLS", "production", "production, master"),
         ("of its replica", "production", "production, replica"),
+        ("that master with the build that pip compiles", "production", "production, pip's build, master"),
+        ("that master with the Python build", "production", "production, Python build, master"),
         ("CPU time while 3,000 clients reconnect and send `INFO`", "production", "reconnect storm"),
         ("CPU time of a BullMQ job", "production", "BullMQ job"),
         (
@@ -216,8 +218,8 @@ Clients and servers share two cores. Each figure is the median of its repetition
 7.0" is redis-server 7.0.15. `make bench ONLY=NAME` reruns one part and writes `results/NAME.json`, which also holds
 the individual repetitions, further measurements and the date.
 
-Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisation, so [pip's
-build](../docs/reference/builds.md) is a little slower. `make bench` also prefers an optimised Python;
+Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisation, unless a row names
+[another build](../docs/reference/builds.md). `make bench` also prefers an optimised Python;
 [Machines](#machines) shows which one each part used.
 
 In the everyday and per-command cases, all servers receive the same requests and only the server's CPU time counts.
