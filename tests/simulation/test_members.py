@@ -495,7 +495,7 @@ def test_a_member_names_the_master_that_it_waits_for() -> None:
 def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
     world = formed(3, 2, cluster_stop_wait=60)
     node = world.nodes[0]
-    perform(world, "kill node2; terminate node0; expect-log node0 'Delaying the shutdown' 2000")
+    perform(world, "kill node2; terminate node0; expect-log node0 'Serving on before the stop' 2000")
 
     if order == "SIGINT":
         node.process.send_signal(signal.SIGINT)
