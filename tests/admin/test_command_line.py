@@ -25,8 +25,8 @@ DELUSER = ["call", "h:1", "ACL", "DELUSER", "app"]
         ("\N{EM DASH}only-replicas", "--only-replicas?"),
         ("---only-replicas", "--only-replicas?"),
         ("--only-replicas=yes", "--only-replicas"),
-        ("-- only-replicas", "no space"),
-        ("--cluster only-replicas", "no space"),
+        ("-- only-replicas", "cannot contain a space"),
+        ("--cluster only-replicas", "cannot contain a space"),
         ("--dry-run", "put -- before their command"),
     ],
 )

@@ -75,7 +75,9 @@ def test_a_wrong_argument_is_refused_at_once(arguments: dict, message: str) -> N
         hashslot.simulate(**arguments)
 
 
-@pytest.mark.parametrize(("test", "message"), [(100, "by name"), (lambda: 0, "name world"), (charge, "plain function")])
+@pytest.mark.parametrize(
+    ("test", "message"), [(100, "by name"), (lambda: 0, "named world"), (charge, "plain function")]
+)
 def test_a_wrong_function_is_refused_at_once(test: object, message: str) -> None:
     with pytest.raises(TypeError, match=message):
         hashslot.simulate(test)
@@ -83,7 +85,7 @@ def test_a_wrong_function_is_refused_at_once(test: object, message: str) -> None
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
-    [({"faults": ["move_slot"]}, "move_slot cannot hit"), ({"directives": {"maxmemry": 1}}, "do not start")],
+    [({"faults": ["move_slot"]}, "move_slot does not apply"), ({"directives": {"maxmemry": 1}}, "do not start")],
 )
 def test_servers_that_do_not_fit_are_refused(arguments: dict, message: str) -> None:
     with pytest.raises(ValueError, match=message):

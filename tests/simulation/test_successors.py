@@ -100,7 +100,7 @@ def test_shrink_lets_the_successor_save_before_it_erases_the_master() -> None:
     ("obstacle", "reason"),
     [
         ("send node3 CONFIG SET maxmemory 400kb", "its maxmemory is"),
-        ("send node3 CONFIG SET save ''", "saves less"),
+        ("send node3 CONFIG SET save ''", "has weaker persistence"),
         ("fill-disk node3", "cannot save its data"),
     ],
 )

@@ -52,7 +52,11 @@ def test_a_deadline_or_a_fault_of_the_stand_in_ends_a_waiting_step() -> None:
     """The steps run in a process of their own, because the time limit of tests uses the same timer."""
     output = subprocess.check_output([sys.executable, "-c", _STEPS], cwd=REPOSITORY, text=True)
 
-    assert output.splitlines() == ["update: no end within 0.05 s", "update: a thread has failed", "(0.0, 0.0) SIG_DFL"]
+    assert output.splitlines() == [
+        "update: did not finish within 0.05 s",
+        "update: a thread has failed",
+        "(0.0, 0.0) SIG_DFL",
+    ]
 
 
 def test_a_report_has_the_other_parts_if_kubectl_and_a_node_do_not_answer(tmp_path: Path) -> None:

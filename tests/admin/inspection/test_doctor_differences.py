@@ -93,7 +93,7 @@ def test_harmless_differences_are_no_findings(usual: dict[str, str], odd: dict[s
         ("stop-writes-on-bgsave-error", "yes", "no", "rdb_last_bgsave_status:err", "cannot save"),
         ("save", "60 1", "", "rdb_last_bgsave_status:err", "cannot save"),
         ("min-replicas-to-write", "2", "0", "connected_slaves:1", "has too few replicas"),
-        ("cluster-preferred-endpoint-type", "hostname", "ip", "", "has no name"),
+        ("cluster-preferred-endpoint-type", "hostname", "ip", "", "has no hostname"),
     ],
 )
 def test_no_command_makes_a_node_fail_its_clients(name: str, usual: str, odd: str, info: str, cause: str) -> None:

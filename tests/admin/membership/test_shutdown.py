@@ -148,10 +148,10 @@ OBSTACLES: dict[str, Callable[[Stoppable], object]] = {
     "overwrite each other's /0/dump.rdb": lambda n: n.processes[3].settings.update(dir="/0"),
     r"slots are open: \[7\]": _open_a_slot,
     "slots are open": lambda n: setattr(n, "on_pause", lambda: _open_a_slot(n)),
-    "10.0.0.2:7001 rewrites": lambda n: setattr(
+    "10.0.0.2:7001 is rewriting": lambda n: setattr(
         n, "on_pause", lambda: n.processes[4].info.update(aof_rewrite_in_progress="1")
     ),
-    "as a whole.*--wait": lambda n: setattr(n.cluster.nodes[0], "atomic_migrations", [MOVE]),
+    "atomic slot migration.*--wait": lambda n: setattr(n.cluster.nodes[0], "atomic_migrations", [MOVE]),
     "10.0.0.3:7001 does not catch up": lambda n: n.processes[0].info.update(master_repl_offset="5"),
 }
 
