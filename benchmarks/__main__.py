@@ -88,7 +88,7 @@ def main() -> int:
             save(name, section, report.conditions(build, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
             write_pages()
     if failed:
-        print(f"These parts have failed, and keep their old figures: {' '.join(failed)}", file=sys.stderr)
+        print(f"These parts failed and keep their old figures: {' '.join(failed)}", file=sys.stderr)
         return 1
     return status
 

@@ -61,7 +61,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         rows=rows,
         remark=(
             "Strings of 64 bytes, and every fifth key a hash of 10 fields. Imports copy from a single redis-server. "
-            "redis-cli has no restore, so its import stands beside ours. That import runs once. "
+            "redis-cli has no restore, so ours is compared with its import, which runs once. "
             f"`repl-diskless-sync-delay` is {SYNC_DELAY_S}, the default. Neither tool waits for that delay, because "
             "both let redis-server save to its disk. Each time includes the start of the tool."
         ),
@@ -102,7 +102,7 @@ def measure_restore(repetitions: int, scale: float, progress: Progress) -> Secti
             persistence.poll(lambda: persistence.is_ready(node), "the data set to be loaded")
             assert node.call("DBSIZE") == keys
             starts = [persistence.load(node).seconds for _ in range(repetitions)]
-        progress(f"load at the start: {min(starts):.2f} s")
+        progress(f"load at startup: {min(starts):.2f} s")
         rows = []
         with ClusterFixture(kind="ours") as cluster:
             contact = cluster.prevent_failovers().nodes[0].address

@@ -55,8 +55,8 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         ],
         remark=(
             f"Each collection has {elements:,} elements, and the string {len(text):,} random bytes. The payloads are "
-            "those of redis-server. The waits stand beside those of Valkey 9.1. The whole move takes the string and "
-            "all collections."
+            "those of redis-server. Latencies are compared with Valkey 9.1. The atomic slot migration moves the "
+            "string and all collections."
         ),
     )
 
@@ -103,7 +103,7 @@ def _wait_rows(repetitions: int, payloads: Mapping[str, bytes], text: bytes, pro
     rows = []
     for name, by_kind in waits.items():
         ours, valkey = (list(zip(*by_kind[kind], strict=True)) for kind in RECEIVING)
-        rows.append(Row(f"wait, {name}", ours[0], valkey[0], {"processor ms": medians(ours[1], valkey[1])}))
+        rows.append(Row(f"wait, {name}", ours[0], valkey[0], {"CPU ms": medians(ours[1], valkey[1])}))
     return rows
 
 

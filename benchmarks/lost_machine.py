@@ -85,7 +85,7 @@ def measure(repetitions: int, progress: Progress) -> Section:
             "A network namespace for each server, and one for the clients. From the unplugging to the reply to the "
             "first later write. The master returns before the next run. Redis: a master and two replicas, each with a "
             f"Sentinel of quorum 2; at most {RUNS_MAX['Sentinel']} runs with the default down-after-milliseconds, and "
-            "the hasty Sentinel has 1000. etcd: three members."
+            "the hasty Sentinel uses 1000 ms. etcd: three members."
         ),
     )
 

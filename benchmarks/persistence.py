@@ -52,7 +52,7 @@ def measure(scale: float, progress: Progress) -> Section:
         remark=(
             f"{keys:,} mixed keys: half are strings, the others hashes, lists, sets, sorted sets and streams. Memory "
             "is the server's peak minus its memory at the beginning, plus the peak of the child's own pages. For a "
-            "load it is the whole new process, for a full synchronisation the sum of master, child and replica. Both "
+            "load it is the whole new process, for a full sync the sum of master, child and replica. Both "
             "servers notice the end of a child after a while (redis-server checks every 100 ms)."
         ),
     )

@@ -37,7 +37,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         command=f"`PUBLISH` in pipelines of {PIPELINE}; each other node has a subscriber",
         unit="µs",
         rows=rows,
-        remark="Processor time of one node for one message. The next pipeline follows when all messages have arrived.",
+        remark="CPU time of one node for one message. The next pipeline follows when all messages have arrived.",
     )
 
 

@@ -99,7 +99,7 @@ SHOWN: Final = {
     ),
     "Snapshots": (
         ("`BGSAVE` of 1,000,000 keys", "persistence", "BGSAVE"),
-        ("loading them at the start", "persistence", "load at start"),
+        ("loading them at startup", "persistence", "load at start"),
         ("full sync to a new replica", "persistence", "full synchronisation, diskless"),
     ),
     "Large values": (
@@ -182,7 +182,7 @@ PEER_OF_SECTION: Final = {
     "whole-reshard": f"{VALKEY} with `valkey-cli`",
     "whole-moves": VALKEY,
     "backup-speed": f"{REDIS}, `import` of `redis-cli`",
-    "restore-speed": "a node of Hashslot that loads the keys",
+    "restore-speed": "a Hashslot node that loads the keys",
 }
 """The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
 PEER_OF_ROW: Final = {

@@ -74,7 +74,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         unit="/s",
         rows=[Row(name, [move.rate for move in ours], [move.rate for move in real], notes)],
         remark=(
-            "Three masters without replicas. Meanwhile, a client sends PING to the master that gives the slots, every "
+            "Three masters without replicas. Meanwhile, a client sends PING to the source of the slots, every "
             f"{PAUSE_SECONDS * 1000:.0f} ms."
         ),
     )
@@ -125,7 +125,7 @@ def measure_atomic_migrations(repetitions: int, scale: float, progress: Progress
                     found[kind].append(_there_and_back(first, second))
                     progress(
                         f"{kind}, {keys:,} keys: "
-                        + "{:.2f} s of processor, {:.2f} s, wait {:.1f} ms".format(*found[kind][-1])
+                        + "{:.2f} s of CPU time, {:.2f} s, wait {:.1f} ms".format(*found[kind][-1])
                     )
         ours, valkey = (list(zip(*found[kind], strict=True)) for kind in _WHOLE_KINDS)
         notes = {"seconds": medians(ours[1], valkey[1]), "wait ms": medians(ours[2], valkey[2])}
@@ -136,9 +136,9 @@ def measure_atomic_migrations(repetitions: int, scale: float, progress: Progress
         unit="s",
         rows=rows,
         remark=(
-            f"Processor time of both nodes and their children for a million keys of {VALUE_BYTES} bytes, in {SLOTS:,} "
+            f"CPU time of both nodes and their children for a million keys of {VALUE_BYTES} bytes, in {SLOTS:,} "
             "slots. Two masters without replicas. While the slots move back, a client writes a key that moves and a "
-            f"key that stays, every {PAUSE_SECONDS * 1000:.0f} ms. The wait is that of its slowest write."
+            f"key that stays, every {PAUSE_SECONDS * 1000:.0f} ms. The wait is its highest write latency."
         ),
     )
 
@@ -211,7 +211,7 @@ def measure_large_hash(repetitions: int, scale: float, progress: Progress) -> Se
                 at_source, at_target = _move_hash(source, target, fields)
             waits[kind, "giving"].append(at_source)
             waits[kind, "receiving"].append(at_target)
-            progress(f"{kind} p99 {at_source:.1f} ms at the giving node, {at_target:.1f} ms at the receiving one")
+            progress(f"{kind} p99 {at_source:.1f} ms at the source, {at_target:.1f} ms at the target")
     return Section(
         command="`PING` during `MIGRATE`, the slowest of 100",
         unit="ms",
