@@ -530,7 +530,7 @@ COMMANDS: dict[str, Command] = {
     ),
     "shrink": Command(
         "host:port member ...",
-        "remove masters or replicas, and rebalance the remaining shards",
+        "remove masters or replicas, and regroup the remaining nodes into shards",
         at_least=2,
         add_options=_shrink_options,
         example="shrink node-0:6379 node-6 node-7",

@@ -17,6 +17,7 @@ from cluster.durability.shard import Shard
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.replication.replica import ReplicaState
 
+# The CLI, also that of earlier releases, retries while an error contains " is away" or " not in step".
 NOT_IN_SYNC: Final = (
     "Node {} is away or not in step, and all nodes of the shard must agree. Wait for it, or remove it with "
     "redis-cluster-cli del-node or CLUSTER FORGET"

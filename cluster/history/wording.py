@@ -18,7 +18,7 @@ CAUSES: Final = {
     Cause.COMMAND: "command",
     Cause.EMPTY_MASTER: "empty master (the master restarted without its latest data)",
     Cause.RESTORE: "restore (a former master started with a backup, and took its role back)",
-    Cause.EVEN_ZONES: "zone balancing (a restarted node took over, to spread the masters over the zones)",
+    Cause.EVEN_ZONES: "zone balancing (a replica took over, to spread the masters over the zones)",
     Cause.RESTART: "restart (the master of a durable shard restarted)",
     Cause.NO_MAJORITY: "no majority (the master reached too few members of its durable shard)",
     Cause.STEPPED_DOWN: "the master stepped down (a restart, a failing disk, or no majority in its durable shard)",

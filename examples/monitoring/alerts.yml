@@ -22,12 +22,12 @@ groups:
         expr: hashslot_forming == 1
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "The node waits for members. CLUSTER INFO names them."}
+        annotations: {summary: "The node is waiting for members. CLUSTER INFO names them."}
       - alert: DurableShardInTrouble
         expr: hashslot_durable_state{state!="ok"} == 1
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "The durable shard refuses queries on this node, or the node's disk fails."}
+        annotations: {summary: "The durable shard refuses queries on this node, or the node's disk is failing."}
       - alert: DurableMemberSilent
         expr: max by (job) (hashslot_durable_silent_members) > 0
         for: 5m
@@ -78,7 +78,7 @@ groups:
         expr: hashslot_open_moves > 0 or hashslot_open_slots > 0
         for: 2h
         labels: {severity: warning}
-        annotations: {summary: "Slots have been moving for two hours. Run redis-cluster-cli check."}
+        annotations: {summary: "Slots have been migrating for two hours. Run redis-cluster-cli check."}
       - alert: MemoryNearlyFull
         expr: >-
           redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
@@ -98,13 +98,13 @@ groups:
         expr: time() - max by (job) (hashslot_last_backup_timestamp_seconds) > 26 * 3600
         for: 1h
         labels: {severity: warning}
-        annotations: {summary: "No node knows of a backup within the last 26 hours."}
+        annotations: {summary: "No node has recorded a backup in the last 26 hours."}
       - alert: CertificateEndsSoon
         expr: hashslot_certificate_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The node's certificate ends within 14 days."}
+        annotations: {summary: "The node's certificate expires within 14 days."}
       - alert: BusLinksRefused
         expr: increase(redis_cluster_token_refusals[10m]) > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "A peer has another cluster-token, or none. The log names its address."}
+        annotations: {summary: "A peer has a different cluster-token, or none. The log names its address."}

@@ -55,7 +55,9 @@ def add_own_metrics(page: Page, server: Server) -> None:
         page.add("hashslot_index_build_ratio", "Progress of the build that is furthest behind, or 1.", builds.share)
     if server.bootstrap is not None:
         page.add(
-            "hashslot_forming", "1 while the node waits for members.", server.bootstrap.reason_to_wait() is not None
+            "hashslot_forming",
+            "1 while the node is waiting for members.",
+            server.bootstrap.reason_to_wait() is not None,
         )
     if server.cluster is not None:
         _add_changes(page, server, server.cluster)
