@@ -496,6 +496,8 @@ def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
     world = formed(3, 2, cluster_stop_wait=60)
     node = world.nodes[0]
     perform(world, "kill node2; terminate node0; expect-log node0 'Serving on before the stop' 2000")
+    stopping = node.server.stopping
+    assert stopping.serves_until_ms - 60_000 == stopping.requested_ms
 
     if order == "SIGINT":
         node.process.send_signal(signal.SIGINT)
@@ -504,7 +506,7 @@ def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
         node.try_command("SHUTDOWN", order)
     world.run(500)
 
-    assert node.has_logged("ready to exit") == (order != "ABORT")
+    assert node.has_logged("ready to exit") == (order != "ABORT") and not stopping.serves_until_ms
     assert not world.nodes[1].state.nodes[node.node_id].waits_to_stop
 
 

@@ -54,6 +54,8 @@ class ScriptRun:
         """The first reply of TIME, in the compatibility modes that repeat it; else 0."""
         self.targets = TO_ALL
         self.has_written = False
+        self.has_effects = False
+        """True after a command that may be replicated, such as a write or PUBLISH."""
         self.is_killed = False
         self._keys_here: set[tuple[int, bytes]] | None = None
 
@@ -152,6 +154,7 @@ class ScriptCalls:
                 raise self._refused(cmd, _NOT_LOCAL)
             if cmd.is_write and not run.has_written:
                 self._check_first_write(run, cmd)
+            run.has_effects = True
         cluster = server.cluster
         if cluster is not None and cmd.has_keys:
             self._check_keys(cluster, run, session, cmd, argv)

@@ -399,12 +399,14 @@ class Scripting:
         """Return whether a script has started after the request to shut down, runs for too long, and can be killed.
 
         A node serves while it waits for other nodes, where Redis would have exited. An endless script in that time
-        would keep it from its final save until the supervisor kills it.
+        would keep it from its final save until the supervisor kills it. Nobody has asked for the script's end, so it
+        must leave no trace: in ``MULTI``, ``DECR a``, ``EVAL``, ``EXEC``, it would leave half of a transaction.
         """
-        requested_ms = self._server.stopping.requested_ms
-        if requested_ms is None or run.has_written or run.caller.is_master_link:
+        stopping, caller = self._server.stopping, run.caller
+        if stopping.requested_ms is None or run.has_effects or caller.executing is not None or caller.is_master_link:
             return False
-        return requested_ms <= run.began_ms <= now_ms - SHUTDOWN_SCRIPT_MS
+        is_overdue = stopping.requested_ms <= run.began_ms <= now_ms - SHUTDOWN_SCRIPT_MS
+        return is_overdue and now_ms >= stopping.serves_until_ms
 
     def _pump(self, run: ScriptRun) -> bool:
         """Serve the other clients and the cluster bus for a moment; return whether the script must end.

@@ -77,6 +77,8 @@ class Stopping:
         """Clients whose SHUTDOWN waits for replicas."""
         self.requested_ms: int | None = None
         """The time of the first signal or SHUTDOWN command, until the shutdown is cancelled."""
+        self.serves_until_ms = 0
+        """The time at which ``cluster-stop-wait`` expires, or 0 if the node does not delay its shutdown."""
         self.has_saved = False
         """True if the shutdown has written a snapshot."""
 
@@ -202,6 +204,7 @@ class Stopping:
             if server.settings.cluster_stop_wait < 0:
                 self._poll_while_listening(self._wait)
         must_stay = self._wait.advance(now_ms, limit_s)
+        self.serves_until_ms = (self.requested_ms or now_ms) + limit_s * 1000 if must_stay else 0
         bus.before_sleep()
         return must_stay
 
@@ -218,7 +221,7 @@ class Stopping:
     def _end_wait(self) -> None:
         if self._wait is not None:
             self._wait.give_up()
-            self._wait = None
+            self._wait, self.serves_until_ms = None, 0
 
     def _poll_until_done(self) -> None:
         """Call :meth:`check` every STEP_MS until the shutdown is done or cancelled."""

@@ -9,7 +9,7 @@ import pytest
 from cluster import clock
 from cluster.node.execution import scripts
 from cluster.node.process.shutdown import ShutdownOptions
-from tests.support.sessions import ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 @pytest.mark.parametrize("is_loading", [False, True])
@@ -57,3 +57,34 @@ def test_a_script_that_has_started_before_the_signal_runs_to_its_end(
     bench.server.stopping.requested_ms = clock.monotonic_ms() + 3_600_000
 
     assert bench.connect().ask("EVAL", FINITE, "0") == b":1\r\n"
+
+
+@pytest.fixture
+def stopping_client(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> HarnessClient:
+    """Return a client of a node that has got SIGTERM, and gives scripts no time."""
+    monkeypatch.setattr(scripts, "SHUTDOWN_SCRIPT_MS", 0)
+    monkeypatch.setattr(bench.server.stopping, "_must_wait", lambda: True)
+    bench.server.stopping.signal("SIGTERM")
+    return bench.connect()
+
+
+def test_a_shutdown_does_not_cut_a_transaction_in_half(stopping_client: HarnessClient) -> None:
+    stopping_client.ask("MULTI")
+    stopping_client.ask("DECR", "from")
+    stopping_client.ask("EVAL", "for i = 1, 3000000 do end return redis.call('INCR', 'to')", "0")
+
+    assert stopping_client.ask("EXEC") == b"*2\r\n:-1\r\n:1\r\n"
+
+
+def test_a_shutdown_does_not_kill_a_script_that_has_published(stopping_client: HarnessClient) -> None:
+    assert stopping_client.ask("EVAL", f"redis.call('PUBLISH', 'c', 'm') {FINITE}", "0") == b":1\r\n"
+
+
+def test_scripts_have_no_time_limit_until_cluster_stop_wait_expires(
+    bench: ServerHarness, stopping_client: HarnessClient
+) -> None:
+    bench.server.stopping.serves_until_ms = clock.monotonic_ms() + 300_000
+    assert stopping_client.ask("EVAL", FINITE, "0") == b":1\r\n"
+
+    bench.server.stopping.serves_until_ms = clock.monotonic_ms()
+    assert b"Script killed" in stopping_client.ask("EVAL", FINITE, "0")
