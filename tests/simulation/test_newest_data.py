@@ -342,3 +342,14 @@ def test_a_master_yields_for_the_first_write_after_a_full_sync() -> None:
     world.run_until(lambda: world.nodes[1].replication.state.link_up, 10_000)
 
     assert outcome(world, f"{NEW}; {CRASH}") == ("node1", b"new")
+
+
+def test_a_replica_that_reloads_its_aof_does_not_return_to_the_position_of_its_full_sync() -> None:
+    world = shard({**AOF, "enable_debug_command": "yes"})
+    tracker = world.nodes[1].server.history_tracker
+    perform(world, NEW)
+    position = tracker.present().position
+
+    perform(world, "send node1 DEBUG LOADAOF")
+
+    assert tracker.present().position == position

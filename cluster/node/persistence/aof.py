@@ -252,5 +252,6 @@ def _load_now(server: Server, client: Client) -> bool:
     except ConfigError as refusal:
         server.log.warning(str(refusal))
         return False
+    server.saving.saver.saved_changes += server.keyspace.dirty  # Their sum identifies the data, and must not fall.
     server.keyspace.dirty = 0
     return succeeded
