@@ -32,6 +32,19 @@ class TlsListener(socket.socket):
     __slots__ = ()
 
 
+class UnixListener(socket.socket):
+    """A listening Unix socket that remembers its file, because another server can take the path over."""
+
+    __slots__ = ("file",)
+    file: os.stat_result
+
+    def remove_file(self, path: str) -> None:
+        """Remove ``path`` if it is still the file of this socket."""
+        with contextlib.suppress(OSError):
+            if os.path.samestat(MACHINE.files.stat(path), self.file):
+                remove_quietly(path)
+
+
 def listen_on_tcp(settings: Settings, log: Log) -> list[socket.socket] | None:
     """Listen on ``port`` and the plain port of every ``bind`` address.
 
@@ -121,10 +134,11 @@ def _listen_on_unix(settings: Settings) -> socket.socket:
         raise OSError(errno.ENAMETOOLONG, f"unix socket path too long ({len(path)}), must be under {room}")
     with contextlib.suppress(OSError):
         MACHINE.files.unlink(path)
-    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    sock = UnixListener(socket.AF_UNIX, socket.SOCK_STREAM)
     step = "bind"
     try:
         sock.bind(path)
+        sock.file = MACHINE.files.stat(path)
         if settings.unixsocketperm:
             with contextlib.suppress(OSError):
                 os.chmod(path, settings.unixsocketperm)
@@ -134,9 +148,9 @@ def _listen_on_unix(settings: Settings) -> socket.socket:
         step = "listen"
         sock.listen(settings.tcp_backlog)
     except OSError as failure:
-        sock.close()
         if step != "bind":
-            remove_quietly(settings.unixsocket)
+            sock.remove_file(settings.unixsocket)
+        sock.close()
         raise OSError(failure.errno, f"{step}: {reason_of(failure)}") from failure
     return sock
 
@@ -161,8 +175,9 @@ def remove_unix_socket(settings: Settings, log: Log) -> None:
 
 def clean_up_after_failure(listeners: Sequence[socket.socket], settings: Settings) -> None:
     """Remove the file of ``unixsocket`` if the server ends without a shutdown, which would have closed the socket."""
-    if any(sock.family == socket.AF_UNIX and sock.fileno() >= 0 for sock in listeners):
-        remove_quietly(settings.unixsocket)
+    for sock in listeners:
+        if isinstance(sock, UnixListener) and sock.fileno() >= 0:
+            sock.remove_file(settings.unixsocket)
 
 
 def raise_descriptor_limit(settings: Settings, log: Log) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.node.clients.listening import listen_at_start, listen_on_tcp, remove_unix_socket
+from cluster.node.clients.listening import clean_up_after_failure, listen_at_start, listen_on_tcp, remove_unix_socket
 from cluster.node.monitoring.log import Log
 from cluster.settings import Settings
 from tests.support.ports import lease_port
@@ -111,3 +111,16 @@ def test_a_unix_socket_that_cannot_be_had_is_told_with_the_reason(path: str, rea
     settings = Settings(port=0, unixsocket=path, logfile=str(tmp_path / "log"))
     assert listen_at_start(settings, Log(settings)) is None
     assert Path(settings.logfile).read_text().endswith(f" # Failed opening Unix socket: {reason}\n")
+
+
+def test_a_failed_server_leaves_the_socket_file_of_a_later_one(short_tmp_path: Path) -> None:
+    path = short_tmp_path / "redis.sock"
+    settings = Settings(port=0, unixsocket=str(path), logfile=str(short_tmp_path / "log"))
+    failed, later = (listen_at_start(settings, Log(settings)) for _ in range(2))
+    assert failed and later
+
+    with failed[0], later[0], socket.socket(socket.AF_UNIX) as client:
+        clean_up_after_failure(failed, settings)
+        client.connect(str(path))
+        clean_up_after_failure(later, settings)
+        assert not path.exists()
