@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.search.matching import Clause, VectorRange
-from cluster.search.numpy_import import numpy_failure
+from cluster.search.numpy_import import ranks_with_numpy
 from cluster.search.pacing import Work, finished
 from cluster.search.query import Knn, Query
 from cluster.search.runs import Search
@@ -224,7 +224,7 @@ class Hits:
         return scores
 
     def _is_batch(self) -> bool:
-        return self._index.is_large and len(self) >= BATCH_MIN and not numpy_failure()
+        return self._index.is_large and len(self) >= BATCH_MIN and ranks_with_numpy()
 
     def _score_of(self, document: Document, total: float | None = None) -> float:
         """Return the score of a hit. ``total`` is the sum over its terms, if a batch has computed it."""

@@ -16,7 +16,7 @@ from xxhash import xxh3_128_digest
 
 from cluster.errors import CommandError
 from cluster.search.hits import Hits
-from cluster.search.numpy_import import numpy_failure
+from cluster.search.numpy_import import ranks_with_numpy
 from cluster.search.pacing import Work, finished
 from cluster.search.query import Query
 from cluster.search.schema import Definition, Field, FieldType
@@ -173,7 +173,7 @@ class Index:
                 documents[new] = None
                 self._own_bytes += ENTRY_BYTES
         if self.text_field_ids and len(self.documents) == LARGE_DOCUMENTS:
-            numpy_failure()  # Import it now, so that no query waits for that.
+            ranks_with_numpy()  # Import it now, so that no query waits for that.
 
     def remove(self, key: bytes) -> bool:
         """Remove a key, and return whether the index had it."""

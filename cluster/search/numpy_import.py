@@ -9,10 +9,17 @@ from __future__ import annotations
 
 import functools
 import importlib
+import resource
+import signal
+from typing import Final
 
 from cluster import system
 from cluster.errors import reason_of
 from cluster.machine import MACHINE
+
+TRIAL_S: Final = 10
+"""The time limit of the child. The node waits for it, and a lock that another thread held at the fork can block it."""
+_CRASHES: Final = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGABRT})
 
 
 def numpy_failure() -> str:
@@ -24,19 +31,34 @@ def numpy_failure() -> str:
 
 
 @functools.cache
+def ranks_with_numpy() -> bool:
+    """Return whether large indexes use numpy. The first answer stays, so that no further query waits for a child."""
+    return not numpy_failure()
+
+
+@functools.cache
 def _try_once() -> str:
+    """Raises OSError if the child cannot start, or ends for a reason that tells nothing about numpy."""
     process = MACHINE.process
     if process.owns_interpreter and system.is_linux_without_glibc():
-        status = process.wait(process.fork(_import, (), "numpy-import"), blocks=True)
-        if status is not None and status < 0:
+        status = process.wait(process.fork(_import_as_child, (), "numpy-import"), blocks=True) or 0
+        if -status in _CRASHES:
             return "its import crashes, as it does with musl before 1.2.4"
+        if status < 0:
+            raise OSError(f"it has ended by signal {-status}")
     try:
         _import()
-    except ImportError:
+    except (ImportError, RuntimeError):  # numpy raises the latter if the CPU is too old for its build.
         return "it is missing or cannot be imported"
     return ""
 
 
-def _import() -> int:
-    importlib.import_module("cluster.search.batches")
+def _import_as_child() -> int:
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core dump would be as large as the node.
+    MACHINE.process.kill_after(TRIAL_S)
+    _import()
     return 0
+
+
+def _import() -> None:
+    importlib.import_module("cluster.search.batches")

@@ -13,7 +13,7 @@ from tests.support.servers import OurNode, eventually
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 WITHOUT_GLIBC = "import os; os.confstr = lambda name: None"
-CRASH = "import os, resource, signal; resource.setrlimit(resource.RLIMIT_CORE, (0, 0)); os.kill(os.getpid(), 11)"
+CRASH = "import os; os.kill(os.getpid(), 11)"
 VECTOR = ("v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
 
 
@@ -52,3 +52,16 @@ def test_only_vector_fields_depend_on_numpy(tmp_path: Path) -> None:
 
         assert client.call("FT._LIST") == []
         assert node.log_text().count("need numpy") == 2
+
+
+def test_a_child_that_hangs_or_is_killed_does_not_rule_numpy_out(tmp_path: Path) -> None:
+    """The source stands for a hang until the alarm, the OOM killer, and a CPU that is too old."""
+    sources = {
+        "import signal; signal.raise_signal(signal.SIGALRM if signal.alarm(0) else signal.SIGUSR1)": "signal 14",
+        "import signal; signal.raise_signal(signal.SIGKILL)": "signal 9",
+        "raise RuntimeError('NumPy was built with baseline optimizations')": "cannot be imported",
+    }
+    with MuslNode(tmp_path / "modules", CRASH) as node, node.raw() as client:
+        for source, reason in sources.items():
+            (tmp_path / "modules" / "numpy.py").write_text(source)
+            assert reason in str(client.ask("FT.CREATE", "vectors", "SCHEMA", *VECTOR))
