@@ -27,7 +27,8 @@ from benchmarks.figures import DIRECTORY, Progress, Row, Section
 from benchmarks.memory_watch import children, status_bytes
 from benchmarks.throughput import own_all_slots
 from tests.support.certificates import shared_certificates
-from tests.support.servers import BUILD_VARIABLE, Kind, Server, make_server
+from tests.support.processes import BUILD_VARIABLE
+from tests.support.servers import Kind, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection
 
