@@ -326,17 +326,24 @@ class Reactor:
 
         Their writes share the iteration's write to the AOF and to each replica, which costs as much as ten requests
         (group commit). A client with unsent replies waits for the next iteration: its input may have ended, and
-        reading that end would drop the replies. All clients wait if a master's stream has to be read before them.
+        reading that end would drop the replies.
+
+        All clients wait if something else must be seen first: a master's stream, a stall of this process, or a client
+        that may have left. For example, if A closes during BLPOP and B then pushes, B's element must not go to A.
         """
         if self._watched or self._run_queue.has_clients or self._time_slices.is_over or self._server.event_loop.is_idle:
             return []
         events: list[tuple[int, int]] = []
         for fd, mask in self.poller.poll(0, EVENTS_MAX):
             client = self._clients.get(fd) or self._tls_clients.get(fd)
-            if client is not None and mask == READ and not client.write_scheduled and client.replica is None:
+            if client is None or client.replica is not None:
+                continue
+            if client.blocked is not None or mask & ~(READ | WRITE):
+                return []
+            if mask == READ and not client.write_scheduled:
                 events.append((fd, mask))
-        if not events:
-            return events
+        if not events or clock.monotonic_ns() > ends_ns:
+            return []
         self._server.keyspace.now_ms = clock.unix_ms()
         return self._serve_events(events, ends_ns)
 
