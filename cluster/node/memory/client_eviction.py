@@ -9,7 +9,8 @@ are not evicted. The connections to the master and to replicas neither count nor
 kept in buckets by the power of two of their size, so that an eviction does not have to compare them all.
 
 Without a limit, there is no overhead. While less than half of the limit is used, a pipeline's usage is computed only
-for its first request, and in transactions. Its replies are always added up, because they can be much larger than it.
+for its first request, and in transactions. Replies, watched keys and subscriptions are always added up, because they
+can take much more memory than the requests.
 
 Source: networking.c (getClientMemoryUsage, evictClients), server.c (updateClientMemUsageAndBucket).
 """
@@ -186,7 +187,8 @@ class ClientLimit:
         while self._summed_replies < len(client.out):
             self._summed_bytes += len(client.out[self._summed_replies])
             self._summed_replies += 1
-        if is_first or client.transaction is not None or self._total + self._summed_bytes > self.limit_bytes // 2:
+        estimate = self._total + self._summed_bytes + names_bytes(client)
+        if is_first or client.transaction is not None or estimate > self.limit_bytes // 2:
             self._note(client, self._summed_bytes)
         if self._total > self.limit_bytes:
             self.enforce()

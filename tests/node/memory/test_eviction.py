@@ -417,6 +417,31 @@ def test_a_client_may_have_to_go_for_what_it_asks() -> None:
         assert len(bench.server.keyspace.databases[0].lookup_for_read(b"k")) == 50_000  # type: ignore[arg-type]
 
 
+_NAMES = [f"{number:x}" for number in range(1500)]
+
+
+@pytest.mark.parametrize(
+    "growth",
+    [
+        [("GET", "large")] * 20,
+        [("WATCH", *_NAMES)],
+        [("SUBSCRIBE", *_NAMES[:750]), ("PSUBSCRIBE", *_NAMES[750:])],
+        [("CLIENT", "TRACKING", "ON", "BCAST", *(word for name in _NAMES[256:] for word in ("PREFIX", name)))],
+    ],
+    ids=["replies", "watched keys", "subscriptions", "tracked prefixes"],
+)
+def test_a_client_that_outgrows_the_limit_within_a_pipeline_is_evicted(growth: list[tuple[str, ...]]) -> None:
+    with ServerHarness() as bench:
+        client = bench.connect()
+        client.ask("HELLO", 3)
+        client.ask("SET", "large", b"x" * 10_000)
+        limit_clients(bench, 128 * 1024)
+        requests = [("PING",), *growth, ("SET", "after", "v")]
+        bench.server.dispatcher.receive(client.session, b"".join(encode(*request) for request in requests))
+        assert bench.server.statistics.evicted_clients == 1
+        assert not bench.server.keyspace.databases[0].contains(b"after")
+
+
 def test_a_reply_counts_before_the_next_client_is_served() -> None:
     with ServerHarness() as bench:
         first, second = bench.connect(), bench.connect()
