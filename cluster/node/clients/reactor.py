@@ -14,8 +14,7 @@ A replica delays the reads of a busy stream from its master (replication/read_de
 Iterations run in time slices (time_slices.py). While there are deferred requests (run_queue.py), the reactor reads all
 ready clients into the run queue, serves the urgent ones, and then serves the others for one slice.
 
-Only this module and output.py touch the sockets of sessions. Clients that use TLS are in a table of their own, so that
-the others need no check for it.
+Only this module, input.py and output.py touch the sockets of sessions.
 """
 
 from __future__ import annotations
@@ -33,29 +32,19 @@ from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.bus_input import BusInput
-from cluster.node.clients.connection import READ_BYTES_MIN, Client
+from cluster.node.clients.connection import Client
+from cluster.node.clients.input import Input
 from cluster.node.clients.output import Output
 from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
-from cluster.node.clients.run_queue import DEFERRED
 from cluster.node.clients.time_slices import NEVER_NS
 from cluster.node.monitoring.stalls import REACTOR_TASK
 from cluster.node.tls.login import certificate_names, log_in
-from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.sessions.session import Session
 
-READ_BYTES: Final = 16 * 1024  # PROTO_IOBUF_LEN
-READ_BYTES_MAX: Final = 1024 * 1024
-"""The size of a read inside one big value. Reads of requests are smaller, so that other clients need not wait."""
-DIVERTED_READ_BYTES: Final = 128 * 1024
 EVENTS_MAX: Final = 256
-SHORT_READ_BYTES: Final = 256
-"""A read of up to this size is taken for one small request, and the next read is expected to be another."""
-AFTER_SHORT_READ: Final = READ_BYTES - 1
-"""The read size after one short read. It may have been the rest of a pipeline that the first, small read cut off. Only
-after another one are small requests expected again, so that the next pipeline is read at once."""
 ITERATION_NS: Final = 2_000_000
 """The time budget of an event-loop iteration. Clients that were not served go first in the next one."""
 GROUP_AFTER_NS: Final = 50_000
@@ -79,19 +68,16 @@ class Reactor:
         self._server = server
         self._time_slices: Final = server.time_slices
         self._run_queue: Final = server.run_queue
-        self._receive: Callable[[int, int], bytes] = MACHINE.network.receive
         self.poller = new_poller()
         """The poller for the clients, the listeners and the watched sockets."""
         self.acceptor = Acceptor(server, self)
         self.output = Output(server, self)
         self.bus_input = BusInput(self, self._client_ns)
-        self._clients: dict[int, Client] = {}
-        """The clients without TLS, by fd."""
-        self._tls_clients: dict[int, Client] = {}
-        self._watched: dict[int, Callable[[], None]] = {}
+        self._input: Input = Input(server, self, self.output)
+        self._clients: dict[int, Client] = self._input.clients
+        self._tls_clients: dict[int, Client] = self._input.tls_clients
+        self.watched: dict[int, Callable[[], None]] = {}
         """The functions that read the sockets of other servers, by fd: the master's stream, and answers to MIGRATE."""
-        self._diverted: dict[int, tuple[Client, Callable[[bytes], None]]] = {}
-        """The clients whose input bypasses the request parser, each with the function that consumes it, by fd."""
         self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
         """The functions that serve and that close the plain port's relays and the metrics port's sockets, by fd."""
         self._delayed_fd = -1
@@ -118,19 +104,20 @@ class Reactor:
         self.acceptor.close()
         if self._server.plain is not None:
             self._server.plain.close()
-        for client in [*self._clients.values(), *self._tls_clients.values(), *(c for c, _ in self._diverted.values())]:
+        diverted = [client for client, _take in self._input.diverted.values()]
+        for client in [*self._clients.values(), *self._tls_clients.values(), *diverted]:
             self.disconnect(client)
         self.bus_input.close()
         self.poller.close()
 
     def watch(self, fd: int, read: Callable[[], None]) -> None:
         """Call ``read`` when another server's socket is readable, before that iteration serves its clients."""
-        self._watched[fd] = read
+        self.watched[fd] = read
         self.poller.register(fd, READ)
 
     def unwatch(self, fd: int) -> None:
         """Stop watching a server's socket. Does nothing if it is not watched."""
-        if self._watched.pop(fd, None) is None:
+        if self.watched.pop(fd, None) is None:
             return
         if fd == self._delayed_fd:
             self._delayed_fd = -1
@@ -298,9 +285,9 @@ class Reactor:
         server.event_loop.begin()
         if server.event_loop.is_idle and not all(self._is_replica(fd) for fd, _mask in events):
             server.cron.leave_idle_mode()
-        if self._watched:
+        if self.watched:
             for fd, _mask in events:
-                read_from_server = self._watched.get(fd)
+                read_from_server = self.watched.get(fd)
                 if read_from_server is not None:
                     read_from_server()
                     began_ns = 0  # The clients get their full time.
@@ -311,7 +298,8 @@ class Reactor:
             # epoll may list the client served last ahead of one that has waited longer. With maxmemory-clients, the
             # waiting client goes first, even if its request arrived later: its memory must be measured in time.
             events.reverse()
-        left = self._serve_events(events, ends_ns)
+        left = self._input.serve(events, ends_ns)
+        self._served_fd = events[-1][0] if events else -1
         if not left and (server.aof.buffer_bytes or server.replication.feed.has_news_for_replicas()):
             if began_ns and GROUP_AFTER_NS < clock.monotonic_ns() - began_ns < ITERATION_NS // 2:
                 left = self._serve_latecomers(ends_ns)
@@ -331,7 +319,7 @@ class Reactor:
         All clients wait if something else must be seen first: a master's stream, a stall of this process, or a client
         that may have left. For example, if A closes during BLPOP and B then pushes, B's element must not go to A.
         """
-        if self._watched or self._run_queue.has_clients or self._time_slices.is_over or self._server.event_loop.is_idle:
+        if self.watched or self._run_queue.has_clients or self._time_slices.is_over or self._server.event_loop.is_idle:
             return []
         events: list[tuple[int, int]] = []
         for fd, mask in self.poller.poll(0, EVENTS_MAX):
@@ -345,90 +333,9 @@ class Reactor:
         if not events or clock.monotonic_ns() > ends_ns:
             return []
         self._server.keyspace.now_ms = clock.unix_ms()
-        return self._serve_events(events, ends_ns)
-
-    def _serve_events(self, events: list[tuple[int, int]], ends_ns: int) -> list[tuple[int, int]]:
-        """Read and run the input of ready sockets until ``ends_ns``; return the events for which there was no time."""
-        server, clients, to_write = self._server, self._clients, self.output.scheduled
-        dispatcher, receive, clock_ns = server.dispatcher, self._receive, clock.SOURCE.monotonic_ns
-        received = not_read = 0
-        waiting = iter(events)
-        for fd, mask in waiting:
-            client = clients.get(fd)
-            if client is None:
-                size = self._serve_other(fd, mask)
-                received += size
-                if not size:
-                    not_read += 1
-                if (not size or size > SHORT_READ_BYTES) and clock_ns() > ends_ns:
-                    break
-                continue
-            if mask != READ or client.blocked is DEFERRED:
-                if mask & WRITE:
-                    self.output.send_unsent(client)
-                if client.closed or not mask & ~WRITE or client.blocked is DEFERRED:
-                    not_read += 1
-                    if mask & WRITE and self._time_slices.is_used_up():
-                        break
-                    continue
-            try:
-                data = receive(fd, READ_BYTES_MIN if client.read_bytes == READ_BYTES_MIN else client.read_bytes)
-            except BlockingIOError:
-                continue
-            except OSError:
-                self.disconnect(client)
-                continue
-            if not data:
-                self._end_input(client)
-                continue
-            dispatcher.receive(client, data)
-            if client.out and not client.write_scheduled:
-                client.write_scheduled = True
-                to_write.append(client)
-            size = len(data)
-            received += size
-            # Short reads skip reading the clock: they take little time, and there are at most EVENTS_MAX of them.
-            if size > SHORT_READ_BYTES:
-                client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
-                if client.read_bytes != READ_BYTES:
-                    received += self._read_big_value(client)
-                elif size >= AFTER_SHORT_READ and self._writes_to_other_nodes():
-                    received += self._read_once_more(client)
-                if clock_ns() > ends_ns:
-                    break
-            elif client.read_bytes != READ_BYTES_MIN:
-                client.read_bytes = READ_BYTES_MIN if client.read_bytes == AFTER_SHORT_READ else AFTER_SHORT_READ
-        self._served_fd = events[-1][0] if events else -1
-        left = list(waiting)
-        server.statistics.net_input_bytes += received
-        server.statistics.reads_processed += len(events) - len(left) - not_read
+        left = self._input.serve(events, ends_ns)
+        self._served_fd = events[-1][0]
         return left
-
-    def _writes_to_other_nodes(self) -> bool:
-        """Return whether this event-loop iteration ends with writes to other nodes, as after PUBLISH."""
-        if self._server.replication.feed.has_news_for_replicas():
-            return True
-        engine = self._server.engine
-        return engine is not None and self._server.event_loop.has_changes and len(engine.context.bus_effects) > 0
-
-    def _read_once_more(self, client: Client) -> int:
-        """Read and run more of a pipeline that has filled a read; return the number of bytes.
-
-        An event-loop iteration with publications or replicated commands ends with writes to other nodes. This way, two
-        reads share those writes, and the one to the client.
-        """
-        if client.closed or client.fd not in self._clients or client.blocked is not None or client.close_after_reply:
-            return 0
-        try:
-            data = self._receive(client.fd, READ_BYTES)
-        except OSError:  # The next event-loop iteration finds the end of a broken connection.
-            return 0
-        if data:
-            self._server.statistics.reads_processed += 1
-            self._server.dispatcher.receive(client, data)
-            if client.out:
-                self.output.schedule_write(client)
-        return len(data)
 
     def _is_replica(self, fd: int) -> bool:
         client = self._clients.get(fd) or self._tls_clients.get(fd)
@@ -453,103 +360,6 @@ class Reactor:
         elif self.output.scheduled:
             self.output.flush()
         self._in_iteration, time_slices.is_over, time_slices.ends_ns = was_in_iteration, was_over, ends_ns
-
-    def _serve_other(self, fd: int, mask: int) -> int:
-        """Serve a descriptor that is no client without TLS; return the size of the input that a client sent."""
-        if fd in self._watched:
-            return 0  # It was read before the clients.
-        client = self._tls_clients.get(fd)
-        if client is not None:
-            return self._serve_tls_client(client, mask)
-        if fd in self._diverted:
-            return self._serve_diverted(fd, mask)
-        self.acceptor.serve(fd)
-        return 0
-
-    def _serve_diverted(self, fd: int, mask: int) -> int:
-        client, take = self._diverted[fd]
-        if mask & WRITE:
-            self.output.send_unsent(client)
-        if client.closed or client.is_polling_paused or not mask & ~WRITE:
-            return 0
-        try:
-            data = client.sock.recv(DIVERTED_READ_BYTES)
-        except BlockingIOError:
-            return 0
-        except OSError:
-            data = b""
-        if data:
-            client.received_bytes += len(data)
-            take(data)
-        else:
-            self.disconnect(client)
-        return len(data)
-
-    def _serve_tls_client(self, client: Client, mask: int) -> int:
-        """Do for a client that uses TLS what :meth:`_serve_events` does for the others; return the size of its
-        input.
-        """
-        if mask & WRITE:
-            self.output.send_unsent(client)
-        if client.closed or not mask & ~WRITE or client.blocked is DEFERRED:
-            return 0
-        encryption = client.encryption
-        assert encryption is not None
-        try:
-            received = self._receive(client.fd, client.read_bytes)
-            data = encryption.decrypt(received) if received else b""
-            if data is None:  # The record is longer than the read.
-                client.read_bytes = READ_BYTES
-                data = encryption.decrypt(self._receive(client.fd, READ_BYTES))
-        except BlockingIOError:
-            return 0
-        except OSError:
-            data = b""  # Including ssl.SSLError: the bytes are no valid TLS.
-        if data is None:
-            return 0
-        if not data:
-            self._end_input(client)
-            return 0
-        if encryption.has_ended and isinstance(client.sock, TlsSocket):
-            client.sock.end_reading()
-        self._server.dispatcher.receive(client, data)
-        if client.out and not client.write_scheduled:
-            client.write_scheduled = True
-            self.output.scheduled.append(client)
-        size = len(data)
-        if size > SHORT_READ_BYTES:
-            client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
-            if client.read_bytes != READ_BYTES:
-                size += self._read_big_value(client)
-        elif client.read_bytes != READ_BYTES_MIN:
-            client.read_bytes = READ_BYTES_MIN if client.read_bytes == AFTER_SHORT_READ else AFTER_SHORT_READ
-        return size
-
-    def _read_big_value(self, client: Client) -> int:
-        """Read the rest of a big value as far as it has arrived; return the number of bytes read.
-
-        The kernel's receive window is smaller than the value, and refills while it is read: one read is seldom enough.
-        """
-        received = 0
-        client.large_value_bytes = max(client.large_value_bytes, client.parser.missing_bulk_bytes)
-        while not client.closed and client.parser.missing_bulk_bytes and received < READ_BYTES_MAX:
-            if client.blocked is DEFERRED:
-                break
-            try:
-                data = client.sock.recv(min(client.parser.missing_bulk_bytes, READ_BYTES_MAX))
-            except BlockingIOError:
-                break
-            except OSError:
-                data = b""
-            if not data:
-                self._end_input(client)
-                break
-            received += len(data)
-            self._server.dispatcher.receive(client, data)
-        if client.out and not client.write_scheduled:
-            client.write_scheduled = True
-            self.output.scheduled.append(client)
-        return received
 
     # Between iterations -------------------------------------------------------------------------------------
 
@@ -607,30 +417,13 @@ class Reactor:
     def divert(self, client: Client, take: Callable[[bytes], None]) -> None:
         """Hand a client's further input to ``take``, instead of running it as requests."""
         del (self._tls_clients if client.uses_tls else self._clients)[client.fd]
-        self._diverted[client.fd] = client, take
+        self._input.diverted[client.fd] = client, take
 
     def pause_polling(self, client: Client) -> None:
         """Stop polling a client's socket until :meth:`resume_polling`."""
         if not client.is_polling_paused and not client.closed:
             self.poller.unregister(client.fd)
             client.is_polling_paused = True
-
-    def _end_input(self, client: Client) -> None:
-        """Disconnect a client that has closed its sending side, but only after its held replies.
-
-        A proxied client gets all its replies: its relay closes that side at a graceful shutdown or failover.
-        """
-        if client.is_proxied and not client.held_bytes and (client.out or client.unsent):
-            self._server.sessions.cancel_wait(client)
-            self.output.end_after_output(client)
-            if client.unsent:
-                self.poller.modify(client.fd, WRITE)
-        elif not client.held_bytes:
-            self.disconnect(client)
-        elif not client.is_polling_paused:
-            self.poller.unregister(client.fd)  # The end of the input would be reported again and again.
-            client.is_polling_paused = client.close_after_reply = True
-            self._server.sessions.cancel_wait(client)
 
     def resume_polling(self, client: Client) -> None:
         """Undo :meth:`pause_polling`."""
@@ -642,7 +435,7 @@ class Reactor:
         if client.closed:
             return
         client.closed = True
-        if self._diverted.pop(client.fd, None) is None:
+        if self._input.diverted.pop(client.fd, None) is None:
             del (self._tls_clients if client.uses_tls else self._clients)[client.fd]
         try:
             self.poller.unregister(client.fd)
@@ -665,4 +458,4 @@ class Reactor:
         self._server.sessions.remove(client)
 
     def __len__(self) -> int:
-        return len(self._clients) + len(self._tls_clients) + len(self._diverted)
+        return len(self._clients) + len(self._tls_clients) + len(self._input.diverted)

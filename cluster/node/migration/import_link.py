@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
 from cluster.node.clients.connection import Client
-from cluster.node.clients.reactor import DIVERTED_READ_BYTES
+from cluster.node.clients.input import DIVERTED_READ_BYTES
 from cluster.node.execution.checks import disk_error
 from cluster.node.migration.import_stream import SLICE_NS, ImportStream
 from cluster.node.time_share import CATCH_UP_WEIGHT, TimeShare

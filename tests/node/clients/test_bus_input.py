@@ -15,7 +15,7 @@ from cluster.failover.engine import ClusterEngine
 from cluster.gossip.nodes_conf.parser import parse
 from cluster.machine import MACHINE
 from cluster.node.clients.bus_input import BURST_NS
-from cluster.node.clients.reactor import READ_BYTES
+from cluster.node.clients.input import READ_BYTES
 from cluster.node.cluster_mode import ClusterAdapter
 from tests.support.cluster_bus import ME, PEER
 from tests.support.fake_clock import FakeClock

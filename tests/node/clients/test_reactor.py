@@ -10,11 +10,12 @@ from random import Random
 import pytest
 import trio
 
+from cluster.node.clients import input as input_module
 from cluster.node.clients import reactor as reactor_module
 from cluster.node.clients.accepting import refusal_for_protection
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
+from cluster.node.clients.input import READ_BYTES, READ_BYTES_MAX
 from cluster.node.clients.poller import LINGER_S, READ, Poller, SelectorPoller, new_poller
-from cluster.node.clients.reactor import READ_BYTES, READ_BYTES_MAX
 from cluster.node.tls.context import TlsContexts
 from cluster.node.tls.socket import TlsSocket
 from cluster.node.tls.stream import RECORD_BYTES
@@ -479,7 +480,7 @@ def test_who_is_left_when_the_time_is_up_comes_first_in_the_next_iteration(
     for client in clients:
         client._socket.sendall(encode("PING"))
     monkeypatch.setattr(reactor_module, "ITERATION_NS", -1)
-    monkeypatch.setattr(reactor_module, "SHORT_READ_BYTES", 0)
+    monkeypatch.setattr(input_module, "SHORT_READ_BYTES", 0)
     reactor = bench.server.reactor
     events = reactor.poller.poll(0, 10)
     order = [fd for fd, _mask in events]

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from cluster import clock
-from cluster.node.clients.reactor import READ_BYTES
+from cluster.node.clients.input import READ_BYTES
 from cluster.node.clients.time_slices import WORK_NS
 from cluster.node.execution import dispatch
 from cluster.node.replication.master_link import ReplicaLink
