@@ -52,6 +52,16 @@ def test_nosave_may_roll_back_only_if_the_master_returns_in_time(monkeypatch: py
         windows_of(f"{story}; wait 2500; start node0")
 
 
+def test_an_emptied_master_may_lose_new_writes_to_a_replica_that_it_cannot_prove_stale() -> None:
+    """The replica's AOF has outgrown its record, so nobody knows that it ends before FLUSHALL."""
+    story = f"""
+        servers 2; watch 1 down-after-milliseconds=5000; {WRITES}; fill-stream node0 2000; wait 10
+        writes off; kill node1; flush node0; stop node0 NOW; start node0
+        writes on; hurry 300; wait 300; start node1; expect node1 master 3000
+    """
+    assert windows_of(story) == {"yield"}
+
+
 def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Snapshots, "save", lambda *_: True)
 

@@ -53,12 +53,24 @@ def _history_of(node: Node) -> ReplicationHistory:
     return node.server.history_tracker.present()
 
 
+def _history_when_empty(change: Succession) -> ReplicationHistory | None:
+    """Return the former master's history if it counts as having no keys.
+
+    Under Sentinel, a master that has started without keys yields for 30 seconds even if clients have written since.
+    """
+    former, world = change.former, change.checker.world
+    if not former.key_count:
+        return _history_of(former)
+    is_young = world.now_ms - former.started_ms <= 30_000 + world.patience_ms
+    return change.checker.roles[former].empty_history if change.is_offered and is_young else None
+
+
 def _cannot_compare(change: Succession) -> bool:
     """Return whether the manual lets a master yield to a replica that is behind it."""
     former, successor = change.former, change.successor
     if former.saves_nothing:  # Its files are leftovers, and prove nothing.
         return True
-    if not former.key_count and contains(_history_of(former), _history_of(successor)) is not True:
+    if (history := _history_when_empty(change)) is not None and contains(history, _history_of(successor)) is not True:
         return True  # A master without keys yields unless it can prove that the replica is stale.
     # A replica that has loaded an append-only file has no offset. Its keys can be newer than the master's snapshot.
     has_no_offset = successor.settings.appendonly and not change.checker.roles[successor].was_linked

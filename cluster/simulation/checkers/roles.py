@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from cluster.replication.history import ReplicationHistory
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
@@ -37,6 +38,8 @@ class Role:
     """False for a replica that has started without keys or has dropped them, until its next synchronisation."""
     has_loaded_keys: bool = False
     """True if this process has started with keys. They may have expired since."""
+    empty_history: ReplicationHistory | None = None
+    """The history that this process has loaded, if it has started without keys under Sentinel."""
     was_linked: bool = False
     """True if this process has been in sync with a master."""
     planned_ms: int = 0
@@ -79,6 +82,8 @@ class Roles(Rule):
         knows_no_peers = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
         has_keys = node.key_count > 0
         self._roles[node] = Role(object() if knows_no_peers else self[node].shard, node.is_master or has_keys, has_keys)
+        if self.world.sentinels and not has_keys:
+            self[node].empty_history = node.server.history_tracker.present()
         self._master_hosts.pop(node, None)
         self._stopping_ms.pop(node, None)
 
