@@ -9,6 +9,7 @@ rare features go to attrs at once.
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 from collections.abc import Callable
 from functools import cached_property, partial
@@ -69,7 +70,8 @@ class _Declaration:
             setattr(self.result, name, complete[name])
         for name, placeholder in _PLACEHOLDERS.items():
             if vars(self.result).get(name) is placeholder:
-                delattr(self.result, name)
+                with contextlib.suppress(AttributeError):  # The other thread was faster.
+                    delattr(self.result, name)
         _incomplete.pop(self.result, None)
 
     def initialize(self, instance: object, arguments: tuple[object, ...], keywords: dict[str, object]) -> None:

@@ -148,3 +148,16 @@ def test_rare_features_work(library):
     cached = Cached()
     assert (attrs.astuple(Child(1)), Counted.count, repr(Marked())[:2]) == ((1, 2, (), 3), 7, "!<")
     assert cached.value is cached.value
+
+
+def test_two_threads_may_complete_a_class_at_once(library, monkeypatch):
+    @library.frozen(repr=False)  # The placeholder for __repr__ is deleted, and not replaced.
+    class Point:
+        x: int
+
+    def delete_second(owner, name):
+        type.__delattr__(owner, name)  # The other thread is first.
+        type.__delattr__(owner, name)
+
+    monkeypatch.setattr(lazy_attrs, "delattr", delete_second, raising=False)
+    assert Point.__match_args__ == ("x",)
