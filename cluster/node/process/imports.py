@@ -9,14 +9,16 @@ gets its first JSON.SET after pip has installed version B still runs A's code fo
 
 from __future__ import annotations
 
+import _imp
 import contextlib
+import importlib
 import marshal
 import os
 import sys
 from collections.abc import Iterator, Sequence
 from functools import cache
 from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec, PathFinder, SourceFileLoader
-from importlib.util import MAGIC_NUMBER, LazyLoader, spec_from_file_location
+from importlib.util import MAGIC_NUMBER, spec_from_file_location
 from types import CodeType, ModuleType
 from typing import Final
 
@@ -29,6 +31,8 @@ _UNUSED: Final = ("idna", "shutil", "tempfile")
 
 def begin_start() -> None:
     """Speed up the imports until :func:`end_start`."""
+    for name in _UNUSED:
+        sys.modules.setdefault(name, _StandIn(name))
     if sys.pycache_prefix is None and not sys.flags.optimize:  # Otherwise bytecode files have other names.
         sys.meta_path.insert(sys.meta_path.index(PathFinder), _QuickFinder)
 
@@ -38,14 +42,26 @@ def end_start() -> None:
     if _QuickFinder in sys.meta_path:
         sys.meta_path.remove(_QuickFinder)
     for name in _UNUSED:
-        if type(sys.modules.get(name)) is not ModuleType:
-            sys.modules.pop(name, None)  # A later import, unlike a deferred one, can be repeated if it fails.
+        _remove_stand_in(name)
     with contextlib.suppress(OSError):  # The node starts even if its files are gone already.
         for name, path in _sources_in(_PACKAGE, "cluster"):
             if name not in sys.modules:
                 _KeptFinder.loaders[name] = _KeptLoader(name, path)
     sys.meta_path.insert(0, _KeptFinder)
     _entries.cache_clear()
+
+
+class _StandIn(ModuleType):
+    """Imports the real module at the use of a member. Unlike with ``LazyLoader``, a failed import is repeated."""
+
+    def __getattr__(self, member: str) -> object:
+        _remove_stand_in(self.__name__)
+        return getattr(importlib.import_module(self.__name__), member)
+
+
+def _remove_stand_in(name: str) -> None:
+    if isinstance(sys.modules.get(name), _StandIn):
+        del sys.modules[name]
 
 
 @cache
@@ -60,9 +76,6 @@ def _entries(directory: str) -> frozenset[str] | None:
 class _QuickFinder:
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None, _target: ModuleType | None = None, /) -> ModuleSpec | None:
-        if name in _UNUSED and (spec := PathFinder.find_spec(name, path)) and spec.loader:
-            spec.loader = LazyLoader(spec.loader)
-            return spec
         stem = name.rpartition(".")[2]
         for directory in sys.path if path is None else path:
             entries = _entries(directory)
@@ -103,7 +116,12 @@ class _QuickLoader(SourceFileLoader):
             header, data = _header_for(self.path), _read(self._bytecode_path)
         except OSError:
             return super().get_code(fullname)
-        return marshal.loads(memoryview(data)[len(header) :]) if data.startswith(header) else super().get_code(fullname)
+        if not data.startswith(header):
+            return super().get_code(fullname)
+        code: CodeType = marshal.loads(memoryview(data)[len(header) :])
+        # Tracebacks need the present path, and the files may have been moved after they were compiled.
+        _imp._fix_co_filename(code, self.path)  # type: ignore[attr-defined]  # typeshed lacks it.
+        return code
 
 
 class _KeptLoader(SourceFileLoader):
@@ -114,7 +132,7 @@ class _KeptLoader(SourceFileLoader):
         self._source = _read(path)
 
     def get_code(self, fullname: str) -> CodeType | None:
-        with contextlib.suppress(OSError):  # The file is gone, or the node has no file descriptor left.
+        with contextlib.suppress(Exception):  # The file is gone, no descriptor is left, or the bytecode is damaged.
             if _read(self.path) == self._source:
                 return super().get_code(fullname)  # This uses the bytecode.
         return self.source_to_code(self._source, self.path)

@@ -5,6 +5,7 @@ import os
 import py_compile
 import sys
 import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -61,13 +62,44 @@ def test_bytecode_counts_only_if_the_source_has_its_time_and_size(library, text,
     assert expected == importlib.import_module("fruit").N
 
 
-def test_an_unused_module_loads_at_its_first_use(library):
-    write(library / "fruit_unused.py", f"open({str(library / 'ran')!r}, 'w').close(); NAME = 'late'")
+def test_code_names_its_file_although_it_was_compiled_elsewhere(library):
+    """``pip install --target`` compiles in a temporary directory. Tracebacks would lack their source lines."""
+    source = write(library / "fruit.py", "def peel(): pass")
+    py_compile.compile(source, dfile="/gone/fruit.py", invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)
+    imports.begin_start()
+    assert importlib.import_module("fruit").peel.__code__.co_filename == str(source)
+
+
+@pytest.mark.parametrize("is_starting", [False, True])
+def test_an_unused_package_loads_at_its_first_use(library, is_starting):
+    write(library / "fruit_unused/__init__.py", "from .core import NAME")
+    write(library / "fruit_unused/core.py", "NAME = 'late'")
+    imports.begin_start()
+    module = importlib.import_module("fruit_unused")
+    if not is_starting:
+        imports.end_start()
+    assert "fruit_unused.core" not in sys.modules
+    assert module.NAME == importlib.import_module("fruit_unused").NAME == "late"
+
+
+def test_an_unused_module_loads_after_a_failed_attempt(library):
+    write(library / "fruit_unused.py", f"NAME = open({str(library / 'name')!r}).close() or 'late'")
     imports.begin_start()
     module = importlib.import_module("fruit_unused")
     imports.end_start()
-    assert not (library / "ran").exists()
-    assert module.NAME == importlib.import_module("fruit_unused").NAME == "late"
+    with pytest.raises(FileNotFoundError):
+        _ = module.NAME
+    write(library / "name", "")
+    assert module.NAME == "late"
+
+
+@pytest.mark.parametrize("code", [b"", b"\xff", b"N"], ids=["truncated", "no marshal data", "no code"])
+def test_damaged_bytecode_does_not_fail_a_late_import(library, code):
+    source = write(library / "own/fruit.py", "VERSION = 'A'")
+    bytecode = Path(py_compile.compile(source))
+    bytecode.write_bytes(bytecode.read_bytes()[:16] + code)
+    imports.end_start()
+    assert importlib.import_module("cluster.fruit").VERSION == "A"
 
 
 @pytest.mark.parametrize("change", ["none", "replaced", "removed"])
