@@ -161,3 +161,16 @@ def test_two_threads_may_complete_a_class_at_once(library, monkeypatch):
 
     monkeypatch.setattr(lazy_attrs, "delattr", delete_second, raising=False)
     assert Point.__match_args__ == ("x",)
+
+
+def test_a_struct_has_its_fields_before_its_first_instance(library):
+    class Struct:
+        __mypyc_attrs__ = ("x",)
+        x: int
+
+    decorator = lazy_attrs.define_in_place if library is lazy_attrs else attrs.define(slots=False)
+    result = decorator(Struct)
+    for name in ("__attrs_attrs__", "__init__"):  # As mypyc does.
+        setattr(Struct, name, getattr(result, name))
+    assert [field.name for field in attrs.fields(Struct)] == ["x"]
+    assert Struct(1) == Struct(1)
