@@ -131,7 +131,7 @@ def test_the_kit_drives_the_server_of_a_wheel_that_has_passed(checkout: Path) ->
         (OWN_WHEEL, {"CHECK_STATUS": "1"}, ""),
         (OWN_WHEEL.replace("cp311", "cp399"), {}, "there is no Python 3.99"),
         ("hashslot-1-cp311-cp311-musllinux_1_2_s390x.whl", {}, "there is no Python 3.11"),
-        (KIT_WHEEL, {}, "no wheel of the server has passed"),
+        (KIT_WHEEL, {}, "no server wheel has passed"),
     ],
     ids=["pip fails", "check fails", "other Python", "other platform", "only the kit"],
 )

@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from cluster.node.migration import export_link
+from cluster.node.migration.adapter import MigrationAdapter
 from cluster.node.migration.export_link import ExportLinks
 from cluster.persistence.child import ChildProcess
 from cluster.resp.encode import bulk
@@ -29,6 +30,10 @@ SYNCSLOTS = [b"CLUSTER", b"SYNCSLOTS"]
 MEGABYTE = bytes(1 << 20)
 
 
+class _Migrations(SimpleNamespace):
+    buffer_bytes = MigrationAdapter.buffer_bytes
+
+
 class Source:
     """A server with one link, and the target's end of that link."""
 
@@ -40,7 +45,7 @@ class Source:
         for database in self.server.keyspace.databases:
             database.table = database._new_table()
         self.links = ExportLinks(self.server)
-        self.server.migrations = SimpleNamespace(
+        self.server.migrations = _Migrations(
             exports=self.links, wake=lambda: None, engine=SimpleNamespace(is_busy=False)
         )
         self.link = Link("name", ALL_SLOTS, "peer", is_extended=True)
