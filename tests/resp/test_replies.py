@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+import tracemalloc
 from typing import Any
 
 import hiredis
@@ -109,17 +109,20 @@ def test_the_limits_are_for_one_reply() -> None:
     assert len(replies_to((b"$50\r\n" + b"a" * 50 + b"\r\n") * 3, reply_bytes_max=60)) == 3
 
 
-def test_a_long_string_takes_time_in_proportion_to_its_size() -> None:
-    chunk = bytes(1 << 16)
-    spent = []
-    for count in (100, 1000):
-        reader = ReplyReader()
-        began = time.process_time()
-        reader.feed(b"$%d\r\n" % (count * len(chunk)))
+def test_a_long_string_is_neither_copied_nor_searched_while_it_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
+    chunk, count = bytes(1 << 16), 100
+    reader = ReplyReader()
+    reader.feed(b"$%d\r\n" % (count * len(chunk)))
+    assert reader.gets() is INCOMPLETE
+    monkeypatch.setattr(reader, "_read_line", lambda: pytest.fail("it searches the string for a line"))
+    tracemalloc.start()
+    try:
         for _ in range(count):
-            assert reader.gets() is INCOMPLETE
             reader.feed(chunk)
-        reader.feed(b"\r\n")
-        assert len(reader.gets()) == count * len(chunk)
-        spent.append(time.process_time() - began)
-    assert spent[1] < 50 * spent[0] + 0.1
+            assert reader.gets() is INCOMPLETE
+        _size, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 1.5 * count * len(chunk)  # A copy of the buffer would double it.
+    reader.feed(b"\r\n")
+    assert len(reader.gets()) == count * len(chunk)
