@@ -124,7 +124,7 @@ def test_a_removal_of_a_master_that_imports_its_first_slot_is_found(monkeypatch:
 
 
 def test_no_node_forgets_a_replica_that_has_become_master_during_its_hand_over() -> None:
-    promotion = "meanwhile until-tool Copying, send node2 CLUSTER FAILOVER TAKEOVER"
+    promotion = "meanwhile until-tool Syncing, send node2 CLUSTER FAILOVER TAKEOVER"
 
     assert statuses(f"set appendonly no; cluster 2 1; {promotion}; hand-over node2") == [1, 0]
 
