@@ -133,7 +133,7 @@ def test_a_refusal_leaves_an_ordinary_failover_alone() -> None:
             False,
             id="an old build without files",
         ),
-        pytest.param([note(MessageKind.MEMBERS, position=LATER)], False, id="the position of a charter"),
+        pytest.param([note(MessageKind.MEMBERS, position=LATER)], False, id="a configuration's position"),
     ],
 )
 def test_a_member_that_has_later_data_ends_the_command(answers: list[ShardMessage], is_richer: bool) -> None:
