@@ -81,11 +81,11 @@ class Reactor:
         self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
         """The functions that serve and that close the plain port's relays and the metrics port's sockets, by fd."""
         self._delayed_fd = -1
+        self._delay_continues: Callable[[], bool] = lambda: False
         self._in_iteration = False
         self._served_fd = -1
         self._flush_requested = False
         self._token: trio.lowlevel.TrioToken | None = None
-        self._delay_s = LINGER_S
         self._may_linger = False
         self._is_asleep = False
         self._serving = trio.CancelScope()
@@ -137,14 +137,15 @@ class Reactor:
         elif self._relayed.pop(fd, None) is not None:
             self.poller.unregister(fd)
 
-    def delay_read(self, fd: int, delay_s: float) -> None:
-        """Stop polling a watched socket for this time, so that more data accumulates for the next read.
+    def delay_read(self, fd: int, continues: Callable[[], bool]) -> None:
+        """Stop polling a watched socket, so that more data accumulates for the next read.
 
-        A client's request ends the delay early, and the watched socket is read before that request runs.
+        The delay lasts for LINGER_S, and again whenever ``continues`` returns True afterwards. A client's request ends
+        it early, and the watched socket is read before that request runs.
         """
         if not self.busy_tasks and self._delayed_fd < 0:
             self.poller.modify(fd, 0)
-            self._delayed_fd, self._delay_s = fd, delay_s
+            self._delayed_fd, self._delay_continues = fd, continues
 
     def _end_read_delay(self, events: list[tuple[int, int]], *, lingered: bool) -> list[tuple[int, int]]:
         """Resume polling the master's socket.
@@ -194,10 +195,10 @@ class Reactor:
                     self._served_fd = self._served_fd if events else -1
                 # The clients in the run queue may be ready too, and must not hide the others.
                 events_max = EVENTS_MAX + len(self) if is_run_queue_next else EVENTS_MAX
-                if self._delayed_fd < 0:
-                    events = events or poll(LINGER_S if lingers else 0, events_max)
-                else:
-                    events = events or poll(self._delay_s if lingers else 0, events_max)
+                events = events or poll(LINGER_S if lingers else 0, events_max)
+                if self._delayed_fd >= 0:
+                    while lingers and self._may_linger and not events and self._delay_continues():
+                        events = poll(LINGER_S, events_max)
                     events = self._end_read_delay(events, lingered=lingers)
                 self._may_linger = False
             if not events and not is_run_queue_next:

@@ -448,8 +448,8 @@ class ReplicaLink:
         if has_more or self._stream.is_held or self._has_ended:
             self._is_applying = has_more
             self._wake_task()
-        elif may_delay and not self._closed and (delay_s := self._delay.after_read(self._stream.asked_ms)):
-            self._server.reactor.delay_read(self._socket.fileno(), delay_s)
+        elif may_delay and not self._closed and self._delay.begins(self._socket, self._stream.asked_ms):
+            self._server.reactor.delay_read(self._socket.fileno(), self._delay.continues)
 
     def _read_once(self) -> bool:
         """Pass one read to the stream's parser; return whether there was data."""
@@ -469,8 +469,6 @@ class ReplicaLink:
             self._has_ended = True
             return False
         self._is_behind = len(data) >= SHORT_READ_BYTES
-        if len(data) >= STREAM_BYTES * 3 // 4:  # With TLS, a full read may lack one record.
-            self._delay.note_full_read()
         self._stream.receive(data)
         return True
 

@@ -1,30 +1,35 @@
 """Decides how long a replica lets a busy stream accumulate in its socket before it reads again.
 
-Waking up costs as much CPU time as applying dozens of commands, so a replica applies a busy stream in batches. Its
-clients never see older data because of that: the reactor ends the delay and reads the stream before any request runs.
-The delay is shorter for those who could still notice it, and there is none while the master's clients use WAIT.
-A replica cannot see a WAIT without reading, so it has to predict one. A single WAIT, as at the end of an import,
-predicts none. After a second one, however much later, the delay stays short for the life of the link.
+Applying a batch of commands with cold CPU caches costs as much as dozens of further commands, so a replica applies a
+busy stream in larger batches. Its clients never see older data because of that: the reactor ends the delay and reads
+the stream before any request runs.
+
+The delay consists of steps of 1 ms. After each step, the replica peeks at the waiting data, which is cheap, and reads
+it if the master asks for the offset. A client's WAIT therefore takes at most one step longer. There is no delay while
+WAIT is frequent, and only one step if the replica's own clients could notice it, or if TLS hides the data.
 """
 
 from __future__ import annotations
 
+import socket
 from typing import TYPE_CHECKING, Final
 
-from cluster.node.clients.poller import LINGER_S
+from cluster.machine import MACHINE
+from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-UNOBSERVED_S: Final = 0.005
-"""The delay that nobody notices. Other trio tasks wait meanwhile, for as long as they do behind busy clients."""
+STEPS_MAX: Final = 5
+"""Other trio tasks wait during the delay, for as long as they do behind busy clients."""
+BATCH_BYTES: Final = 32 * 1024
+"""The delay ends when this much data is waiting, because a client's request would have to wait for all of it."""
 BUSY_READS: Final = 16
 """The stream is busy after this many reads that follow each other within the delay on average."""
 ASKED_MS: Final = 1000
-"""The stream is read at once for this long after a repeated WAIT."""
-SHORT_DELAY_MS: Final = 100
-"""The delay is short for this long after a client's request, because the next one has to wait for the whole batch. The
-same applies after a batch that was too large for one read."""
+"""WAIT is frequent while the master has asked for the offset twice in this time, and for this long afterwards."""
+ACTIVE_CLIENT_MS: Final = 100
+"""The delay has one step for this long after a client's request, because the next one waits for the whole batch."""
 
 
 class ReadDelay:
@@ -38,41 +43,52 @@ class ReadDelay:
         self._client_bytes = 0
         self._short_until_ms = 0
         self._asked_ms = 0
-        self._is_asked_repeatedly = False
+        self._none_until_ms = 0
+        self._steps_left = 0
+        self._socket: socket.socket | None = None
 
     def note_empty_read(self) -> None:
         """Note that the socket had no data, so the stream is not busy."""
         self._reads, self._counted_since_ms = 0, self._server.event_loop.now_ms
 
-    def note_full_read(self) -> None:
-        """Note that the socket had more data than one read takes."""
-        self._short_until_ms = self._server.event_loop.now_ms + SHORT_DELAY_MS
-
-    def after_read(self, asked_ms: int) -> float:
-        """Count a read that has emptied the socket. Return the seconds until the next one, or 0 for no delay.
+    def begins(self, sock: socket.socket, asked_ms: int) -> bool:
+        """Count a read that has emptied the socket. Return whether to delay the next one.
 
         ``asked_ms`` is the last time at which the master asked for the offset, or 0.
         """
         now_ms = self._server.event_loop.now_ms
         if asked_ms != self._asked_ms:
-            self._is_asked_repeatedly, self._asked_ms = self._asked_ms != 0, asked_ms
+            if self._asked_ms and asked_ms - self._asked_ms <= ASKED_MS:
+                self._none_until_ms = asked_ms + ASKED_MS
+            self._asked_ms = asked_ms
+        self._socket = sock
         if self._reads == BUSY_READS:
-            return self._longest_delay_s(now_ms)
+            self._steps_left = self._steps(now_ms)
+            return self._steps_left > 0
         self._reads += 1
-        if self._reads == BUSY_READS:
-            if now_ms - self._counted_since_ms > BUSY_READS * 1000 * self._longest_delay_s(now_ms):
-                self.note_empty_read()
-        return 0
+        if self._reads == BUSY_READS and now_ms - self._counted_since_ms > BUSY_READS * self._steps(now_ms):
+            self.note_empty_read()
+        return False
 
-    def _longest_delay_s(self, now_ms: int) -> float:
-        server = self._server
-        if self._is_asked_repeatedly and now_ms - self._asked_ms <= ASKED_MS:
+    def continues(self) -> bool:
+        """Count a step of the delay. Return whether another one follows."""
+        self._steps_left -= 1
+        if self._steps_left <= 0 or self._socket is None:
+            return False
+        try:
+            waiting = MACHINE.network.peek(self._socket, BATCH_BYTES)
+        except OSError as problem:
+            return isinstance(problem, BlockingIOError)
+        return 0 < len(waiting) < BATCH_BYTES and b"GETACK" not in waiting
+
+    def _steps(self, now_ms: int) -> int:
+        if now_ms <= self._none_until_ms:
             return 0
-        if server.statistics.net_input_bytes != self._client_bytes:
-            self._client_bytes, self._short_until_ms = server.statistics.net_input_bytes, now_ms + SHORT_DELAY_MS
-        if now_ms <= self._short_until_ms or self._is_asked_repeatedly or self._is_awaited():
-            return LINGER_S
-        return UNOBSERVED_S
+        client_bytes = self._server.statistics.net_input_bytes
+        if client_bytes != self._client_bytes:
+            self._client_bytes, self._short_until_ms = client_bytes, now_ms + ACTIVE_CLIENT_MS
+        is_short = now_ms <= self._short_until_ms or isinstance(self._socket, TlsSocket) or self._is_awaited()
+        return 1 if is_short else STEPS_MAX
 
     def _is_awaited(self) -> bool:
         """Return whether a client or a replica waits for the consequences of the stream's commands."""

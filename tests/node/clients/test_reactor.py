@@ -318,7 +318,7 @@ def test_a_delayed_stream_is_read_after_a_moment_or_before_a_request(
             nursery.cancel_scope.cancel()
 
     reactor.watch(ours.fileno(), read)
-    reactor.delay_read(ours.fileno(), 0.001)
+    reactor.delay_read(ours.fileno(), lambda: False)
     masters.send(b"new")
     assert reactor.poller.poll(0, 10) == []
     if has_request:
