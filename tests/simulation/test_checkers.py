@@ -141,8 +141,18 @@ def test_a_winner_with_too_old_data_is_found(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr("cluster.failover.election._is_data_too_old", lambda _ctx: False)
     world = World(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
 
-    with pytest.raises(AssertionError, match="node3 is elected, although it has lost its master"):
+    with pytest.raises(AssertionError, match="node3 is elected, although it lost its master"):
         perform(world, "cluster 2 1 1; lock-out node3; wait 3000; kill node0; wait 3000")
+
+
+def test_a_winner_that_missed_writes_after_a_cluster_wide_shutdown_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.failover.cluster_shutdown.ClusterShutdown._has_witnesses", lambda _self: True)
+    world = World(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
+    perform(world, "cluster 2 1 1; tool shutdown at:node0; expect nodes not-running 3000")
+    perform(world, f"start node0 node1 node2; expect node0 serving 5000; {WRITES}; kill node0 node1 node2")
+
+    with pytest.raises(AssertionError, match="node3 is elected, although it lost its master"):
+        perform(world, "start node3; wait 3500; start node1 node2; wait 5000")
 
 
 @pytest.mark.parametrize("is_partitioned", [False, True])

@@ -325,3 +325,24 @@ def test_no_command_is_misspelled_after_durable_writes_have_ended() -> None:
     perform(world, "cluster 3:yes; switch node0 no; wait 100; misspell node1 SET; send node0 SET k v; wait 50")
 
     assert world.nodes[1].key_count == 1
+
+
+SHORT_VALIDITY = "set cluster-replica-validity-factor 1; set repl-ping-replica-period 1"
+
+
+@pytest.mark.parametrize("shutdown", ["tool shutdown at:node0", "terminate nodes"])
+def test_the_validity_factor_does_not_bar_a_replica_that_was_in_sync_at_a_cluster_wide_shutdown(shutdown: str) -> None:
+    steps = f"""
+        {SHORT_VALIDITY}; set cluster-stop-wait 60; form 6 1; clients log; hurry 200; wait 300
+        name master0 =late; name replica0 =early; {shutdown}; expect nodes not-running 3000
+        start early; wait 3500; start-others late; expect early serving 10000; start late; expect-no-loss
+    """
+    tell(Story(0, steps_in(steps)))
+
+
+def test_the_age_of_a_suspended_replica_counts_from_when_it_notices_the_lost_link() -> None:
+    steps = f"""
+        {SHORT_VALIDITY}; cluster 2 1 1; clients log; hurry 200; wait 300
+        freeze node3; wait 500; kill node0; wait 3500; thaw node3; expect node3 master 5000
+    """
+    tell(Story(0, steps_in(steps)))

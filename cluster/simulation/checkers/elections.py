@@ -7,6 +7,7 @@
 - The winner has a majority of votes for its master's slots, and claims them under the new epoch. Unless the failover is
   forced, it has the shard's data, or the shard is a cache without data.
 - Except in a manual failover, the winner was not disconnected for longer than the replica validity factor allows.
+  That limit does not apply after a cluster-wide shutdown, as long as the winner has missed no write.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
 
 if TYPE_CHECKING:
+    from cluster.simulation.clients.items import Item
     from cluster.simulation.world import World
 
 _CURRENT_EPOCH: Final = struct.Struct(">16xQ")
@@ -30,6 +32,7 @@ _CURRENT_EPOCH: Final = struct.Struct(">16xQ")
 _ELECTION: Final = re.compile(r"Starting a failover election for epoch (\d+)")
 _VOTE: Final = re.compile(r"Failover auth granted to (\w+) .*for epoch (\d+)")
 _WON: Final = "Failover election won"
+_LINK_LOST: Final = "Connection with master lost"
 _MANUAL_FAILOVERS: Final = ("Manual failover user request accepted", "Forced failover user request accepted")
 
 
@@ -62,12 +65,15 @@ class Elections(Rule):
         self._sent_epochs: dict[Node, int] = {}
         self._data_shards: dict[Node, object] = {}
         """The shard (roles.py) whose data each process has, or None while it has dropped them. Missing: not known."""
-        self._current_ms: dict[Node, int] = {}
-        """The last time at which each server has started, was a master, or had the link to its master."""
+        self._current_ms: dict[Node, int] = defaultdict(int)
+        """The last time at which each server was a master, or had the link to its master."""
+        self._written_ms: dict[object, int] = {}
+        """The time at which a client sent the latest acknowledged write of each shard."""
+        self._is_vouched_for: dict[Node, bool] = {}
+        """Whether each candidate relied on a cluster-wide shutdown in its latest election. A promotion erases that."""
 
     def before_start(self, node: Node) -> None:
         self._data_shards.pop(node, None)
-        self._current_ms[node] = self.world.now_ms
         if NODES_CONF in node.disk.edited:
             self._votes.pop(node, None)
 
@@ -77,11 +83,18 @@ class Elections(Rule):
         if node.is_master or node.replication.state.link_up:
             self._current_ms[node] = self.world.now_ms
 
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        shard = self.world.checker.roles[node].shard
+        self._written_ms[shard] = max(sent_ms, self._written_ms.get(shard, 0))
+
     def on_log(self, node: Node, text: str) -> None:
         if text.startswith(DROPS_DATA):
             self._data_shards[node] = None
         elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
             self._data_shards[node] = self.world.checker.roles[node].shard
+        elif text.startswith(_LINK_LOST):
+            # A suspended replica may read the master's last data and lose the link in its first iteration afterwards.
+            self._current_ms[node] = self.world.now_ms
         elif text.startswith(_MANUAL_FAILOVERS):
             self._check_manual_failover(node)
         elif found := _ELECTION.match(text):
@@ -127,6 +140,7 @@ class Elections(Rule):
             self.world.fail(f"{node} accepts the command to replace its master, but lacks the data of its shard")
 
     def _check_candidate(self, node: Node, epoch: int) -> None:
+        self._is_vouched_for[node] = node.state.restart.is_confirmed_by_quorum
         if epoch <= (synced := _on_disk(node, "currentEpoch")):
             self.world.fail(f"{node} asks for votes in epoch {epoch}, and has currentEpoch {synced} on its disk")
         if (master := node.state.myself.master) is not None and not node.state.manual.end_ms:
@@ -168,7 +182,11 @@ class Elections(Rule):
 
     def _check_age(self, winner: Node) -> None:
         """Fail if the winner's data is too old. The failure itself takes a node timeout, which does not count."""
-        settings, age_ms = winner.settings, self.world.now_ms - self._current_ms[winner]
+        current_ms = self._current_ms[winner]
+        has_missed_write = self._written_ms.get(self.world.checker.roles[winner].shard, 0) > current_ms
+        if self._is_vouched_for[winner] and not has_missed_write:
+            return
+        settings, age_ms = winner.settings, self.world.now_ms - max(current_ms, winner.started_ms)
         factor = settings.cluster_replica_validity_factor
         if factor and age_ms > (factor + 1) * settings.cluster_node_timeout + 1000 * settings.repl_ping_replica_period:
-            self.world.fail(f"{winner} is elected, although it has lost its master {age_ms} ms ago")
+            self.world.fail(f"{winner} is elected, although it lost its master {age_ms} ms ago")
