@@ -10,7 +10,7 @@ keys serves after all, and its replicas keep their data in safety snapshots.
 A master that *expects* a replica to have more, above all because it has no keys itself, goes further. It waits one node
 timeout for that replica, or Redis's startup delay if it was already FAIL, and longer while the replica answers that
 it is loading its data. And if the histories prove nothing, as with a Redis replica, it yields to keys with a greater
-offset. FLUSHALL and FLUSHDB end the wait.
+offset, unless clients have emptied it (DataFiles.were_emptied_after). FLUSHALL and FLUSHDB end the wait.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.wire.messages import EMPTY, MessageType
 from cluster.replication.data_files import NO_FILES, DataFiles, Provenance
-from cluster.replication.history import Order
+from cluster.replication.history import Order, parse_history
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the failover request."""
@@ -237,6 +237,9 @@ class LostDataWait:
                 return False
             case Order.DIVERGED if self._has_keys:
                 return False
+        histories = parse_history(self._loaded_history), parse_history(replica.history or "")
+        if not self._has_keys and self._loaded.were_emptied_after(*histories):
+            return False
         return is_expected and self._seems_ahead(replica)
 
     def _seems_ahead(self, replica: Node) -> bool:

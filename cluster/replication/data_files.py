@@ -6,6 +6,7 @@ import enum
 from typing import Final
 
 from cluster.lazy_attrs import frozen
+from cluster.replication.history import Order, ReplicationHistory, compare, contains
 
 
 class Provenance(enum.Enum):
@@ -35,6 +36,7 @@ class DataFiles:
     """A snapshot that the node does not keep current, because it has no save points or has used an append-only file."""
     was_copied: bool = False
     """The files have another inode or modification time than the node has left. That never decides whose data wins."""
+    is_aof: bool = False
 
     @property
     def is_restored(self) -> bool:
@@ -45,6 +47,25 @@ class DataFiles:
     def is_deliberate(self) -> bool:
         """True if an operator wants this data, even if newer data exists."""
         return self.is_restored or self.provenance is Provenance.ROLLED_BACK
+
+    def were_emptied_after(self, history: ReplicationHistory, replica: ReplicationHistory) -> bool:
+        """Return whether these files, which have ``history`` and no keys, supersede the keys of a replica.
+
+        Having no keys is not the same as having lost them. Suppose that replica B crashes, and that its master A gets
+        FLUSHALL and restarts. B's append-only file gives only a range of offsets, so A cannot prove that B is stale,
+        but a yield would undo the flush. So, like a master with keys, A yields only to a replica that is provably
+        ahead, provided that its files can be compared with that replica.
+        """
+        if contains(history, replica):
+            return True
+        if self.is_restored or history.position is None or compare(replica, history) is Order.AHEAD:
+            return False
+        if replica.position is not None and history.span_of(replica.position.replid) is not None:
+            return True
+        # A snapshot from before a crash may have missed a failover, and all writes since. A master that has lost its
+        # files and restarts once more has new ones, whose history is unrelated.
+        is_unrelated = replica.ancestors and not any(history.span_of(span.replid) for span in replica.ancestors)
+        return (self.is_current or self.is_aof) and history.position.offset > 0 and not is_unrelated
 
 
 NO_FILES: Final = DataFiles()

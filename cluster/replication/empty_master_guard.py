@@ -6,8 +6,8 @@ empty refuses a replica whose keys did not come from this process. If A1 has off
 refuses writes, PING and all replicas, so that the Sentinels replace it. Otherwise A1 saves its data to a file and
 retries without the protection. After REPLICAOF there is no protection, because that master was chosen deliberately.
 
-A master whose clients have deleted all keys has lost nothing. It serves a replica whose replication history shows no
-later write, because that replica would bring the deleted keys back.
+A master whose clients have deleted all keys has lost nothing. It serves a replica that is not provably ahead, because
+that replica would bring the deleted keys back (DataFiles.were_emptied_after).
 
 A master that has loaded its own files yields in the same way if the replica's replication history proves later writes,
 unless a lower ``maxmemory`` would make that replica evict keys. Its other replicas meanwhile report priority 0, so that
@@ -25,7 +25,7 @@ import enum
 from typing import Final
 
 from cluster.errors import AWAITS_SUCCESSOR, RESTARTED_EMPTY, YIELDING_MASTER
-from cluster.replication.data_files import DataFiles, Provenance
+from cluster.replication.data_files import NO_FILES, DataFiles, Provenance
 from cluster.replication.effects import Effect, Log, RoleChanged, SaveReplacedData
 from cluster.replication.history import Order, ReplicationHistory, compare, contains
 from cluster.replication.replica import EVICTS_PREFIX, HAS_DATA, HISTORY_PREFIX, NO_QUORUM, TAKES_OVER, Announcement
@@ -103,6 +103,7 @@ class EmptyMasterGuard:
         self._started_ms = 0
         self._last_offer_ms = 0
         self._yield_until_ms = 0
+        self._files = NO_FILES
         self._loaded: ReplicationHistory | None = None
         """The history of a master's own or empty files, with which those of its replicas are compared."""
         self._loaded_offset = 0
@@ -114,7 +115,7 @@ class EmptyMasterGuard:
     def data_loaded(self, files: DataFiles, now_ms: int) -> None:
         """Note that loading at startup has finished."""
         state, loaded = self._state, self._server_view.history()
-        self._started_ms = now_ms
+        self._files, self._started_ms = files, now_ms
         if state.is_replica or self._settings.cluster_enabled:
             return
         state.started_empty = not self._server_view.has_keys()
@@ -168,7 +169,7 @@ class EmptyMasterGuard:
     def _examine_as_empty(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         state = self._state
         is_known = replid == state.replid or (replid == state.replid2 and offset <= state.second_repl_offset)
-        is_stale = self._loaded is not None and contains(self._loaded, announced.history)
+        is_stale = self._loaded is not None and self._files.were_emptied_after(self._loaded, announced.history)
         if announced.has_data and not is_known and not is_stale and name not in self._served:
             if announced.takes_over and self._may_yield(now_ms):
                 self._yield_to(announced, name, now_ms)

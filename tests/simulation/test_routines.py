@@ -8,6 +8,7 @@ from cluster.failover.failback import Failback
 from cluster.failover.lost_data_wait import LostDataWait
 from cluster.gossip.nodes import Condition, Node
 from cluster.node.persistence.snapshots import Snapshots
+from cluster.replication.data_files import DataFiles
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
 
@@ -52,14 +53,19 @@ def test_nosave_may_roll_back_only_if_the_master_returns_in_time(monkeypatch: py
         windows_of(f"{story}; wait 2500; start node0")
 
 
-def test_an_emptied_master_may_lose_new_writes_to_a_replica_that_it_cannot_prove_stale() -> None:
-    """The replica's AOF has outgrown its record, so nobody knows that it ends before FLUSHALL."""
+@pytest.mark.parametrize("machines", ["cluster 2 1 1", "servers 2; watch 1 down-after-milliseconds=5000"])
+def test_a_yield_that_undoes_a_flush_is_found(monkeypatch: pytest.MonkeyPatch, machines: str) -> None:
+    """The replica's AOF has outgrown its record, so nobody can prove that it ends before FLUSHALL."""
     story = f"""
-        servers 2; watch 1 down-after-milliseconds=5000; {WRITES}; fill-stream node0 2000; wait 10
-        writes off; kill node1; flush node0; stop node0 NOW; start node0
-        writes on; hurry 300; wait 300; start node1; expect node1 master 3000
+        {machines}; {WRITES}; name replica0 =stale; fill-stream node0 2000; wait 10
+        writes off; kill stale; flush node0; stop node0 NOW; start node0
+        writes on; hurry 300; wait 300; start stale; wait 3000
     """
-    assert windows_of(story) == {"yield"}
+    assert windows_of(story) == set()
+    monkeypatch.setattr(DataFiles, "were_emptied_after", lambda *_: False)
+
+    with pytest.raises(AssertionError, match=r"node[13] shows .* but it must be in"):
+        windows_of(story)
 
 
 def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,7 +81,7 @@ def test_a_yield_to_a_stale_replica_is_found(monkeypatch: pytest.MonkeyPatch, ma
     story = f"set appendonly no; {machines}; {WRITES}; {EMPTIED.format(unsaved=unsaved)}"
     assert windows_of(story) <= {"unsaved"}
     monkeypatch.setattr(LostDataWait, "_may_have_more", has_keys_or_is_unheard)
-    monkeypatch.setattr("cluster.replication.empty_master_guard.contains", lambda *_: None)
+    monkeypatch.setattr(DataFiles, "were_emptied_after", lambda *_: False)
 
     with pytest.raises(AssertionError, match=r"node[13] shows .* but it must be in"):
         windows_of(story)

@@ -127,6 +127,7 @@ class OwnFiles:
             is_current=content == self._record.aof if is_aof else self._record.ending == Ending.FINAL,
             lacks_later_writes=is_never_renewed or server.ignored_files.has_snapshot_lost_its_aof(),
             was_copied=any(left.get(name, inode) != inode for name, inode in self._inodes(is_aof=is_aof).items()),
+            is_aof=is_aof,
         )
 
     def _provenance_of_snapshot(self) -> Provenance:

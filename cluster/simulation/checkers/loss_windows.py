@@ -70,8 +70,11 @@ def _cannot_compare(change: Succession) -> bool:
     former, successor = change.former, change.successor
     if former.saves_nothing:  # Its files are leftovers, and prove nothing.
         return True
-    if (history := _history_when_empty(change)) is not None and contains(history, _history_of(successor)) is not True:
-        return True  # A master without keys yields unless it can prove that the replica is stale.
+    if (history := _history_when_empty(change)) is not None:
+        position = _history_of(successor).position
+        is_related = position is not None and history.span_of(position.replid) is not None
+        if not is_related or former in change.checker.owners.restored:
+            return not contains(history, _history_of(successor))  # The master must assume that it has lost its data.
     # A replica that has loaded an append-only file has no offset. Its keys can be newer than the master's snapshot.
     has_no_offset = successor.settings.appendonly and not change.checker.roles[successor].was_linked
     return has_no_offset and not former.server.aof_adapter.has_loaded_aof

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from cluster.replication.history import Order, compare
 from cluster.simulation.checkers.loss_windows import (
     Succession,
     window_of_migration,
@@ -97,6 +98,11 @@ class Owners(Rule):
         roles = self.world.checker.roles
         replicas = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
         successors = [other for other in replicas if roles[other].was_linked and self._is_never_empty_since(other)]
+        history = node.server.history_tracker.present()
+        if node.server.aof_adapter.has_loaded_aof and node not in self.restored and history.position is not None:
+            # The last writes of an append-only file give no proof after a crash.
+            orders = {other: compare(other.server.history_tracker.present(), history) for other in successors}
+            successors = [other for other in successors if orders[other] is Order.AHEAD]
         return [
             successor
             for successor in successors
