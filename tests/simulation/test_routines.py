@@ -50,7 +50,13 @@ def test_nosave_may_roll_back_only_if_the_master_returns_in_time(monkeypatch: py
     monkeypatch.setattr(Failback, "_is_in_time", lambda *_: True)
 
     with pytest.raises(AssertionError, match=r"node0 shows .* but it must be in"):
-        windows_of(f"{story}; wait 2500; start node0")
+        windows_of(f"{story}; wait 1800; start node0")
+
+
+def test_nosave_may_roll_back_later_if_no_majority_could_flag_the_master() -> None:
+    story = f"set appendonly no; {PAIR}; send nodes SAVE; {UNSAVED}; stop node0 NOSAVE"
+
+    assert "backup" in windows_of(f"{story}; kill node1 node2; wait 3000; start nodes")
 
 
 @pytest.mark.parametrize("machines", ["cluster 2 1 1", "servers 2; watch 1 down-after-milliseconds=5000"])

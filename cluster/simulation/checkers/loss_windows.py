@@ -96,14 +96,23 @@ def _is_yield(change: Succession) -> bool:
     )
 
 
+def _is_back_in_time(change: Succession) -> bool:
+    """Return whether the successor has restarted before Redis would have replaced it."""
+    successor, checker = change.successor, change.checker
+    down_ms = successor.started_ms - successor.ended_ms - checker.reach.propagation_ms
+    if not successor.in_cluster:
+        return any(each.is_ready and down_ms <= each.watched.down_after_ms for each in checker.world.sentinels)
+    is_flagged = change.former in checker.roles[successor].flagged_by
+    return down_ms <= successor.settings.cluster_node_timeout or not is_flagged
+
+
 def _is_backup(change: Succession) -> bool:
     """Return whether the successor has restarted from files chosen by an operator, within its failback window."""
     successor, files = change.successor, change.checker.files
-    may_fail_back = successor.started_ms - successor.ended_ms <= 2 * successor.settings.cluster_node_timeout
     has_older_snapshot = not files[successor].is_whole and not successor.server.aof_adapter.has_loaded_aof
     is_rolled_back = files.rolled_back.get(successor, False) and has_older_snapshot
     is_chosen = files[successor].is_edited or is_rolled_back
-    return is_chosen and may_fail_back and change.checker.roles[successor].has_loaded_keys
+    return is_chosen and change.checker.roles[successor].has_loaded_keys and _is_back_in_time(change)
 
 
 def _is_lost_cache(change: Succession) -> bool:

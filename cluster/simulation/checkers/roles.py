@@ -40,6 +40,8 @@ class Role:
     """True if this process has started with keys. They may have expired since."""
     empty_history: ReplicationHistory | None = None
     """The history that this process has loaded, if it has started without keys under Sentinel."""
+    flagged_by: frozenset[Node] = frozenset()
+    """The nodes that had flagged this one as FAIL when this process started."""
     was_linked: bool = False
     """True if this process has been in sync with a master."""
     planned_ms: int = 0
@@ -84,6 +86,8 @@ class Roles(Rule):
         self._roles[node] = Role(object() if knows_no_peers else self[node].shard, node.is_master or has_keys, has_keys)
         if self.world.sentinels and not has_keys:
             self[node].empty_history = node.server.history_tracker.present()
+        if node.in_cluster:
+            self[node].flagged_by = frozenset(other for other in self.world.nodes if _has_flagged(other, node))
         self._master_hosts.pop(node, None)
         self._stopping_ms.pop(node, None)
 
@@ -126,6 +130,11 @@ class Roles(Rule):
                 other = self.world.node_at(replica.name.partition(":")[0])
                 if other is not None and other.is_ready and other.replication.state.link_up:
                     self[other].left_by = node, node.incarnation
+
+
+def _has_flagged(observer: Node, node: Node) -> bool:
+    entry = observer.state.find(node.node_id) if observer.is_ready and observer.in_cluster else None
+    return entry is not None and entry.is_fail
 
 
 def _has_outdated_address(replica: Node) -> bool:
