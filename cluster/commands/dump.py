@@ -26,7 +26,7 @@ from cluster.resp.encode import OK, bulk
 from cluster.resp.quoting import quote
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.blocking import may_block
-from cluster.sessions.registry import command
+from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 
 
@@ -39,13 +39,13 @@ def dump(client: Session, argv: list[bytes]) -> bytes:
     return bulk(dump_value(value, client.server.settings))
 
 
-@command("restore")
+@command("restore", Flag.IMPORTS_LATE)
 def restore(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]."""
     return _restore(client, argv)
 
 
-@command("restore-asking")
+@command("restore-asking", Flag.IMPORTS_LATE)
 def restore_asking(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle RESTORE-ASKING, the RESTORE that MIGRATE sends to a node that imports the slot."""
     partial, client.partial_value = client.partial_value, None

@@ -1,7 +1,7 @@
 """Table entries for the commands that Redis 8 has from its modules for JSON and search.
 
-The handlers live in cluster/documents/ and cluster/search/, which a node imports at the first call. The handler of
-JSON.SET is the function ``json_set`` of the Python module that its entry names.
+The handlers live in cluster/documents/ and cluster/search/, which a node imports before the first call
+(cluster/late_imports.py). The handler of JSON.SET is the function ``json_set`` of the module that its entry names.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from cluster.errors import CommandError
 from cluster.persistence.added_types import DOCUMENT
 from cluster.resp.encode import array
 from cluster.sessions.metadata import KeySpec, Metadata, key_range
-from cluster.sessions.registry import Command, Handler, command
+from cluster.sessions.registry import Command, Flag, Handler, command
 from cluster.sessions.session import Session
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ def needed_prefixes(server: Server, row: Command, argv: list[bytes]) -> list[Nee
 
 
 class _LateHandler:
-    """Imports a handler at its first call."""
+    """Looks a handler up at its first call, and imports it if no thread has done so."""
 
     def __init__(self, module: str, name: str, flags: str) -> None:
         self._module = module
@@ -161,7 +161,8 @@ def _declare() -> None:
             docs = {"summary": summary, "group": "module", "module": owner}
             metadata = Metadata(arity, f"{flags} module", _categories(name, flags), keys=keys, docs=docs)
             late = _LateHandler(f"cluster.{directory}.{module}", name, flags)
-            command(name, metadata=metadata)(_unless_unused(late.run) if name == "ft._definitions" else late.run)
+            handler = _unless_unused(late.run) if name == "ft._definitions" else late.run
+            command(name, Flag.IMPORTS_LATE, metadata=metadata)(handler)
 
 
 _declare()

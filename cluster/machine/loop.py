@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import mmap
 import resource
 import socket
@@ -43,6 +44,17 @@ class Loop:
 
     def notify_closing(self, descriptor: Waitable) -> None:
         trio.lowlevel.notify_closing(descriptor)
+
+    def start_thread(self, work: Callable[[], None], done: Callable[[], None]) -> None:
+        """Call ``work`` in a thread that starts at once, then ``done`` in the event loop. Simulations never call it."""
+        token = trio.lowlevel.current_trio_token()
+
+        def deliver(_outcome: object) -> None:
+            with contextlib.suppress(trio.RunFinishedError):
+                token.run_sync_soon(done)
+
+        _check_room_for_thread()
+        trio.lowlevel.start_thread_soon(work, deliver)
 
     def in_thread(self, work: Callable[[], _Result], *, abandon_on_cancel: bool) -> Awaitable[_Result]:
         _check_room_for_thread()

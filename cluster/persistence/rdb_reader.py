@@ -48,6 +48,7 @@ from cluster.persistence.rdb_format import (
     module_type_name,
     rdb_error,
 )
+from cluster.persistence.rdb_imports import ImportPending, check_aux, check_key
 from cluster.persistence.rdb_values import DEFAULTS, EmptyValue, Reader, read_rest_of_value
 from cluster.persistence.stream_extent import STREAM_VERSIONS, skip_stream
 from cluster.persistence.value_reader import is_value_type, read_value
@@ -161,6 +162,9 @@ class RdbParser:
         """The imports that were open when Valkey saved the file: the name, and a bit for each slot."""
         self.counts = LoadCounts()
         self.done = False
+        self.waits_for_imports = False
+        """If True, :meth:`parse` pauses before an entry whose code is being imported, and sets ``awaits_import``."""
+        self.awaits_import = False
         self._cursor = Cursor(b"", 0, 0, self.policy.accepts_damage)
         self._repairs: dict[str, list[bytes]] = {}
         """The keys whose values were repaired, for each kind of damage."""
@@ -259,7 +263,7 @@ class RdbParser:
         """Parse until the input ends, ``max_keys`` keys were read, or more bytes are needed."""
         if self._starved and not self._refill() and not self._ended:
             return Progress.NEED_DATA
-        self._starved = False
+        self._starved = self.awaits_import = False
         remaining = -1 if max_keys is None else max_keys
         while not self.done and remaining != 0:
             start = self._cursor.position
@@ -277,6 +281,9 @@ class RdbParser:
                 if not self._fell_short(start if self._unfinished is None else self._cursor.position, short):
                     self._starved = True
                     return Progress.NEED_DATA
+            except ImportPending:
+                self._cursor.position, self.awaits_import = start, True
+                break
         return Progress.DONE if self.done else Progress.PAUSED
 
     def _header(self) -> None:
@@ -299,6 +306,8 @@ class RdbParser:
         cursor = self._cursor
         code = cursor.byte()
         if is_value_type(code, self.version):
+            if self.waits_for_imports:
+                check_key(code, cursor)
             self._key(code)
             return True
         if lacking := lacking_feature(code, self.version):
@@ -441,6 +450,8 @@ class RdbParser:
     def _on_aux(self) -> None:
         name = self._cursor.string()
         text = self._cursor.string()
+        if self.waits_for_imports:
+            check_aux(name, text)
         self.aux[name] = text
         line = describe_aux(name, text, self.unix_s)
         if line is not None:

@@ -36,6 +36,7 @@ from cluster.machine import MACHINE
 from cluster.persistence.added_types import TEXT_TYPES
 from cluster.persistence.collection_types import FAMILY_ENCODERS
 from cluster.persistence.rdb_format import RDB_VERSION, VERSION_WITH_EXPIRING_FIELDS, Opcode
+from cluster.persistence.rdb_imports import INDEXES_FIELD
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
 from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import RdbWriter
@@ -60,8 +61,6 @@ HISTORY_FIELD: Final = b"hashslot-origin"
 LEDGER_FIELD: Final = b"hashslot-moves"
 SAVE_FIELD: Final = b"hashslot-save"
 AOF_FIELD: Final = b"hashslot-aof"
-INDEXES_FIELD: Final = b"hashslot-indexes"
-"""The commands that create search indexes and aliases: a line for each, with percent-encoded words."""
 
 
 @frozen

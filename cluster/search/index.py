@@ -173,7 +173,7 @@ class Index:
                 documents[new] = None
                 self._own_bytes += ENTRY_BYTES
         if self.text_field_ids and len(self.documents) == LARGE_DOCUMENTS:
-            ranks_with_numpy()  # Import it now, so that no query waits for that.
+            ranks_with_numpy()  # Begin its import before a query needs it.
 
     def remove(self, key: bytes) -> bool:
         """Remove a key, and return whether the index had it."""

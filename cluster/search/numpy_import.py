@@ -15,10 +15,11 @@ from typing import Final
 
 from cluster import system
 from cluster.errors import reason_of
+from cluster.late_imports import LATE_IMPORTS, NUMPY
 from cluster.machine import MACHINE
 
 TRIAL_S: Final = 10
-"""The time limit of the child. The node waits for it, and a lock that another thread held at the fork can block it."""
+"""The time limit of the child. A lock that another thread held at the fork can block it."""
 _CRASHES: Final = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGABRT})
 
 
@@ -30,9 +31,11 @@ def numpy_failure() -> str:
         return f"no child process can try its import: {reason_of(failure)}"
 
 
-@functools.cache
 def ranks_with_numpy() -> bool:
-    """Return whether large indexes use numpy. The first answer stays, so that no further query waits for a child."""
+    """Return whether large indexes use numpy. They rank without it until a thread has imported it."""
+    if LATE_IMPORTS.is_missing(NUMPY):
+        LATE_IMPORTS.is_pending(NUMPY)
+        return False
     return not numpy_failure()
 
 

@@ -75,6 +75,8 @@ class Flag:
     """Allowed for RESP2 clients that have subscriptions."""
     REPORTS_MEMORY: Final = 1 << 27
     """Reports the used memory. Therefore the buffers are counted for maxmemory before it."""
+    IMPORTS_LATE: Final = 1 << 28
+    """May need code that a node imports at its first use."""
 
 
 LATENCY_BUCKETS: Final = 64

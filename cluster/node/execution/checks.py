@@ -14,6 +14,7 @@ from cluster import errors
 from cluster.compat.wording import reworded
 from cluster.errors import CommandError
 from cluster.node.clients.disconnects import drop_http_client
+from cluster.node.execution.import_waits import ImportWaits
 from cluster.node.execution.open_slots import route_in_databases
 from cluster.node.execution.slot_maps import SlotMaps
 from cluster.node.monitoring.log import panic
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 _MAY_REPLICATE: Final = Flag.WRITE | Flag.MAY_REPLICATE
 _OF_ANY_QUEUED: Final = _MAY_REPLICATE | Flag.READONLY | Flag.DENYOOM | Flag.NO_ASYNC_LOADING
 """The flags that EXEC has if one of its commands has them."""
+_CHECKED_AT_LOOK_UP: Final = Flag.PROTECTED | Flag.IMPORTS_LATE
 _UNKNOWN_ARGUMENTS_BYTES: Final = 128
 DISK_ERROR_LOG_INTERVAL_MS: Final = 10_000
 
@@ -92,10 +94,14 @@ class CommandChecks:
             if cmd.subcommands is not None
         }
         self._feed = server.replication.feed
+        self._import_waits: Final = ImportWaits(server)
         self._disk_error_logged_ms = -DISK_ERROR_LOG_INTERVAL_MS
 
     def look_up(self, client: Client, argv: list[bytes]) -> Command | None:
-        """Return the command table entry for a request, or None if the client was disconnected. Raises CommandError."""
+        """Return the command table entry for a request, or None if its client must wait or was disconnected.
+
+        Raises CommandError.
+        """
         cmd = self._commands.get(argv[0])
         if cmd is not None and cmd.subcommands is not None and len(argv) > 1:
             cmd = self._subcommands[cmd].get(argv[1])
@@ -107,8 +113,11 @@ class CommandChecks:
         if not cmd.accepts(len(argv)) or cmd.handler is None:
             cmd.rejected_calls += 1
             raise errors.wrong_arity(cmd.record[0].encode())
-        if cmd.flags & Flag.PROTECTED and not _allows_protected(self._server.settings, client, cmd):
-            raise self._rejected(cmd, _protected_text(cmd))
+        if cmd.flags & _CHECKED_AT_LOOK_UP:
+            if cmd.flags & Flag.PROTECTED and not _allows_protected(self._server.settings, client, cmd):
+                raise self._rejected(cmd, _protected_text(cmd))
+            if self._import_waits.postpones(client, cmd, argv):  # Also when it is only queued: EXEC cannot wait.
+                return None
         return cmd
 
     def admit(self, client: Client, cmd: Command, argv: list[bytes]) -> bool:

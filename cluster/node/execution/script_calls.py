@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 TO_FILE: Final = 1
 TO_ALL: Final = 3
+_CHECKED_FIRST: Final = Flag.NOSCRIPT | Flag.IMPORTS_LATE
 
 
 class ScriptRun:
@@ -138,8 +139,10 @@ class ScriptCalls:
             raise self._refused(None, b"ERR Unknown Redis command called from script")
         if not cmd.accepts(len(argv)) or cmd.handler is None:
             raise self._refused(cmd, b"ERR Wrong number of args calling Redis command from script")
-        if cmd.flags & Flag.NOSCRIPT and not self.allows_all_commands:
-            raise self._refused(cmd, b"ERR This Redis command is not allowed from script")
+        if cmd.flags & _CHECKED_FIRST:
+            if cmd.flags & Flag.NOSCRIPT and not self.allows_all_commands:
+                raise self._refused(cmd, b"ERR This Redis command is not allowed from script")
+            server.scripting.wait_for_import(run, cmd, argv)
         if not cmd.flags & Flag.STALE and is_stale(server):
             raise self._refused(cmd, b"ERR Can not execute the command on a stale replica")
         user = run.caller.user

@@ -22,7 +22,9 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MIN
+from cluster.late_imports import POLL_S
 from cluster.node.execution.busy_request import BusyRequest
+from cluster.node.execution.import_waits import awaits_import
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
 from cluster.node.execution.script_checks import check_declared, flags_of_script, is_stale
 from cluster.node.execution.script_debugging import ScriptDebugging
@@ -389,11 +391,28 @@ class Scripting:
                 f"script using the {'SCRIPT KILL' if run.is_eval else 'FUNCTION KILL'} command. Script name is: "
                 f"{run.name.decode('latin-1')}."
             )
-            self.is_busy = True
-            if self._server.dispatcher.busy_request is None:
-                self._server.dispatcher.busy_request = BusyRequest(self._server, run)
+            self._become_busy(run)
+        return 1 if run.is_killed or self._pump(run, serves_clients=True) else None
+
+    def _become_busy(self, run: ScriptRun) -> None:
+        self.is_busy = True
+        if self._server.dispatcher.busy_request is None:
+            self._server.dispatcher.busy_request = BusyRequest(self._server, run)
+        self._server.conditions.refresh()
+
+    def wait_for_import(self, run: ScriptRun, cmd: Command, argv: list[bytes]) -> None:
+        """Serve the bus as a busy script does, until the code of a command is imported. Other clients wait."""
+        if run.caller.is_master_link or not awaits_import(cmd, argv):
+            return
+        was_busy = self.is_busy
+        self._become_busy(run)
+        try:
+            while awaits_import(cmd, argv):
+                clock.stand_still(POLL_S)
+                self._pump(run, serves_clients=False)
+        finally:
+            self.is_busy = was_busy
             self._server.conditions.refresh()
-        return 1 if run.is_killed or self._pump(run) else None
 
     def _delays_shutdown(self, run: ScriptRun, now_ms: int) -> bool:
         """Return whether a script has started after the request to shut down, runs for too long, and can be killed.
@@ -408,7 +427,7 @@ class Scripting:
         is_overdue = stopping.requested_ms <= run.began_ms <= now_ms - SHUTDOWN_SCRIPT_MS
         return is_overdue and now_ms >= stopping.serves_until_ms
 
-    def _pump(self, run: ScriptRun) -> bool:
+    def _pump(self, run: ScriptRun, *, serves_clients: bool) -> bool:
         """Serve the other clients and the cluster bus for a moment; return whether the script must end.
 
         The script is in the middle of its unit: its effects and its time are set aside meanwhile.
@@ -418,7 +437,8 @@ class Scripting:
         now_ms, effects = keyspace.now_ms, keyspace.effects
         keyspace.effects = []
         try:
-            server.reactor.pump(run.caller)
+            if serves_clients:
+                server.reactor.pump(run.caller)
             if server.bus is not None:
                 server.bus.pump()
             if server.plain is not None:
@@ -430,7 +450,7 @@ class Scripting:
                 server.tracking.begin_command(run.caller)
         if server.exit_requested.is_set():
             run.is_killed = True
-        elif run.is_killed:
+        elif run.is_killed and serves_clients:
             server.log.warning("Lua script killed by user with SCRIPT KILL.")
         return run.is_killed
 

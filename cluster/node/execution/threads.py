@@ -23,7 +23,7 @@ _Result = TypeVar("_Result")
 
 
 async def in_thread(work: Callable[[], _Result], *, abandon_on_cancel: bool = False) -> _Result:
-    """Call ``work`` in a thread if the system has one, and return the result. All threads of the server start here."""
+    """Return the result of ``work``, from a thread if the system has one. Only late imports start theirs elsewhere."""
     has_begun = False
 
     def begin() -> _Result:

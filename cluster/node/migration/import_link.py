@@ -221,6 +221,8 @@ class _Connection:
         server = self._server
         if server.pauses.holds_writes() or server.scripting.is_busy or server.loader.is_loading:
             return True
+        if self._stream.awaits_code():
+            return True
         feed, now_ms = server.replication.feed, clock.monotonic_ms()
         limit_bytes = server.settings.client_output_buffer_limit["replica"].hard_bytes // 4 or REPLICA_LAG_BYTES_MAX
         return any(

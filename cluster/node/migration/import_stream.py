@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.node.clients.connection import Client
 from cluster.node.execution.checks import disk_error
+from cluster.node.execution.import_waits import awaits_import
 from cluster.node.migration.headroom import RESERVE_BYTES
 from cluster.node.migration.libraries import LIBRARY, keeps_own
 from cluster.replication.stream import StreamError, StreamParser
@@ -73,6 +74,12 @@ class ImportStream:
             slots[start : end + 1] = b"\x01" * (end + 1 - start)
         self._slots = bytes(slots)
         self._is_in_transaction = False
+        self._held: tuple[Command, list[bytes], int] | None = None
+        """The command that waits for the import of its code, with its size."""
+
+    def awaits_code(self) -> bool:
+        """Return whether the next command waits for the import of its code."""
+        return self._held is not None and awaits_import(self._held[0], self._held[1])
 
     def receive(self, data: bytes) -> None:
         """Add received bytes. :meth:`run_slice` runs the commands in them."""
@@ -100,7 +107,12 @@ class ImportStream:
         if self._server.search is not None and self._server.search.followers:
             runs_batches = False  # With an index, a batch could take far longer than a slice.
         while not link.failure:
-            if not (runs_batches and self._run_batch()):
+            if self.awaits_code():
+                return True
+            if self._held is not None:
+                held, self._held = self._held, None
+                self._take_command(held[1], held[2])
+            elif not (runs_batches and self._run_batch()):
                 argv = parser.take()
                 if argv is None:
                     return False
@@ -205,6 +217,8 @@ class ImportStream:
             self._fail_with(argv, b"unknown command")
         elif refusal := self._refusal(cmd, argv):
             self._fail_with(argv, refusal)
+        elif awaits_import(cmd, argv):
+            self._held = cmd, argv, size_bytes
         elif not cmd.is_write or self._make_room(size_bytes, len(argv)):
             self._run(cmd, argv, size_bytes)
 

@@ -38,7 +38,7 @@ IMPORTED_AT_FIRST_USE: Final = (
     "cluster.node.migration.import_link",
     "cluster.scripting.debugger",
 )
-"""The parts that take only milliseconds. JSON, search and shared records are imported at first use too."""
+"""The parts that take only milliseconds. cluster/late_imports.py has those that a thread imports."""
 
 
 def import_everything() -> None:

@@ -17,6 +17,7 @@ import trio
 from cluster import __version__, clock
 from cluster.errors import ConfigError
 from cluster.files.atomic_files import remove_quietly
+from cluster.late_imports import LATE_IMPORTS
 from cluster.machine import MACHINE
 from cluster.node.clients.listening import remove_unix_socket
 from cluster.node.clients.migrate_connections import MigrateConnections
@@ -129,6 +130,8 @@ async def _serve(server: Server) -> int:
                 remove_quietly(server.settings.pidfile or DEFAULT_PID_FILE)
             return 1
         if not server.exit_requested.is_set():
+            if MACHINE.process.owns_interpreter:
+                LATE_IMPORTS.enable(MACHINE.loop.start_thread, server.report_exception)
             server.erase_guard.start()
             server.ignored_files.review()
             if server.settings.cluster_enabled:

@@ -22,6 +22,7 @@ from cluster.compat.families import Family
 from cluster.files.atomic_files import remove_quietly
 from cluster.gossip.ownership import open_slots
 from cluster.housekeeping import attempt
+from cluster.late_imports import LATE_IMPORTS, MASTER_LINK
 from cluster.node.provenance.replaced_data import save_replaced_data
 from cluster.node.replication.replica_types import ReplicaTypes
 from cluster.replication import foreign_commands
@@ -105,6 +106,7 @@ class ReplicationAdapter:
             case AttachReplica(replica):
                 client: Any = replica.session
                 client.replica = replica
+                LATE_IMPORTS.is_pending(MASTER_LINK)  # A failover to this replica must not wait for that import.
             case CloseReplica(replica, when_sent):
                 server.statistics.output_limit_disconnections += replica.is_too_slow
                 server.sessions.close(replica.session, after_reply=when_sent)  # type: ignore[arg-type]

@@ -169,6 +169,8 @@ class ReplicaLink:
         """
         if self._closed or self._socket is None or self._stream is None or self._is_applying:
             return
+        if self._stream.is_held_by_import:
+            return
         uses_tls = isinstance(self._socket, TlsSocket)
         try:
             # With TLS, the end of the stream is a message, so that reading cannot be avoided.
@@ -189,6 +191,7 @@ class ReplicaLink:
         """
         left_bytes = LAST_BYTES_MAX
         while not self._closed and self._stream is not None and self._socket is not None:
+            self._stream.waits_for_imports = False
             while self._apply_slice():
                 pass
             if left_bytes <= 0 or self._stream.is_held:
@@ -246,6 +249,9 @@ class ReplicaLink:
                 continue
             data = await self._receive_while_held(sock)
             if not data:
+                while self._stream is not None and self._stream.is_held_by_import:
+                    await trio.sleep(HELD_POLL_S)
+                    await self._apply()
                 self._connection_lost("connection lost")
                 return
             if self._stream is not None:

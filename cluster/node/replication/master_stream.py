@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.durability.failed_commands import changes_data
 from cluster.errors import DB_INDEX_OUT_OF_RANGE
+from cluster.node.execution.import_waits import awaits_import
 from cluster.node.execution.lookahead import FEW, look_ahead
 from cluster.node.monitoring.log import panic
 from cluster.replication.stream import StreamError, StreamParser
@@ -36,11 +37,14 @@ _ONLY_ABOUT_ROLES = (b"cluster setslot", b"cluster failover")
 """Commands of a Valkey master that change no data. A replica refuses them if it does not know a node yet."""
 _IGNORE_SELECTED_DATABASE = (b"flushall", b"swapdb", b"publish", b"spublish", b"function", b"script", b"cluster")
 _INDEX_DIGITS_MAX = 10
+_MAY_WAIT: Final = Flag.BLOCKING | Flag.IMPORTS_LATE
 
 
-def _only_writes_keys(cmd: Command) -> bool:
-    """Return whether a command changes nothing but its keys, and cannot block."""
-    return cmd.uses_only_keys and cmd.is_write and not cmd.flags & Flag.BLOCKING
+def _only_writes_keys(cmd: Command, argv: list[bytes]) -> bool:
+    """Return whether a command changes nothing but its keys, and neither blocks nor waits for an import."""
+    if cmd.flags & _MAY_WAIT and (cmd.flags & Flag.BLOCKING or awaits_import(cmd, argv)):
+        return False
+    return cmd.uses_only_keys and cmd.is_write
 
 
 class MasterStream:
@@ -51,7 +55,11 @@ class MasterStream:
         self._session = session
         self._parser = StreamParser()
         self._held: list[bytes] | None = None
-        """The command that waits for the end of a pause, and with it the rest of the stream."""
+        """The command that waits for the end of a pause or of an import, and with it the rest of the stream."""
+        self.is_held_by_import = False
+        """True while that command waits for an import. The stream must then be applied even if the link ends."""
+        self.waits_for_imports = True
+        """False if a command imports its code itself, because the stream must be applied now."""
         self._applied_version = server.history_tracker.version
         self.asked_ms = 0
         """When the master last asked for the offset, because a client waits for it (WAIT)."""
@@ -65,7 +73,7 @@ class MasterStream:
 
     @property
     def is_held(self) -> bool:
-        """True while a pause holds back the stream. The caller then repeats :meth:`apply_slice` from time to time."""
+        """True while the stream is held back. The caller then repeats :meth:`apply_slice` from time to time."""
         return self._held is not None
 
     def missing_bytes(self) -> int:
@@ -107,11 +115,14 @@ class MasterStream:
                 if argv is None:
                     more = False
                     break
-                if paused and self._must_wait(argv):
+                cmd = server.commands.by_spelling.get(argv[0]) or server.commands.resolve_replicated(argv)
+                is_paused = paused and self._must_wait(argv)
+                self.is_held_by_import = not is_paused and self.waits_for_imports and awaits_import(cmd, argv)
+                if is_paused or self.is_held_by_import:
                     self._held = argv
                     more = False
                     break
-                self._run(argv)
+                self._run(cmd, argv)
                 if self._session.closed:
                     return False  # The command ended the link, or made this node a master.
                 count += 1
@@ -146,7 +157,7 @@ class MasterStream:
                 break
             if index >= seen:
                 seen = look_ahead(ahead, index, session.db.table)
-            if _only_writes_keys(cmd):
+            if _only_writes_keys(cmd, ahead[index]):
                 reply = dispatcher.apply_write(session, cmd, ahead[index])
                 error = reply if reply is not None and reply.startswith(b"-") else None
                 index += 1
@@ -178,7 +189,7 @@ class MasterStream:
         rows = [multi]
         for index in range(first + 1, len(ahead)):
             cmd = self._row_of(ahead[index])
-            if cmd is None or not (cmd.is_exec or _only_writes_keys(cmd)):
+            if cmd is None or not (cmd.is_exec or _only_writes_keys(cmd, ahead[index])):
                 break
             rows.append(cmd)
             if cmd.is_exec:
@@ -202,10 +213,9 @@ class MasterStream:
         for data in pieces:
             self._server.replication.engine.applied(data, database, may_be_idle)
 
-    def _run(self, argv: list[bytes]) -> None:
+    def _run(self, cmd: Command | None, argv: list[bytes]) -> None:
         server = self._server
         session = self._session
-        cmd = server.commands.by_spelling.get(argv[0]) or server.commands.resolve_replicated(argv)
         if cmd is not None and (self._missing_database or cmd.name == b"select") and self._skips(cmd, argv):
             return
         if cmd is not None and cmd.name in (b"replconf", b"multi") and session.transaction is None:

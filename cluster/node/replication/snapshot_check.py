@@ -14,6 +14,7 @@ import attrs
 import trio
 
 from cluster.errors import RdbError
+from cluster.late_imports import POLL_S
 from cluster.node.time_share import TimeShare
 from cluster.persistence.rdb_entries import SkippingParser
 from cluster.persistence.rdb_reader import Progress, RdbParser, RdbSink
@@ -33,6 +34,7 @@ class SnapshotCheck:
         sink = _DiscardingSink(server.loader.sink(server.keyspace, libraries=Collection()))
         policy = attrs.evolve(server.loader.policy(), total_bytes=size_bytes)
         self._parser = (SkippingParser if policy.verify_checksum and policy.accepts_damage else RdbParser)(sink, policy)
+        self._parser.waits_for_imports = True  # The load then finds the code imported.
         self._share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)
         self._keep_alive = keep_alive
         self._failure: str | None = None
@@ -54,7 +56,10 @@ class SnapshotCheck:
         self._share.begin_slice()
         try:
             while self._parser.parse(SLICE_KEYS) is Progress.PAUSED:
-                if not self._share.has_time():
+                if self._parser.awaits_import:
+                    self._keep_alive()
+                    await trio.sleep(POLL_S)
+                elif not self._share.has_time():
                     self._keep_alive()
                     await trio.lowlevel.checkpoint()
                     self._share.begin_slice()

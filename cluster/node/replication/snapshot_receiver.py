@@ -28,6 +28,7 @@ from cluster import clock
 from cluster.errors import RdbError
 from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.keyspace.keyspace import Keyspace
+from cluster.late_imports import POLL_S
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
 from cluster.node.replication.snapshot_check import SLICE_KEYS, SLICE_NS, SnapshotCheck
@@ -239,6 +240,7 @@ class DirectReceiver:
         server.loader.begin_loading(size_bytes or 0, is_async=self._swap and self._same_history)
         sink = server.loader.sink(self._keyspace, libraries=self._libraries)
         self._parser = RdbParser(sink, server.loader.policy(), clock.system_unix_ms() // 1000)
+        self._parser.waits_for_imports = True
         server.loader.last_load = self._parser.counts
 
     async def write(self, data: bytes) -> None:
@@ -253,9 +255,9 @@ class DirectReceiver:
         keys, delay_s = _slice(self._server)
         try:
             while parser.parse(keys) is Progress.PAUSED:
-                if delay_s or not self._share.has_time():
+                if delay_s or parser.awaits_import or not self._share.has_time():
                     self._note_progress(parser)
-                    await trio.sleep(delay_s)
+                    await trio.sleep(POLL_S if parser.awaits_import else delay_s)
                     self._share.begin_slice()
                     keys, delay_s = _slice(self._server)
         except RdbError as problem:

@@ -6,6 +6,7 @@ import os
 from typing import TYPE_CHECKING
 
 from cluster.gossip.wire.messages import SHARING_MODULE_ID, Message, MessageType, Module
+from cluster.late_imports import LATE_IMPORTS, features_of_indexes
 from cluster.machine import MACHINE
 from cluster.node.sharing import INDEXES_NAME, INDEXES_NUMBER
 
@@ -20,6 +21,16 @@ def prepare_sharing(server: Server) -> None:
     assert server.engine is not None
     settings, handlers = server.settings, server.engine.context.handlers
     other_handler = handlers[MessageType.MODULE]
+    early: list[tuple[Link, Node, Module]] = []  # The messages about indexes that wait for an import.
+
+    def take_index_messages() -> None:
+        while early:
+            link, sender, body = early[0]
+            if LATE_IMPORTS.is_pending(*features_of_indexes(body.payload)):
+                LATE_IMPORTS.call_after_import(take_index_messages)
+                return
+            del early[0]
+            share_indexes(server).on_message(link, sender, body)
 
     def on_message(link: Link, sender: Node | None, message: Message) -> None:
         body = message.body
@@ -28,8 +39,9 @@ def prepare_sharing(server: Server) -> None:
             other_handler(link, sender, message)
         elif sender is not None and not sender.is_myself:
             if body.type == INDEXES_NUMBER:
-                share_indexes(server)
-            if server.sharing is not None:
+                early.append((link, sender, body))
+                take_index_messages()
+            elif server.sharing is not None:
                 server.sharing.on_message(link, sender, body)
 
     handlers[MessageType.MODULE] = on_message

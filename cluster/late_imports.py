@@ -1,0 +1,116 @@
+"""Imports a feature in a thread at its first use, so that the event loop keeps serving the cluster bus and clients.
+
+Whoever is about to need a feature asks :meth:`LateImports.is_pending`, and waits between two commands for as long as
+that is true: a client is postponed, and a stream or a snapshot is not parsed further. The code that uses the feature
+then imports it in the ordinary way, which costs nothing. If the thread has failed, that import fails too, and reports
+the error.
+
+Nothing is ever pending before :meth:`LateImports.enable`, so a node that is starting or simulated imports in place.
+
+An import computes, so it takes the GIL from the event loop, for 5 ms at a time. A forked child inherits the locks of
+the modules that a thread is importing, but the children that save data import none of them.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+from cluster import clock
+from cluster.housekeeping import attempt
+
+Feature: TypeAlias = Callable[[], bool]
+"""A function that imports modules, and returns whether it has succeeded. It may raise instead of returning False."""
+Callback: TypeAlias = Callable[[], None]
+
+POLL_S: Final = 0.01
+RETRY_MS: Final = 1000
+"""The time after a failure in which no new thread tries the import, so that those who have waited get the error."""
+
+
+def _import_all(*names: str) -> bool:
+    for name in names:
+        importlib.import_module(f"cluster.{name}")
+    return True
+
+
+def _import_numpy() -> bool:
+    return not importlib.import_module("cluster.search.numpy_import").numpy_failure() and _import_all("search.vectors")
+
+
+JSON: Final[Feature] = partial(_import_all, "documents.stored", "documents.reading", "documents.writing")
+SEARCH: Final[Feature] = partial(
+    _import_all,
+    *("search.commands", "search.result_commands", "search.configuration", "search.permissions"),
+    *("search.cluster.shard", "node.sharing.adapter", "node.sharing.indexes"),
+)
+NUMPY: Final[Feature] = _import_numpy
+MASTER_LINK: Final[Feature] = partial(_import_all, "node.replication.master_link")
+
+
+def features_of_indexes(definitions: bytes) -> tuple[Feature, ...]:
+    """Return what the indexes need whose definitions are somewhere in this text."""
+    return (SEARCH, NUMPY) if b"VECTOR" in definitions.upper() else (SEARCH,)
+
+
+class LateImports:
+    """The late imports of this process."""
+
+    def __init__(self) -> None:
+        self._start_thread: Callable[[Callback, Callback], None] | None = None
+        self._report_exception: Callback = lambda: None
+        self._imported: set[Feature] = set()
+        self._retry_ms: dict[Feature, int | None] = {}
+        """The time from which each failed import is tried again. None while its thread runs."""
+        self._callbacks: list[Callback] = []
+
+    def enable(self, start_thread: Callable[[Callback, Callback], None], report_exception: Callback) -> None:
+        """Use threads from now on. ``start_thread(work, done)`` calls ``done`` in the event loop after ``work``."""
+        self._start_thread, self._report_exception = start_thread, report_exception
+
+    def is_missing(self, feature: Feature) -> bool:
+        """Return whether a thread has yet to import a feature."""
+        return self._start_thread is not None and feature not in self._imported
+
+    def is_pending(self, *features: Feature) -> bool:
+        """Begin to import the first missing feature. Return True while the caller should wait."""
+        return any(self.is_missing(feature) and self._is_importing(feature) for feature in features)
+
+    def call_after_import(self, callback: Callback) -> None:
+        """Call ``callback`` once in the event loop when the next thread has ended. A feature must be pending."""
+        if callback not in self._callbacks:
+            self._callbacks.append(callback)
+
+    def _is_importing(self, feature: Feature) -> bool:
+        assert self._start_thread is not None
+        retry_ms = self._retry_ms.get(feature, 0)
+        if retry_ms is None:
+            return True
+        if clock.monotonic_ms() < retry_ms:
+            return False
+        self._retry_ms[feature] = None
+        try:
+            self._start_thread(partial(self._import, feature), self._call_back)
+        except (RuntimeError, MemoryError):  # The system has no thread left.
+            self._retry_ms[feature] = clock.monotonic_ms() + RETRY_MS
+            return False
+        return True
+
+    def _import(self, feature: Feature) -> None:
+        try:
+            if feature():
+                self._imported.add(feature)
+        except Exception:
+            pass  # The caller's own import reports it.
+        finally:
+            self._retry_ms[feature] = clock.monotonic_ms() + RETRY_MS
+
+    def _call_back(self) -> None:
+        callbacks, self._callbacks = self._callbacks, []
+        for callback in callbacks:
+            attempt(self._report_exception, callback)
+
+
+LATE_IMPORTS: Final = LateImports()

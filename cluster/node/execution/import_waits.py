@@ -1,0 +1,66 @@
+"""Lets a request wait until a thread has imported the code that it needs (cluster/late_imports.py)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.late_imports import JSON, LATE_IMPORTS, SEARCH, features_of_indexes
+from cluster.persistence.added_types import DOCUMENT, added_type_in
+from cluster.sessions.registry import Command, Flag
+from cluster.sessions.session import BlockedState
+
+if TYPE_CHECKING:
+    from cluster.node.clients.connection import Client
+    from cluster.node.server import Server
+
+
+def awaits_import(cmd: Command | None, argv: list[bytes]) -> bool:
+    """Begin to import the code that a request needs. Return True while the request should wait for it."""
+    if cmd is None or not cmd.flags & Flag.IMPORTS_LATE:
+        return False
+    if cmd.name.startswith(b"ft."):
+        if cmd.flags & Flag.DENYOOM:  # It may define fields.
+            return LATE_IMPORTS.is_pending(*features_of_indexes(b" ".join(argv)))
+        # The CLI sends FT._DEFINITIONS to nodes without indexes too, which must not load search for that.
+        return cmd.name != b"ft._definitions" and LATE_IMPORTS.is_pending(SEARCH)
+    if not LATE_IMPORTS.is_missing(JSON):
+        return False
+    is_json = cmd.name.startswith(b"json.") or (len(argv) > 3 and added_type_in(argv[3]) is DOCUMENT)  # RESTORE
+    return is_json and LATE_IMPORTS.is_pending(JSON)
+
+
+class ImportWaits:
+    """The clients of one server that wait for an import.
+
+    Their sockets are not read meanwhile, so a request runs even if its client has closed the connection behind it.
+    """
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._waiting: dict[Client, BlockedState] = {}
+
+    def postpones(self, client: Client, cmd: Command, argv: list[bytes]) -> bool:
+        """Return False if a request can go on. Otherwise block its client, which repeats the request later."""
+        server = self._server
+        if client.is_master_link or client.replica is not None:
+            return False  # A stream waits before it passes a command on.
+        if not (client.authenticated or server.acl.default.needs_no_password) or not awaits_import(cmd, argv):
+            return False
+        client.queued.appendleft(argv)
+        blocked = self._waiting[client] = BlockedState("postponed", None, lambda: None)
+        server.sessions.block(client, blocked)
+        server.reactor.pause_polling(client)
+        LATE_IMPORTS.call_after_import(self._resume)
+        return True
+
+    def _resume(self) -> None:
+        waiting, self._waiting = self._waiting, {}
+        for client, blocked in waiting.items():
+            if client.blocked is blocked:
+                self._server.sessions.unblock(client, None)
+        self._server.reactor.call_soon(lambda: self._read_again(list(waiting)))  # The requests run before that.
+
+    def _read_again(self, clients: list[Client]) -> None:
+        for client in clients:
+            if client.is_polling_paused and not (client.closed or client.close_after_reply or client in self._waiting):
+                self._server.reactor.resume_polling(client)
