@@ -82,6 +82,7 @@ COMPILED = {
         "cluster/replication/unit_encoding.py",
         "cluster/replication/waits.py",
         "cluster/node/replication/master_stream.py",
+        "cluster/node/replication/read_delay.py",
         "cluster/node/migration/import_stream.py",
         "cluster/persistence/aof.py",
         # Saves and loads spend most of their time in these and in the kernel.

@@ -66,15 +66,14 @@ def link(bench: ServerHarness) -> Iterator[Any]:
 
 
 @pytest.mark.linux
-@pytest.mark.parametrize(
-    ("size", "sleeps"), [(len(WRITE), True), (STREAM_BYTES, False), (STREAM_BYTES * 3 // 4, False)]
-)
-def test_a_replica_sleeps_only_after_short_reads(bench: ServerHarness, link: Any, size: int, sleeps: bool) -> None:
+@pytest.mark.parametrize("size", [len(WRITE), STREAM_BYTES * 3 // 4, STREAM_BYTES, 3 * STREAM_BYTES])
+def test_a_replica_empties_its_socket_before_it_sleeps(bench: ServerHarness, link: Any, size: int) -> None:
     link._socket.read_s = 0
     for _ in range(BUSY_READS + 1):
         link._socket.unread = WRITE * (size // len(WRITE))
         link._read_stream()
-    assert (not bench.server.reactor.poller.poll(0, 10)) == sleeps
+    assert not link._socket.unread
+    assert not bench.server.reactor.poller.poll(0, 10)
 
 
 def serve_clients(bench: ServerHarness, duration_ms: int) -> None:

@@ -443,7 +443,7 @@ class ReplicaLink:
             has_read = self._read_once()
             if not has_read:
                 self._delay.note_empty_read()
-            may_delay = has_read and not self._is_behind and not is_in_large_value
+            may_delay = has_read and not is_in_large_value
             self._share.reset()
             has_more = has_read and (self._catch_up() if self._is_behind else self._apply_slice())
         except Exception:

@@ -20,9 +20,9 @@ from cluster.node.tls.socket import TlsSocket
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-STEPS_MAX: Final = 5
-"""Other trio tasks wait during the delay, for as long as they do behind busy clients."""
-BATCH_BYTES: Final = 32 * 1024
+STEPS_MAX: Final = 8
+"""Other trio tasks wait during the delay, so it is not much longer than the reactor's time slice."""
+BATCH_BYTES: Final = 48 * 1024
 """The delay ends when this much data is waiting, because a client's request would have to wait for all of it."""
 BUSY_READS: Final = 16
 """The stream is busy after this many reads that follow each other within the delay on average."""

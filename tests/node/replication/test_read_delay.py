@@ -50,7 +50,7 @@ def link(bench: ServerHarness) -> Iterator[Link]:
         yield link
 
 
-@pytest.mark.parametrize(("gap_ms", "steps"), [(1, STEPS_MAX), (4, STEPS_MAX), (6, 0)])
+@pytest.mark.parametrize(("gap_ms", "steps"), [(1, STEPS_MAX), (STEPS_MAX - 1, STEPS_MAX), (STEPS_MAX + 1, 0)])
 def test_reads_wait_only_if_more_data_arrives_meanwhile(link: Link, gap_ms: int, steps: int) -> None:
     assert link.steps(gap_ms) == steps
 
