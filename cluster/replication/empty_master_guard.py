@@ -6,8 +6,8 @@ empty refuses a replica whose keys did not come from this process. If A1 has off
 refuses writes, PING and all replicas, so that the Sentinels replace it. Otherwise A1 saves its data to a file and
 retries without the protection. After REPLICAOF there is no protection, because that master was chosen deliberately.
 
-A master whose clients have deleted all keys has lost nothing. It serves a replica that is not provably ahead, because
-that replica would bring the deleted keys back (DataFiles.were_emptied_after).
+A master whose clients have deleted all keys has lost nothing. It serves a replica that is not ahead, because that
+replica would bring the deleted keys back (DataFiles.were_emptied_after).
 
 A master that has loaded its own files yields in the same way if the replica's replication history proves later writes,
 unless a lower ``maxmemory`` would make that replica evict keys. Its other replicas meanwhile report priority 0, so that
@@ -167,9 +167,9 @@ class EmptyMasterGuard:
         return self._state.master_repl_offset - self._loaded_offset > reached.offset - saved.offset + HELLO_BYTES
 
     def _examine_as_empty(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
-        state = self._state
+        state, loaded = self._state, self._loaded
         is_known = replid == state.replid or (replid == state.replid2 and offset <= state.second_repl_offset)
-        is_stale = self._loaded is not None and self._files.were_emptied_after(self._loaded, announced.history)
+        is_stale = loaded is not None and self._files.were_emptied_after(loaded, announced.history, offset - 1)
         if announced.has_data and not is_known and not is_stale and name not in self._served:
             if announced.takes_over and self._may_yield(now_ms):
                 self._yield_to(announced, name, now_ms)

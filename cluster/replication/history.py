@@ -25,6 +25,10 @@ from cluster.named_tuples import NamedTuple
 
 ANCESTORS_MAX: Final = 32
 """The maximum number of ids that a data set remembers. Each failover and each restart of a master adds one."""
+SLACK_BYTES: Final = 128
+"""The bytes by which a stream may have grown more than an AOF since its record: a PING, a SELECT, a GETACK."""
+STREAM_BYTES_PER_FILE_BYTE: Final = 4
+"""With WAIT or WAITAOF, a GETACK of up to 54 bytes follows each write in the stream. ``DEL k`` has 20 in the file."""
 _NO_POSITION: Final = "-"
 _SPAN: Final = regex(r"([0-9a-f]{40}):(\d{1,19}):(\d{1,19})", re.ASCII)
 
@@ -42,6 +46,11 @@ class Span(NamedTuple):
     @classmethod
     def exactly(cls, replid: str, offset: int) -> Span:
         return cls(replid, offset, offset)
+
+    @property
+    def likely_end(self) -> int:
+        """The offset that a crashed node has reached if its stream has grown just as much as its AOF."""
+        return self.offset + max(self.reach - self.offset - SLACK_BYTES, 0) // STREAM_BYTES_PER_FILE_BYTE
 
     def __str__(self) -> str:
         return f"{self.replid}:{self.offset}:{self.reach}"

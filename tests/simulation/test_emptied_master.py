@@ -234,3 +234,42 @@ def test_a_master_that_has_lost_its_files_yields_also_after_it_has_written_empty
     story.replica.start()
 
     assert story.jobs_in_the_end() == [1, 1]
+
+
+def cut_off_aof(node: Node, lost_bytes: int) -> None:
+    """Drop the end of a stopped node's AOF, as a power cut can."""
+    (path,) = [path for path in node.disk.files(DIR) if path.endswith(".incr.aof")]
+    node.disk.write(path, node.disk.read(path)[:-lost_bytes])
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+def test_a_master_yields_if_its_aof_has_lost_a_single_write_after_a_flush(set_up: str) -> None:
+    story = Story(set_up, "aof")
+    story.add_jobs()
+    story.master.command("FLUSHALL")
+    story.add_jobs()
+    story.stop(story.master, "kill")
+
+    cut_off_aof(story.master, 5)
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [1, 1]
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+def test_an_emptied_snapshot_does_not_erase_a_replica_whose_long_aof_has_lost_its_end(set_up: str) -> None:
+    story = Story(set_up, "snapshot")
+    story.replica.command("CONFIG", "SET", "appendonly", "yes")
+    story.replica.directives["appendonly"] = True
+    story.add_jobs()
+    story.master.command("FLUSHALL")
+    story.master.command("RPUSH", JOBS, "x" * 20_000)
+    story.add_jobs()
+    story.stop(story.replica, "kill")
+    story.stop(story.master, "kill")
+
+    cut_off_aof(story.replica, 5)
+    story.replica.start()
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [1, 1]

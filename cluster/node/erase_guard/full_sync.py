@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster.node.erase_guard.evidence import Evidence
-from cluster.node.provenance.history_tracker import SLACK_BYTES, STREAM_BYTES_PER_FILE_BYTE, history_of_snapshot
+from cluster.node.provenance.history_tracker import history_of_snapshot
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.snapshot import HISTORY_FIELD, SAVED_POSITION_FIELD
 from cluster.persistence.snapshot_head import SnapshotHead, parse_head
 from cluster.recovery.safety_snapshots import Reason
-from cluster.replication.history import ReplicationHistory, Span, contains, parse_history, with_ancestor
+from cluster.replication.history import SLACK_BYTES, ReplicationHistory, Span, contains, parse_history, with_ancestor
 from cluster.replication.lost_writes import deleted_names
 
 if TYPE_CHECKING:
@@ -44,12 +44,7 @@ def evidence_of_histories(own: ReplicationHistory, master: ReplicationHistory, m
     # One of the two has crashed, and has only an estimate of how far its AOF goes.
     if shared.replid == master_replid:
         return Evidence.PREFIX  # A master that still uses this id has every byte that was sent under it.
-    return Evidence.CRASH if _likely_end(own.position) <= _likely_end(shared) + SLACK_BYTES else Evidence.NONE
-
-
-def _likely_end(span: Span) -> int:
-    """Return the offset that a crashed node has reached if its stream has grown just as much as its AOF."""
-    return span.offset + max(span.reach - span.offset - SLACK_BYTES, 0) // STREAM_BYTES_PER_FILE_BYTE
+    return Evidence.CRASH if own.position.likely_end <= shared.likely_end + SLACK_BYTES else Evidence.NONE
 
 
 class OldData:

@@ -25,15 +25,18 @@ from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import HISTORY_FIELD
 from cluster.recovery import sidecars
-from cluster.replication.history import ReplicationHistory, Span, parse_history, with_ancestor
+from cluster.replication.history import (
+    SLACK_BYTES,
+    STREAM_BYTES_PER_FILE_BYTE,
+    ReplicationHistory,
+    Span,
+    parse_history,
+    with_ancestor,
+)
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-SLACK_BYTES: Final = 128
-"""The bytes by which a stream may have grown more than the file since the record: a PING, a SELECT, a GETACK."""
-STREAM_BYTES_PER_FILE_BYTE: Final = 4
-"""With WAIT or WAITAOF, a GETACK of up to 54 bytes follows each write in the stream. ``DEL k`` has 20 in the file."""
 _CHECKSUM_BYTES: Final = 8
 
 

@@ -9,11 +9,10 @@ from cluster.node.erase_guard.directory import MARGIN_BYTES
 from cluster.node.erase_guard.evidence import Evidence
 from cluster.node.erase_guard.full_sync import evidence_of_histories
 from cluster.node.provenance import replaced_data
-from cluster.node.provenance.history_tracker import SLACK_BYTES
 from cluster.persistence.aof_base_writer import temporary_names
 from cluster.persistence.snapshot import temp_file_name
 from cluster.recovery.safety_snapshots import State
-from cluster.replication.history import ReplicationHistory, Span
+from cluster.replication.history import SLACK_BYTES, ReplicationHistory, Span
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, Node
 from tests.node.erase_guard.harness import FULL_SYNC, Scene, kept_by, logged
