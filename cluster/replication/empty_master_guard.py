@@ -53,6 +53,8 @@ QUORUM_MS: Final = 5000
 """For this long after its start, a master with old data lets a replica wait for Sentinels that have restarted too."""
 HELLO_BYTES: Final = 4096
 """An allowance for the hello messages that Sentinels add to the stream within RECONNECT_MS."""
+CHANGE_BYTES: Final = 20
+"""A low estimate of the bytes of one change, those of ``DEL k``. Without a backlog, no offset counts them."""
 
 
 class Phase(enum.Enum):
@@ -106,7 +108,7 @@ class EmptyMasterGuard:
         self._files = NO_FILES
         self._loaded: ReplicationHistory | None = None
         """The history of a master's own or empty files, with which those of its replicas are compared."""
-        self._loaded_offset = 0
+        self._loaded_offset = self._loaded_changes = 0
         self._refused_ms = 0
         self._most_sentinels = 0
         self._served: set[str] = set()
@@ -124,6 +126,7 @@ class EmptyMasterGuard:
         is_exact = loaded.position is not None and not 0 < loaded.position.offset < loaded.position.reach
         if state.started_empty or (files.provenance is Provenance.OWN and is_exact):
             self._loaded, self._loaded_offset = loaded, state.master_repl_offset
+            self._loaded_changes = self._server_view.change_count()
 
     # --- the master --------------------------------------------------------------------------------------------------
 
@@ -152,26 +155,28 @@ class EmptyMasterGuard:
             return False
         has_lost_writes = contains(view.history(), announced.history) is False
         has_memory = not announced.evicts_above or 0 < self._settings.maxmemory <= announced.evicts_above
-        return has_lost_writes and has_memory and not self._has_written_more(announced.history, self._loaded)
+        return has_lost_writes and has_memory and not self.has_written_more(announced.history)
 
-    def _has_written_more(self, replica: ReplicationHistory, loaded: ReplicationHistory) -> bool:
+    def has_written_more(self, replica: ReplicationHistory) -> bool:
         """Return whether beginning to yield would drop more of the stream than it recovers.
 
         If A crashes one write after a save, and accepts a thousand before its replica is back, Redis loses one write.
         """
-        saved, reached = loaded.position, replica.position
-        if self._state.is_yielding or not self._has_new_data():
+        if self._loaded is None or self._state.is_yielding or not self._has_new_data():
             return False
+        saved, reached = self._loaded.position, replica.position
         if saved is None or reached is None or saved.replid != reached.replid:
             return False
-        return self._state.master_repl_offset - self._loaded_offset > reached.offset - saved.offset + HELLO_BYTES
+        streamed_bytes = self._state.master_repl_offset - self._loaded_offset - HELLO_BYTES
+        changed_bytes = (self._server_view.change_count() - self._loaded_changes) * CHANGE_BYTES
+        return max(streamed_bytes, changed_bytes) > reached.reach - saved.offset
 
     def _examine_as_empty(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         state, loaded = self._state, self._loaded
         is_known = replid == state.replid or (replid == state.replid2 and offset <= state.second_repl_offset)
         is_stale = loaded is not None and self._files.were_emptied_after(loaded, announced.history, offset - 1)
         if announced.has_data and not is_known and not is_stale and name not in self._served:
-            if announced.takes_over and self._may_yield(now_ms):
+            if announced.takes_over and self._may_yield(now_ms) and not self.has_written_more(announced.history):
                 self._yield_to(announced, name, now_ms)
             announced.refusal = YIELDING_MASTER if state.is_yielding else RESTARTED_EMPTY
         elif not state.is_yielding and announced.listening_port:

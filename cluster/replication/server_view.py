@@ -63,6 +63,9 @@ class ServerView(Protocol):
     def is_as_loaded(self) -> bool:
         """Return True if no client has changed the data set that was loaded at startup."""
 
+    def change_count(self) -> int:
+        """Return a number that grows with each write, but not with expiry or eviction."""
+
     def needed_memory_bytes(self) -> int:
         """Return the ``maxmemory`` that another server needs to replace this one without evicting keys."""
 

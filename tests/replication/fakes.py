@@ -89,6 +89,9 @@ class FakeServerView:
     def is_as_loaded(self) -> bool:
         return False
 
+    def change_count(self) -> int:
+        return 0
+
     def needed_memory_bytes(self) -> int:
         return 0
 

@@ -273,3 +273,23 @@ def test_an_emptied_snapshot_does_not_erase_a_replica_whose_long_aof_has_lost_it
     story.master.start()
 
     assert story.jobs_in_the_end() == [1, 1]
+
+
+@pytest.mark.parametrize(("lost", "written"), [(1, 50), (50, 1)])
+def test_under_sentinel_the_side_with_more_writes_survives(lost: int, written: int) -> None:
+    """The snapshot of a flush has no replication offset, so the master starts without a backlog."""
+    story = Story("sentinel", "snapshot")
+    master = story.master
+    story.add_jobs()
+    master.command("FLUSHALL")
+    for number in range(lost):
+        master.command("SET", f"lost{number}", 1)
+    story.world.run(50)
+    story.world.network.cut |= {(master.ip, story.replica.ip), (story.replica.ip, master.ip)}
+    story.restart_master("kill")
+    for number in range(written):
+        master.command("SET", f"new{number}", 1)
+
+    story.world.network.cut.clear()
+
+    assert story.jobs_in_the_end() == [50, 50]

@@ -287,6 +287,9 @@ class ReplicationAdapter:
     def is_as_loaded(self) -> bool:
         return self._server.history_tracker.is_as_loaded
 
+    def change_count(self) -> int:
+        return self._server.history_tracker.version[1]
+
     def needed_memory_bytes(self) -> int:
         return self._server.memory.needed_bytes()
 

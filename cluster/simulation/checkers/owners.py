@@ -127,12 +127,20 @@ class Owners(Rule):
 
     def poll(self) -> None:
         """Open the postponed window of an empty master as soon as faults hinder all its possible successors."""
-        for node, (window, successors) in list(self._emptied.items()):
+        for node, (_window, successors) in list(self._emptied.items()):
             if not any(map(self._can_take_over, successors)):
-                del self._emptied[node]
-                for item in self._items_of(node):
-                    self.world.checker.replies.adopt_branch(item, node, window)
-                self._open_at_start(window, node)
+                self._open_postponed(node)
+
+    def _open_postponed(self, node: Node) -> None:
+        window, _successors = self._emptied.pop(node)
+        for item in self._items_of(node):
+            self.world.checker.replies.adopt_branch(item, node, window)
+        self._open_at_start(window, node)
+
+    def _has_written_more(self, node: Node) -> bool:
+        """Return whether a master that has started without keys would now lose more than it regains by yielding."""
+        histories = [other.server.history_tracker.present() for other in self._emptied[node][1] if other.is_ready]
+        return any(map(node.replication.guard.has_written_more, histories))
 
     def why_not_converged(self) -> str:
         return next((f"{node} has started without keys, and no replica has taken over" for node in self._emptied), "")
@@ -140,6 +148,8 @@ class Owners(Rule):
     # -- claims -----------------------------------------------------------------------------------------
 
     def after_iteration(self, node: Node) -> None:
+        if node in self._emptied and node.is_ready and self._has_written_more(node):
+            self._open_postponed(node)
         state = node.server.cluster
         if state is not None and state.importing:
             self._importers |= dict.fromkeys(state.importing, node)

@@ -38,8 +38,8 @@ MUTATIONS = [
     Mutation(
         "empty-master-wipes-replicas",
         "cluster/replication/empty_master_guard.py",
-        "            if announced.takes_over and self._may_yield(now_ms):",
-        "            if False:",
+        "            if announced.takes_over and self._may_yield(now_ms) and",
+        "            if False and",
         "a master that comes back empty replaces the data of its replicas",
         "sentinel-empty-master",
     ),
