@@ -12,6 +12,7 @@ import pytest
 from cluster.late_imports import NUMPY, RETRY_MS, LateImports
 from cluster.search import numpy_import
 from tests.support.clusters import meet, nodes_seen_by
+from tests.support.durable import DurableCluster
 from tests.support.servers import OurNode, eventually, parse_info
 from tests.support.wire import encode
 
@@ -171,6 +172,26 @@ def test_requests_keep_their_order_and_outlast_their_connection(node: GatedNode)
         node.release(JSON)
         assert client.makefile("rb").read() == b":1\r\n+OK\r\n:2\r\n"
     assert parse_info(node.call("INFO", "commandstats"))["cmdstat_restore"].startswith("calls=1,")
+
+
+@pytest.mark.slow
+def test_a_client_that_has_waited_gets_all_replies_before_its_quit(node: GatedNode) -> None:
+    size = 16 << 20  # More than the sockets take at once.
+    node.call("SETRANGE", "large", size - 1, "x")
+    with node.raw() as client:
+        client.sendall(encode("JSON.GET", "k") + encode("GET", "large") + encode("QUIT"))
+        assert (client.reply(), len(client.reply()), client.reply()) == (None, size, b"OK")
+
+
+@pytest.mark.slow
+def test_a_durable_reply_does_not_end_the_wait_of_a_half_closed_client() -> None:
+    with (
+        DurableCluster(replicas=1) as cluster,
+        socket.create_connection(("127.0.0.1", cluster.elected().port), timeout=60) as client,
+    ):
+        client.sendall(encode("INCR", "n") + encode("JSON.SET", "k", "$", "1") + encode("INCR", "n"))
+        client.shutdown(socket.SHUT_WR)
+        assert client.makefile("rb").read() == b":1\r\n+OK\r\n:2\r\n"
 
 
 @pytest.mark.slow

@@ -95,7 +95,8 @@ class HeldOutput:
             if client.closed:
                 continue
             client.out.append(data)
-            if client.is_polling_paused:
+            # A postponed client is not polled while it waits for an import (execution/import_waits.py).
+            if client.is_polling_paused and (client.blocked is None or client.blocked.kind != "postponed"):
                 reactor.resume_polling(client)
         return ready
 

@@ -62,5 +62,5 @@ class ImportWaits:
 
     def _read_again(self, clients: list[Client]) -> None:
         for client in clients:
-            if client.is_polling_paused and not (client.closed or client.close_after_reply or client in self._waiting):
+            if client.is_polling_paused and not client.closed and client not in self._waiting:
                 self._server.reactor.resume_polling(client)
