@@ -70,6 +70,10 @@ class LateImports:
         """Use threads from now on. ``start_thread(work, done)`` calls ``done`` in the event loop after ``work``."""
         self._start_thread, self._report_exception = start_thread, report_exception
 
+    def disable(self) -> None:
+        """Import in place from now on, in a forked child that runs commands."""
+        self._start_thread = None
+
     def is_missing(self, feature: Feature) -> bool:
         """Return whether a thread has yet to import a feature."""
         return self._start_thread is not None and feature not in self._imported

@@ -195,6 +195,17 @@ def test_a_durable_reply_does_not_end_the_wait_of_a_half_closed_client() -> None
 
 
 @pytest.mark.slow
+def test_a_forked_debugger_imports_in_place(node: GatedNode) -> None:
+    node.hold()
+    with node.raw() as client:
+        client.call("SCRIPT", "DEBUG", "YES")
+        client.call("EVAL", "return redis.call('JSON.SET', 'k', '$', 1)", 0)
+        client.send("continue")
+        assert client.recv_until_closed().endswith(b"+OK\r\n")
+    assert node.imported("in-thread") == []
+
+
+@pytest.mark.slow
 def test_a_failed_import_is_reported_and_repeated(node: GatedNode) -> None:
     node.hold(f"{JSON}.fails")
     with node.raw() as client:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from cluster import clock
 from cluster.errors import CommandError
+from cluster.late_imports import LATE_IMPORTS
 from cluster.node.tls.socket import TlsSocket
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.resp.encode import error
@@ -175,6 +176,7 @@ class ScriptDebugging:
     def _run_in_child(self, client: Client, source: bytes, run: Callable[[], bytes]) -> NoReturn:
         log = self._server.log
         log.warning("Redis forked for debugging eval")
+        LATE_IMPORTS.disable()  # A waiting script would serve the parent's bus.
         try:
             reply = self._run(client, source, run)
         except CommandError as refusal:
