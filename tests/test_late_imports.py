@@ -37,6 +37,7 @@ sys.addaudithook(hook)
 sys.meta_path.insert(0, Finder)
 """
 JSON, SEARCH, VECTORS = "msgspec", "snowballstemmer", "numpy"
+TCP_TABLE = Path("/proc/net/tcp")
 VECTOR = ("v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
 
 
@@ -106,6 +107,11 @@ def nodes(tmp_path: Path) -> Iterator[tuple[GatedNode, GatedNode, GatedNode]]:
 
 def is_linked(replica: OurNode) -> bool:
     return parse_info(replica.call("INFO", "replication")).get("master_link_status") == "up"
+
+
+def has_unread_input(server: OurNode) -> bool:
+    rows = [line.split() for line in TCP_TABLE.read_text().splitlines()[1:]]
+    return any(row[1].endswith(f":{server.port:04X}") and int(row[4].partition(":")[2], 16) for row in rows)
 
 
 @pytest.mark.slow
@@ -206,6 +212,21 @@ def test_a_forked_debugger_imports_in_place(node: GatedNode) -> None:
 
 
 @pytest.mark.slow
+def test_a_replica_applies_its_stream_before_the_reads_that_waited_with_it(node: GatedNode) -> None:
+    with OurNode() as master, node.raw() as reader:
+        node.call("REPLICAOF", "127.0.0.1", master.port)
+        eventually(lambda: is_linked(node) and master.call("WAIT", 1, 100) == 1)
+        node.hold(JSON)
+        reader.send("JSON.GET", "k")
+        node.wait_at(JSON)
+        master.call("JSON.SET", "k", "$", "1")
+        offset = int(master.info("replication")["master_repl_offset"])
+        eventually(lambda: int(node.info("replication")["slave_read_repl_offset"]) >= offset)
+        node.release(JSON)
+        assert reader.reply() == b"1"
+
+
+@pytest.mark.slow
 def test_a_failed_import_is_reported_and_repeated(node: GatedNode) -> None:
     node.hold(f"{JSON}.fails")
     with node.raw() as client:
@@ -235,8 +256,12 @@ def test_a_full_sync_waits_for_the_code_of_its_data(node: GatedNode, load: str) 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_promoted", [False, True])
-def test_a_stream_that_waits_for_its_code_outlasts_the_master(node: GatedNode, is_promoted: bool) -> None:
+@pytest.mark.parametrize(("is_promoted", "is_reset"), [(False, False), (False, True), (True, False)])
+def test_a_stream_that_waits_for_its_code_outlasts_the_master(
+    node: GatedNode, is_promoted: bool, is_reset: bool
+) -> None:
+    if is_reset and not TCP_TABLE.exists():
+        pytest.skip("needs Linux's table of connections")
     with OurNode(repl_diskless_sync_delay=0) as master, master.raw() as writer, node.raw() as operator:
         node.call("REPLICAOF", "127.0.0.1", master.port)
         eventually(lambda: is_linked(node))
@@ -246,6 +271,9 @@ def test_a_stream_that_waits_for_its_code_outlasts_the_master(node: GatedNode, i
         for words in (("MULTI",), ("INCR", "before"), ("JSON.SET", "k", "$", "1"), ("EXEC",), ("SET", "after", 1)):
             writer.call(*words)
         node.wait_at(JSON)
+        if is_reset:  # A process that ends with unread input, here an acknowledgement, resets its connection.
+            master.pause()
+            eventually(lambda: has_unread_input(master))
         master.kill9()
         assert [node.call("GET", "before") for _ in range(20)] == [b"1"] * 20
         operator.send(*(("REPLICAOF", "NO", "ONE") if is_promoted else ("PING",)))

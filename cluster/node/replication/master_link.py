@@ -24,6 +24,7 @@ from cluster import clock
 from cluster.errors import reason_of
 from cluster.gossip.transport.connecting import open_connection
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.late_imports import LATE_IMPORTS
 from cluster.machine import MACHINE
 from cluster.node.erase_guard.full_sync import OldData
 from cluster.node.replication.lost_writes import LostWrites
@@ -167,9 +168,7 @@ class ReplicaLink:
 
         Does nothing while received commands are still to be run: they would be lost with the link.
         """
-        if self._closed or self._socket is None or self._stream is None or self._is_applying:
-            return
-        if self._stream.is_held_by_import:
+        if self._closed or self._socket is None or self._stream is None or self._has_commands_left():
             return
         uses_tls = isinstance(self._socket, TlsSocket)
         try:
@@ -249,7 +248,7 @@ class ReplicaLink:
                 continue
             data = await self._receive_while_held(sock)
             if not data:
-                while self._stream is not None and self._stream.is_held_by_import:
+                while self._has_commands_left():
                     await trio.sleep(HELD_POLL_S)
                     await self._apply()
                 self._connection_lost("connection lost")
@@ -279,12 +278,27 @@ class ReplicaLink:
         return None
 
     async def _receive_while_held(self, sock: socket.socket) -> bytes:
-        """Return the next bytes. While a pause holds back the stream, check regularly whether it is over."""
+        """Return the next bytes. While the stream is held back, check regularly whether it can go on."""
         while self._stream is not None and self._stream.is_held:
+            if self._stream.is_held_by_import:
+                LATE_IMPORTS.call_after_import(self._apply_before_clients)
             with trio.move_on_after(HELD_POLL_S):
                 return await self._receive(sock)
             await self._apply()
         return await self._receive(sock)
+
+    def _apply_before_clients(self) -> None:
+        """Run a slice as soon as an import has ended, so that a JSON.GET that has waited too sees the JSON.SET."""
+
+        def apply() -> None:
+            self._is_applying |= self._apply_slice()  # The link's task runs the rest.
+
+        if not self._closed and self._stream is not None and self._stream.is_held_by_import:
+            self._server.time_slices.run_at_once(apply)
+
+    def _has_commands_left(self) -> bool:
+        """Return whether received commands must run before the link ends, because their master may be gone."""
+        return self._stream is not None and (self._is_applying or self._stream.is_held_by_import)
 
     async def _receive(self, sock: socket.socket) -> bytes:
         """Return the next bytes; empty at the end of the connection, also after an error."""
@@ -295,7 +309,8 @@ class ReplicaLink:
             except BlockingIOError:
                 continue
             except OSError as problem:
-                self._connection_lost(reason_of(problem))
+                if not self._has_commands_left():
+                    self._connection_lost(reason_of(problem))
                 return b""
 
     # Outcomes -----------------------------------------------------------------------------------------------
