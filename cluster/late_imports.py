@@ -47,7 +47,6 @@ SEARCH: Final[Feature] = partial(
     *("search.cluster.shard", "node.sharing.adapter", "node.sharing.indexes"),
 )
 NUMPY: Final[Feature] = _import_numpy
-MASTER_LINK: Final[Feature] = partial(_import_all, "node.replication.master_link")
 
 
 def features_of_indexes(definitions: bytes) -> tuple[Feature, ...]:

@@ -95,13 +95,14 @@ def nodes(tmp_path: Path) -> Iterator[tuple[GatedNode, GatedNode, GatedNode]]:
             eventually(lambda each=each: each.call("CLUSTER", "NODES").count(b" connected") == 3)
             eventually(lambda each=each: b"handshake" not in each.call("CLUSTER", "NODES"))
         master.hold()
+        replica.hold()
         replica.call("CLUSTER", "REPLICATE", master.call("CLUSTER", "MYID"))
         eventually(lambda: is_linked(replica))
         replica_id = replica.call("CLUSTER", "MYID").decode()
         for each in (master, replica, voter):
             eventually(lambda each=each: b"cluster_state:ok" in each.call("CLUSTER", "INFO"))
             eventually(lambda each=each: not nodes_seen_by(each)[replica_id].is_master)
-        master.wait_at("cluster.replication.master_connection")
+        assert master.imported("in-loop") == replica.imported("in-loop") == []
         yield master, replica, voter
 
 
@@ -243,7 +244,6 @@ def test_a_full_sync_waits_for_the_code_of_its_data(node: GatedNode, load: str) 
         if load == "swapdb":
             master.call("FT.CREATE", "index", "SCHEMA", *VECTOR)
         node.call("CONFIG", "SET", "repl-diskless-load", load)
-        node.call("REPLICAOF", "127.0.0.1", node.port)  # The link's own code is not the subject.
         gate = VECTORS if load == "swapdb" else JSON
         node.hold(gate)
         node.call("REPLICAOF", "127.0.0.1", master.port)

@@ -196,8 +196,10 @@ class MigrationAdapter:
         an fsync or the replicas' acknowledgements, the engine waits for them before it queues the message.
         """
         server = self._server
-        attempt(server.report_exception, self.exports.flush)
-        attempt(server.report_exception, self.imports.flush)
+        if "exports" in vars(self):  # Every full sync leads here, and must not import the links.
+            attempt(server.report_exception, self.exports.flush)
+        if "imports" in vars(self):
+            attempt(server.report_exception, self.imports.flush)
         is_busy = server.event_loop.has_migrations = self.engine.is_busy or bool(self.held_replies.waiting)
         assert server.bus is not None
         server.bus.on_input = self.wake if is_busy else None

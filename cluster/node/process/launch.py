@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 
 IMPORTED_IF_CONFIGURED: Final = ("cluster.node.cluster_mode", "cluster.node.plain.port", "cluster.node.sentinel.start")
 IMPORTED_AT_FIRST_USE: Final = (
-    "cluster.node.replication.master_link",
     "cluster.node.migration.export_link",
     "cluster.node.migration.import_link",
     "cluster.scripting.debugger",

@@ -22,8 +22,8 @@ from cluster.compat.families import Family
 from cluster.files.atomic_files import remove_quietly
 from cluster.gossip.ownership import open_slots
 from cluster.housekeeping import attempt
-from cluster.late_imports import LATE_IMPORTS, MASTER_LINK
 from cluster.node.provenance.replaced_data import save_replaced_data
+from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replica_types import ReplicaTypes
 from cluster.replication import foreign_commands
 from cluster.replication.effects import (
@@ -79,8 +79,7 @@ class ReplicationAdapter:
         self.feed: ReplicationFeed = self.engine.feed
         """The stream to the replicas."""
         self.types = ReplicaTypes(server)
-        self._link: Any = None
-        """The running cluster.node.replication.master_link.ReplicaLink, or None."""
+        self._link: ReplicaLink | None = None
 
     # Effects ------------------------------------------------------------------------------------------------
 
@@ -106,7 +105,6 @@ class ReplicationAdapter:
             case AttachReplica(replica):
                 client: Any = replica.session
                 client.replica = replica
-                LATE_IMPORTS.is_pending(MASTER_LINK)  # A failover to this replica must not wait for that import.
             case CloseReplica(replica, when_sent):
                 server.statistics.output_limit_disconnections += replica.is_too_slow
                 server.sessions.close(replica.session, after_reply=when_sent)  # type: ignore[arg-type]
@@ -210,8 +208,6 @@ class ReplicationAdapter:
 
     def _connect_to_master(self, host: str, port: int) -> None:
         self._drop_master_link()
-        from cluster.node.replication.master_link import ReplicaLink  # noqa: PLC0415 - See process/launch.py.
-
         self._link = ReplicaLink(self._server, host, port)
         self._link.start(self._server.nursery)
 
@@ -260,7 +256,7 @@ class ReplicationAdapter:
 
     def is_link_retransmitting(self) -> bool:
         """Return whether the bytes that this replica sends to its master do not arrive."""
-        return self._link is not None and bool(self._link.is_retransmitting())
+        return self._link is not None and self._link.is_retransmitting()
 
     def notice_end_of_link(self) -> None:
         """Check now whether the master has closed the connection, because the result is needed at once."""
