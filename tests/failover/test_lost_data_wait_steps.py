@@ -78,6 +78,7 @@ STALE = DataFiles(lacks_later_writes=True)
         (STALE, True, [AHEAD, UNRELATED, ""]),
         (DataFiles(provenance=Provenance.UNKNOWN, lacks_later_writes=True), True, [AHEAD, UNRELATED, ""]),
         (DataFiles(), False, [AHEAD, DIVERGED, UNRELATED, ""]),
+        (DataFiles(is_aof=True), False, [AHEAD, UNRELATED, ""]),
         (DataFiles(provenance=Provenance.REPLACED), False, [AHEAD, DIVERGED, UNRELATED, ""]),
     ],
 )
@@ -91,6 +92,17 @@ def test_which_replicas_with_a_greater_offset_take_over(loaded: DataFiles, has_k
         return bench.waits()
 
     assert list(filter(takes_over, [AHEAD, SAME, BEHIND, DIVERGED, UNRELATED, ""])) == winners
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_a_crashed_replica_that_may_be_behind_replaces_stale_keys_but_undoes_no_flush(has_keys: bool) -> None:
+    bench = Harness()
+    bench.data.history, bench.data.slots_with_keys = str(history(SAME)), {1} if has_keys else set()
+    bench.data.offset = LOADED
+    bench.start(STALE)
+    bench.reports("r", offset=0).history = str(history("a:30:200"))
+
+    assert bench.waits() is has_keys
 
 
 @pytest.mark.parametrize("has_keys", [True, False])
