@@ -244,6 +244,10 @@ class Shard:
         if self.is_active:
             self.replication.state.required_replid = ""
             self.save()
+        else:
+            # The previous process can leave the shard between its final save and its exit. The record blocks all
+            # acknowledgements, and only an active member consumes it (files.py), so it would block the next shard.
+            self.shutdown_record = ""
         if self.is_active or self.has_ended:
             self.want_mode(self.shard_config.mode)
 

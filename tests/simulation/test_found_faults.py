@@ -346,3 +346,12 @@ def test_the_age_of_a_suspended_replica_counts_from_when_it_notices_the_lost_lin
         freeze node3; wait 500; kill node0; wait 3500; thaw node3; expect node3 master 5000
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_a_replica_that_shuts_down_while_durable_writes_end_can_join_the_next_durable_shard() -> None:
+    """Node 2 records its position at the final save, and learns of the end before it exits."""
+    steps = """
+        set appendonly yes; set save 900 1; cluster 3:yes; slow-disk nodes 2
+        switch node0 no; wait 8; terminate node2; wait 300; start node2; wait 500; switch node0 yes
+    """
+    tell(Story(0, steps_in(steps)))
