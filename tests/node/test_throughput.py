@@ -76,6 +76,23 @@ def test_a_replica_empties_its_socket_before_it_sleeps(bench: ServerHarness, lin
     assert not bench.server.reactor.poller.poll(0, 10)
 
 
+@pytest.mark.linux
+@pytest.mark.parametrize("ends", [False, True])
+def test_a_replica_applies_what_it_has_collected_during_a_delay(bench: ServerHarness, link: Any, *, ends: bool) -> None:
+    link._socket.read_s = 0
+    for _ in range(BUSY_READS + 1):
+        link._socket.unread = WRITE
+        link._read_stream()
+    link._socket.unread = encode("SET", "last", "write")
+    assert link._delay.continues()
+    link._delay.has_ended = ends
+
+    link._read_stream()
+
+    assert bench.server.keyspace.databases[0].peek(b"last") is not None
+    assert link._needs_task.is_set() == ends
+
+
 def serve_clients(bench: ServerHarness, duration_ms: int) -> None:
     bench.server.statistics.time_iteration(duration_ms * 1_000_000, 0)
 

@@ -455,7 +455,10 @@ class ReplicaLink:
             return
         is_in_large_value = self._stream.missing_bytes() > STREAM_BYTES
         try:
-            has_read = self._read_once()
+            if collected := self._delay.take():
+                self._stream.receive(self._counted(collected))
+            self._has_ended |= self._delay.has_ended
+            has_read = self._read_once() or bool(collected)
             if not has_read:
                 self._delay.note_empty_read()
             may_delay = has_read and not is_in_large_value

@@ -1,35 +1,37 @@
-"""Decides how long a replica lets a busy stream accumulate in its socket before it reads again.
+"""Collects a busy stream for a few milliseconds before the replica applies it.
 
 Applying a batch of commands with cold CPU caches costs as much as dozens of further commands, so a replica applies a
-busy stream in larger batches. Its clients never see older data because of that: the reactor ends the delay and reads
+busy stream in larger batches. Its clients never see older data because of that: the reactor ends the delay and applies
 the stream before any request runs.
 
-The delay consists of steps of 1 ms. After each step, the replica peeks at the waiting data, which is cheap, and reads
-it if the master asks for the offset. A client's WAIT therefore takes at most one step longer. There is no delay while
-WAIT is frequent, and only one step if the replica's own clients could notice it, or if TLS hides the data.
+The delay consists of steps of 1 ms. After each step, the replica reads what has arrived, which is cheap, and ends the
+delay if the master asks for the offset. A client's WAIT therefore takes at most one step longer. There is no delay
+while WAIT is frequent, and only one step if the replica's own clients could notice it.
+
+Peeking would not be enough. Linux postpones the acknowledgement of small segments that are still unread, so the
+master's congestion window fills up, and its newest writes stay on its own machine.
 """
 
 from __future__ import annotations
 
-import socket
 from typing import TYPE_CHECKING, Final
 
-from cluster.machine import MACHINE
-from cluster.node.tls.socket import TlsSocket
-
 if TYPE_CHECKING:
+    import socket
+
     from cluster.node.server import Server
 
 STEPS_MAX: Final = 8
 """Other trio tasks wait during the delay, so it is not much longer than the reactor's time slice."""
 BATCH_BYTES: Final = 48 * 1024
-"""The delay ends when this much data is waiting, because a client's request would have to wait for all of it."""
+"""The delay ends when this much data has arrived, because a client's request would have to wait for all of it."""
 BUSY_READS: Final = 16
 """The stream is busy after this many reads that follow each other within the delay on average."""
 ASKED_MS: Final = 1000
 """WAIT is frequent while the master has asked for the offset twice in this time, and for this long afterwards."""
 ACTIVE_CLIENT_MS: Final = 100
 """The delay has one step for this long after a client's request, because the next one waits for the whole batch."""
+_ASKS: Final = b"GETACK"
 
 
 class ReadDelay:
@@ -46,6 +48,9 @@ class ReadDelay:
         self._none_until_ms = 0
         self._steps_left = 0
         self._socket: socket.socket | None = None
+        self._collected = b""
+        self.has_ended = False
+        """True if a step has found the end of the connection, or an error."""
 
     def note_empty_read(self) -> None:
         """Note that the socket had no data, so the stream is not busy."""
@@ -71,15 +76,28 @@ class ReadDelay:
         return False
 
     def continues(self) -> bool:
-        """Count a step of the delay. Return whether another one follows."""
+        """Count a step of the delay, and collect its data. Return whether another step follows.
+
+        The reactor lets the link :meth:`take` that data before anything else runs.
+        """
         self._steps_left -= 1
-        if self._steps_left <= 0 or self._socket is None:
+        if self._steps_left <= 0 or self._socket is None or self._server.loader.is_loading:
             return False
         try:
-            waiting = MACHINE.network.peek(self._socket, BATCH_BYTES)
-        except OSError as problem:
-            return isinstance(problem, BlockingIOError)
-        return 0 < len(waiting) < BATCH_BYTES and b"GETACK" not in waiting
+            data = self._socket.recv(BATCH_BYTES)
+        except BlockingIOError:
+            return True
+        except OSError:
+            data = b""
+        self.has_ended = not data
+        searched = max(len(self._collected) - len(_ASKS), 0)
+        self._collected += data
+        return not self.has_ended and len(self._collected) < BATCH_BYTES and self._collected.find(_ASKS, searched) < 0
+
+    def take(self) -> bytes:
+        """Return the collected data, and forget it."""
+        data, self._collected = self._collected, b""
+        return data
 
     def _steps(self, now_ms: int) -> int:
         if now_ms <= self._none_until_ms:
@@ -87,8 +105,7 @@ class ReadDelay:
         client_bytes = self._server.statistics.net_input_bytes
         if client_bytes != self._client_bytes:
             self._client_bytes, self._short_until_ms = client_bytes, now_ms + ACTIVE_CLIENT_MS
-        is_short = now_ms <= self._short_until_ms or isinstance(self._socket, TlsSocket) or self._is_awaited()
-        return 1 if is_short else STEPS_MAX
+        return 1 if now_ms <= self._short_until_ms or self._is_awaited() else STEPS_MAX
 
     def _is_awaited(self) -> bool:
         """Return whether a client or a replica waits for the consequences of the stream's commands."""

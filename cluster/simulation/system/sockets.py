@@ -193,10 +193,10 @@ class SimulatedNetwork(Network):
     def wait_for_room(self, sock: Socket, timeout_ms: int) -> bool:
         return self._process.wait_for(_end_of(sock), WRITE, timeout_ms)
 
-    def peek(self, sock: Socket, size: int = 1) -> bytes:
+    def peek(self, sock: Socket) -> bytes:
         if not _end_of(sock).events() & READ:
             raise os_error(errno.EAGAIN)
-        return bytes(_end_of(sock).received[:size])
+        return bytes(_end_of(sock).received[:1])
 
     def has_hung_up(self, sock: Socket) -> bool:
         return _end_of(sock).has_input_ended or _end_of(sock).is_broken

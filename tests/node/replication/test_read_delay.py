@@ -8,7 +8,6 @@ from collections.abc import Iterator
 import pytest
 
 from cluster.node.replication.read_delay import ACTIVE_CLIENT_MS, ASKED_MS, BATCH_BYTES, STEPS_MAX, ReadDelay
-from cluster.node.tls.socket import TlsSocket
 from tests.support.sessions import HarnessClient, ServerHarness, encode
 
 WRITE = encode("SET", "key", "value")
@@ -66,19 +65,27 @@ def test_the_delay_ends_after_the_step_in_which_urgent_data_arrives(link: Link, 
     link.master.sendall(arriving)
 
     assert not link.delay.continues()
-    assert link.replica.recv(2 * BATCH_BYTES) == WRITE + arriving
+    assert link.delay.take() == WRITE + arriving
 
 
 def test_the_delay_ends_with_the_connection(link: Link) -> None:
+    link.master.sendall(WRITE)
     link.master.close()
 
-    assert link.steps() == 1
+    assert link.steps() == 2
+    assert link.delay.has_ended
+    assert link.delay.take() == WRITE
 
 
-def test_the_delay_has_one_step_if_tls_hides_the_data(link: Link) -> None:
-    link.replica = TlsSocket.__new__(TlsSocket)
+def test_each_step_empties_the_socket_so_that_tcp_acknowledges_the_data(link: Link) -> None:
+    assert link.read()
+    link.master.sendall(WRITE)
 
-    assert link.steps() == 1
+    assert link.delay.continues()
+
+    with pytest.raises(BlockingIOError):
+        link.replica.recv(1)
+    assert (link.delay.take(), link.delay.take()) == (WRITE, b"")
 
 
 @pytest.mark.parametrize(
