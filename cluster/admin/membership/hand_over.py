@@ -312,6 +312,8 @@ class HandOver:
                 done = 0
                 for node, watch in zip(replicas, watches, strict=True):
                     info = read_info(node.link)
+                    if info.get("role") == "master":
+                        raise Refused(f"[ERR] {node.address} has become a master in the meantime.")
                     done += watch.is_in_sync(info, now_ms)
                     # Another full sync may succeed.
                     if watch.has_given_up or info.get("master_sync_in_progress") != "1":

@@ -18,13 +18,21 @@ _ROUNDS: Final = 3
 _POLL_MS: Final = 100
 _HANDSHAKE_TIMEOUT_MS: Final = 20_000
 """A node gives a handshake up after its node timeout, which is 15 seconds by default."""
+_STAYS: Final = "*** {} stays in the cluster, because its shard may depend on it."
 
 
 def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence[ClusterNode]) -> bool:
-    """Make nodes without slots empty again, and let the others forget them. Return whether all nodes obeyed.
+    """Make new nodes empty again, and let the others forget them. Return whether all of them are gone.
 
     They get new ids: the cluster ignores a forgotten id for a minute, which would delay the next attempt.
     """
+    needed_ids = _needed_ids([*staying, *leaving])
+    needed = [node for node in leaving if node.node_id in needed_ids]
+    for node in needed:
+        context.console.complain(_STAYS.format(node.address))
+    leaving, staying = [node for node in leaving if node not in needed], [*staying, *needed]
+    if not leaving:
+        return False
     context.console.info(f">>> Removing {', '.join(str(node.address) for node in leaving)} from the cluster again")
     undo = _Undo(context, staying)
     masters = []
@@ -37,7 +45,21 @@ def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence
             undo.remove(node)
     for text in undo.complaints:
         context.console.error(text)
-    return not undo.complaints
+    return not (undo.complaints or needed)
+
+
+def _needed_ids(nodes: Sequence[ClusterNode]) -> set[str]:
+    """Return the nodes that have slots in any table, or may soon be elected because their master does not answer.
+
+    Suppose that master A fails just after the new node B has synced. A reset of B could erase the only remaining data,
+    and once B is elected, the nodes that forget it have no master for its slots.
+    """
+    tables = {}
+    for other in nodes:
+        with contextlib.suppress(AdminError):
+            tables[other.node_id] = read_nodes(other.link)
+    rows = [row for table in tables.values() for row in table]
+    return {row.node_id for row in rows if row.slot_ranges or (row.master_id and row.master_id not in tables)}
 
 
 class _Undo:
@@ -63,8 +85,12 @@ class _Undo:
         """
         ids = [node.node_id]
         for _ in range(_ROUNDS):
-            with self.noting_failure():
+            try:
                 call(node.link, "CLUSTER", "RESET", "HARD")
+            except AdminError as error:
+                if node.node_id in _needed_ids([node, *self._staying]):  # It has been elected just now.
+                    raise Refused(_STAYS.format(node.address)) from None
+                self.complaints[str(error)] = None
             for other in self._staying:
                 with self.noting_failure():
                     for node_id in ids:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from cluster.admin.connection import ErrorReply
 from cluster.admin.errors import AdminError, Refused, UsageError
 from cluster.admin.inspection.check import run_check
 from cluster.admin.membership.hand_over import SyncWatch, hand_over
@@ -205,6 +206,48 @@ def test_an_undo_removes_the_new_id_that_a_late_handshake_brings(monkeypatch: py
 
     assert raised.value.hint == "The cluster is as it was, and the new nodes are empty."
     assert all(set(node.known) == {one.node_id for one in old} for node in old)
+
+
+@pytest.mark.parametrize("event", ["election", "master fails"])
+def test_an_undo_spares_a_new_node_on_which_its_shard_depends(monkeypatch: pytest.MonkeyPatch, event: str) -> None:
+    cluster = six_nodes()
+    master, needed, unused = cluster.nodes[0], *cluster.nodes[6:8]
+    info = ModelNode.do_info
+    monkeypatch.setattr(
+        ModelNode, "do_info", lambda node, command: info(node, command) + b"role:master" * (node.master_id is None)
+    )
+
+    def disturb(node: ModelNode, command: Sequence[bytes]) -> None:
+        if command[1:2] == [b"REPLICATE"] and event == "election":
+            node.do_cluster_failover(())
+        elif command[1:2] == [b"REPLICATE"]:
+            master.is_down = True
+
+    cluster.after = disturb
+    with pytest.raises(AdminError, match="has become a master" if event == "election" else "reset by peer") as raised:
+        run(cluster, f"{OLD[0]}={NEW[0]}", f"{OLD[2]}={NEW[1]}")
+
+    assert "To continue" in raised.value.hint
+    assert needed.slots or needed.master_id == master.node_id
+    for node in (needed, *cluster.nodes[1:6]):
+        assert needed.node_id in node.known
+        assert unused.node_id not in node.known
+
+
+def test_an_undo_spares_a_new_node_that_is_elected_just_before_its_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = six_nodes()
+    old, new = cluster.nodes[:6], cluster.nodes[6]
+    fail(monkeypatch, new, b"replica_failed_command:arset")
+
+    def refuse_as_master(node: ModelNode, _command: Sequence[bytes]) -> ErrorReply:
+        node.do_cluster_failover(())
+        return ErrorReply("ERR CLUSTER RESET can't be called with master nodes containing keys")
+
+    monkeypatch.setattr(ModelNode, "do_cluster_reset", refuse_as_master)
+    with pytest.raises(Refused, match="ARSET"):
+        run(cluster, f"{OLD[0]}={NEW[0]}")
+
+    assert all(new.node_id in node.known for node in old)
 
 
 def test_a_new_node_that_only_the_cluster_knows_meets_it_again() -> None:
