@@ -129,6 +129,12 @@ def test_no_node_forgets_a_replica_that_has_become_master_during_its_hand_over()
     assert statuses(f"set appendonly no; cluster 2 1; {promotion}; hand-over node2") == [1, 0]
 
 
+def test_a_hand_over_continues_after_the_new_node_has_replaced_its_crashed_master() -> None:
+    crash = "meanwhile until-tool Syncing, wait 2, kill node0, wait 2500, start node0"
+
+    assert statuses(f"cluster 1 1 1; clients log; {crash}; hand-over node0") == [1, 0]
+
+
 def test_a_rotation_that_deletes_the_backup_of_a_running_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     story = f"{ONE_SERVER}; backup --keep 1; meanwhile cron-backup Keys; restore --replace"
     assert set(statuses(story)) == {0}

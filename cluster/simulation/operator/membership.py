@@ -176,6 +176,16 @@ class HandOver(Removal):
         """Repair an undo that was cut short too. Nodes then know the new node's old id."""
         super().recover()
         forget_removed_nodes(self.world)
+        self.world.run_while(self._reason_to_wait)
+
+    def _reason_to_wait(self) -> str:
+        """Name a replaced or new node that is back, but still marked as FAIL. The command refuses to run meanwhile."""
+        present = self.world.present
+        for node in (self._old, self._new):
+            if node in present and node.is_ready and len(node.state.nodes) > 1:
+                if any(other.state.nodes[node.node_id].is_fail for other in _nodes_knowing(present, node.node_id)):
+                    return f"{node} is marked as failed"
+        return ""
 
     def command_line(self) -> Words:
         is_begun = self._old in self.world.nodes and _nodes_knowing(self.world.present, self._old_id)
