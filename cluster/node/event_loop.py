@@ -87,6 +87,8 @@ class EventLoop:
             server.fail_stop()
         if self._aof_waits.is_awaited:
             self._aof_waits.answer()
+        if server.sharing is not None:
+            server.sharing.before_sleep()
 
     def _save_and_replicate(self) -> None:
         server = self._server

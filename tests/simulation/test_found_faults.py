@@ -355,3 +355,18 @@ def test_a_replica_that_shuts_down_while_durable_writes_end_can_join_the_next_du
         switch node0 no; wait 8; terminate node2; wait 300; start node2; wait 500; switch node0 yes
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_a_master_loads_the_shared_libraries_before_it_serves_after_a_takeover() -> None:
+    """The master cannot load them until its shard has a majority again."""
+    world = World(0)
+    steps = """
+        set appendonly no; set save; share; cluster 3:yes; load-library node0 0; check
+        kill nodes; start nodes; wait 2500; send node0 CLUSTER FAILOVER TAKEOVER
+    """
+    perform(world, steps)
+    master = world.nodes[0]
+    world.run_until(master.admits_clients)
+    world.run(1)
+
+    assert b"library0" in master.server.scripting.functions.current.libraries

@@ -329,6 +329,15 @@ class Sharing:
                 self._catch_up(now_ms)
             self._alive_ms = now_ms
 
+    def before_sleep(self) -> None:
+        """Let requests wait for the libraries if this master has just become able to load them.
+
+        A durable master that starts empty cannot write until it has a majority, and from then on it admits FCALL too.
+        """
+        if self._alive_ms and self.libraries is not None and self.libraries.is_overdue():
+            self._hold_requests()
+            self._step_soon()
+
     def _catch_up(self, now_ms: int) -> None:
         for kind in self.kinds.values():
             kind.engine.catch_up(now_ms)

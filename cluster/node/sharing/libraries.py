@@ -112,6 +112,13 @@ class SharedLibraries(SharedKind):
             server.reactor.request_flush()
         self._revision, self._libraries = records.revision, dict(self._store.current.libraries)
 
+    def is_overdue(self) -> bool:
+        """Return whether :meth:`reconcile` has had to put off a change that it could make now."""
+        if self._revision or not self._may_write():
+            return False
+        present = {name: library.code for name, library in self._store.current.libraries.items()}
+        return present != self.engine.records.values()
+
     def _may_write(self) -> bool:
         server, state = self._server, self._server.replication.state
         assert server.cluster is not None
