@@ -41,6 +41,7 @@ def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence
             masters += [node] if read_myself(node.link).slots else []
     for node in leaving:
         with undo.noting_failure():
+            undo.require_unneeded(node)  # Removing the previous node may have taken seconds.
             durable_shards.remove_member(context, masters, node.node_id)
             undo.remove(node)
     for text in undo.complaints:
@@ -67,7 +68,8 @@ class _Undo:
 
     def __init__(self, context: Context, staying: Sequence[ClusterNode]) -> None:
         self._context = context
-        self._staying = staying
+        self._staying = list(staying)
+        self._removed_ids: list[str] = []
         self.complaints: dict[str, None] = {}
 
     @contextlib.contextmanager
@@ -76,6 +78,15 @@ class _Undo:
             yield
         except AdminError as error:
             self.complaints[str(error)] = None
+
+    def require_unneeded(self, node: ClusterNode) -> None:
+        """Raise Refused if a node has to stay after all. Like the others, it then forgets the removed nodes."""
+        if node.node_id in _needed_ids([node, *self._staying]):
+            self._staying.append(node)
+            with self.noting_failure():
+                for node_id in self._removed_ids:
+                    forget(node, node_id)
+            raise Refused(_STAYS.format(node.address))
 
     def remove(self, node: ClusterNode) -> None:
         """Reset a node, until no other node knows it by any of its ids. Raises AdminError.
@@ -88,9 +99,9 @@ class _Undo:
             try:
                 call(node.link, "CLUSTER", "RESET", "HARD")
             except AdminError as error:
-                if node.node_id in _needed_ids([node, *self._staying]):  # It has been elected just now.
-                    raise Refused(_STAYS.format(node.address)) from None
+                self.require_unneeded(node)  # It may have been elected just now.
                 self.complaints[str(error)] = None
+            self._removed_ids.append(ids[-1])
             for other in self._staying:
                 with self.noting_failure():
                     for node_id in ids:

@@ -250,6 +250,32 @@ def test_an_undo_spares_a_new_node_that_is_elected_just_before_its_reset(monkeyp
     assert all(new.node_id in node.known for node in old)
 
 
+@pytest.mark.parametrize("event", ["election", "master fails"])
+def test_an_undo_spares_a_new_node_that_is_needed_since_another_was_removed(
+    monkeypatch: pytest.MonkeyPatch, event: str
+) -> None:
+    """Removing a node can take seconds. A master without keys, as in this model, does not refuse a reset."""
+    cluster = six_nodes()
+    master, first, second = cluster.nodes[2], *cluster.nodes[6:8]
+    fail(monkeypatch, second, b"replica_failed_command:arset")
+
+    def disturb(node: ModelNode, command: Sequence[bytes]) -> None:
+        if node is first and command[1:2] == [b"RESET"] and event == "election":
+            second.do_cluster_failover(())
+        elif node is first and command[1:2] == [b"RESET"]:
+            master.is_down = True
+
+    cluster.after = disturb
+    with pytest.raises(Refused, match="ARSET") as raised:
+        run(cluster, f"{OLD[0]}={NEW[0]}", f"{OLD[2]}={NEW[1]}")
+
+    assert "To continue" in raised.value.hint
+    assert second.slots or second.master_id == master.node_id
+    for node in (second, *cluster.nodes[:2], *cluster.nodes[3:6]):
+        assert second.node_id in node.known
+        assert first.node_id not in node.known
+
+
 def test_a_new_node_that_only_the_cluster_knows_meets_it_again() -> None:
     cluster = six_nodes()
     new = cluster.nodes[6]
