@@ -88,7 +88,7 @@ class EventLoop:
         if self._aof_waits.is_awaited:
             self._aof_waits.answer()
         if server.sharing is not None:
-            server.sharing.before_sleep()
+            server.sharing.hold_if_overdue()
 
     def _save_and_replicate(self) -> None:
         server = self._server

@@ -165,6 +165,8 @@ class ClientPauses:
     def retry_postponed(self) -> None:
         """Let the postponed requests pass the checks again, because the reason for their wait may have ended."""
         server = self._server
+        if server.sharing is not None:
+            server.sharing.hold_if_overdue()
         server.conditions.refresh()
         for client in list(server.sessions.by_id.values()):
             if client.blocked is not None and client.blocked.kind == "postponed":

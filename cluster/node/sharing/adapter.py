@@ -120,6 +120,7 @@ class Sharing:
         ):
             cmd.rejected_calls += 1  # The bus starts only after the load, so the request cannot wait for it.
             raise CommandError(errors.LOADING)
+        self.hold_if_overdue()  # A pause ends by the clock, possibly before its timer runs.
         if not self.is_behind:
             return False
         if self.users is None and self.libraries is None:
@@ -329,10 +330,11 @@ class Sharing:
                 self._catch_up(now_ms)
             self._alive_ms = now_ms
 
-    def before_sleep(self) -> None:
+    def hold_if_overdue(self) -> None:
         """Let requests wait for the libraries if this master has just become able to load them.
 
-        A durable master that starts empty cannot write until it has a majority, and from then on it admits FCALL too.
+        A master cannot write during a pause, or while its durable shard has no majority. The FCALL that has waited for
+        the same reason must not run first.
         """
         if self._alive_ms and self.libraries is not None and self.libraries.is_overdue():
             self._hold_requests()

@@ -599,6 +599,22 @@ def test_a_repeated_change_that_brings_a_master_up_to_date_reaches_its_replica_o
     assert not any("CRITICAL" in line for node in world.nodes for line in node.log)
 
 
+@pytest.mark.parametrize("end", ["timeout", "unpause", "late timer"])
+def test_a_call_after_a_write_pause_runs_the_library_that_was_loaded_during_it(end: str) -> None:
+    world = start(masters=2, replicas=0)
+    one, two = world.nodes
+    do(one, "FUNCTION", "LOAD", library("a", "f", 1))
+    link = Connection(two, PORT)
+    ask(two, ["CLIENT", "PAUSE", 1000, "WRITE"], link=link)
+    assert do(one, "FUNCTION", "LOAD", "REPLACE", library("a", "f", 2)) == b"a"
+    world.run(200)
+    if end == "late timer":
+        two.server.pauses._writes_until_ms = 1
+    before = [["CLIENT", "UNPAUSE"]] if end == "unpause" else []
+
+    assert ask(two, *before, ["FCALL", "f", 0], link=link) == 2
+
+
 def test_concurrent_libraries_with_the_same_function_end_the_same() -> None:
     world = start(masters=2, replicas=0)
     one, two = world.nodes
