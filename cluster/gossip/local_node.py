@@ -48,6 +48,9 @@ class LocalNode(Protocol):
     def has_synchronised(self) -> bool:
         """Return whether a synchronisation with the current master has finished, even if the link is down now."""
 
+    def was_in_full_sync(self, at_ms: int) -> bool:
+        """Return whether the last completed full synchronisation, including its load, was under way at this time."""
+
     def has_complete_data(self, now_ms: int) -> bool:
         """Return whether the data set is complete. Asked of replicas only.
 

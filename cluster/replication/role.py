@@ -263,7 +263,7 @@ class Role:
         state = self.state
         state.link = LinkState.TRANSFER
         master = (state.master_host, state.master_port)
-        state.transfer = Transfer(last_io_ms=now_ms, master=master)
+        state.transfer = Transfer(last_io_ms=now_ms, master=master, began_ms=now_ms)
 
     def attach_to_new_history(self) -> None:
         """Drop the history when another data set replaces the old one. No replica can continue from it."""

@@ -103,6 +103,8 @@ class Transfer:
     """True while the snapshot is being loaded."""
     is_received: bool = False
     """True if the whole snapshot is in a file. The load then continues even if the master is lost."""
+    began_ms: int = 0
+    """The time at which the master announced the snapshot."""
 
 
 @define
@@ -127,6 +129,8 @@ class ReplicationState:
     """During the connection and the handshake: the time of the master's last sign of life."""
     down_since_ms: int | None = None
     """The time at which an established link was lost. None before the first one and while the link is up."""
+    last_full_sync_ms: tuple[int, int] = (0, 0)
+    """The times at which the last completed full synchronisation began and ended."""
     has_complete_data: bool = False
     """For a replica: True if the data set is complete, whatever its age. False while a snapshot replaces the data, and
     before the first synchronisation of a server without data."""
@@ -306,6 +310,7 @@ class ReplicationState:
             database=database,
         )
         self.cached_master = None
+        self.last_full_sync_ms = (self.transfer.began_ms if self.transfer is not None else now_ms, now_ms)
         self.transfer = None
         self.link = LinkState.CONNECTED
         self.down_since_ms = None

@@ -50,6 +50,10 @@ class ReplicationStatus:
     def has_synchronised(self) -> bool:
         return self._replication.state.has_synchronised
 
+    def was_in_full_sync(self, at_ms: int) -> bool:
+        began_ms, ended_ms = self._replication.state.last_full_sync_ms
+        return began_ms < at_ms < ended_ms
+
     def has_complete_data(self, now_ms: int) -> bool:
         replication = self._replication
         return replication.state.can_replace_master(now_ms, replication.settings.cluster_node_timeout)

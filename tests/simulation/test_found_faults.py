@@ -370,3 +370,24 @@ def test_a_master_loads_the_shared_libraries_before_it_serves_after_a_takeover()
     world.run(1)
 
     assert b"library0" in master.server.scripting.functions.current.libraries
+
+
+@pytest.mark.parametrize("moment", ["wait 700", "until node3 in-step 5000"])
+def test_a_replica_that_was_loading_its_snapshot_at_a_crash_is_not_elected_early(moment: str) -> None:
+    """Node 0 is killed during the load or at its end. Only its own files have the writes since the fork."""
+    steps = f"""
+        set cluster-node-timeout 15000; set appendonly yes; set appendfsync always; cluster 2 1 1; clients log
+        stop node3; erase node3 data; load-time node3 1000; hurry 200; wait 300; start node3
+        until node3 received 5000; hurry 1000; {moment}; kill node0
+        wait 2000; expect node3 not-master; start node0; expect-no-loss
+    """
+    tell(Story(0, steps_in(steps)))
+
+
+def test_a_replica_with_a_snapshot_from_just_before_the_crash_is_elected_early() -> None:
+    steps = """
+        set cluster-node-timeout 15000; cluster 2 1 1; clients log
+        stop node3; erase node3 data; load-time node3 100; hurry 200; wait 300; start node3
+        until node3 received 5000; wait 20; kill node0; expect node3 master 2000
+    """
+    tell(Story(0, steps_in(steps)))

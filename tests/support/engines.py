@@ -42,6 +42,7 @@ class FakeLocalNode:
     master_address: tuple[str, int] | None = None
     master_seen_ms: int = 0
     link_lost_ms: int = 0
+    full_sync_ended_ms: int = 0
     acknowledgements_ms: tuple[int, ...] = ()
     is_flushed: bool = False
     migrating_slots: int = 0
@@ -92,6 +93,9 @@ class FakeLocalNode:
 
     def has_synchronised(self) -> bool:
         return self.is_synchronised or self.is_link_up
+
+    def was_in_full_sync(self, at_ms: int) -> bool:
+        return at_ms < self.full_sync_ended_ms
 
     def has_complete_data(self, now_ms: int) -> bool:
         return self.is_complete

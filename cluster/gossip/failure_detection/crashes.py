@@ -135,6 +135,10 @@ def _was_in_sync(ctx: Context, master: Node) -> bool:
         return False
     if not successors.is_safe(ctx, ctx.state.myself, master):
         return False
+    # If master A crashes while replica B loads its snapshot, B's link comes up after the load and ends only then. It
+    # seems to have lasted until the crash, but B lacks the writes since the snapshot.
+    if local_node.was_in_full_sync(master.crashed_ms - IN_SYNC_MS):
+        return False
     is_link_open = master.is_unreachable and local_node.is_in_sync()  # An unresponsive host closes no connection.
     is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS
     return (

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
 IN_SYNC_MS: Final = 250
 """A link that ends so long before the replica notices the crash still counts."""
 _HANDOVER_AT_SHUTDOWN: Final = "is shutting down and wants me to replace it."
+_FULL_SYNC_BEGINS: Final = "Full resync from master"
 _WON: Final = "Failover election won"
 
 
@@ -27,6 +29,8 @@ class FastFailovers(Rule):
         super().__init__(world)
         self._unlinked: dict[Node, int] = {}
         """The time since which each server has had no link to a master."""
+        self._snapshots_ms: dict[Node, int] = {}
+        """The time at which each replica's full sync has begun. Its data is that recent afterwards."""
         self._timeouts_ms: dict[Node, int] = {}
         """The time from which on the node timeout may have passed for each ended process."""
 
@@ -48,7 +52,11 @@ class FastFailovers(Rule):
         return any(record is not None and (record.ping_sent_ms or record.is_suspected) for record in records)
 
     def on_log(self, node: Node, text: str) -> None:
-        if text.endswith(_HANDOVER_AT_SHUTDOWN) and not node.is_durable:
+        if text.startswith(_FULL_SYNC_BEGINS):
+            self._snapshots_ms[node] = self.world.now_ms
+        elif text.startswith(FULL_SYNC_DONE):  # The link can come up and end within this iteration.
+            self._unlinked[node] = self._snapshots_ms.pop(node, 0)
+        elif text.endswith(_HANDOVER_AT_SHUTDOWN) and not node.is_durable:
             self._check_files(node)
         elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
             self._check_files(node)

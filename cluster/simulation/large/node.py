@@ -172,7 +172,7 @@ class ThinNode:
 
     has_synchronised = has_complete_data = is_database_empty = _yes
     replication_offset = has_missed_command = keys_in_slot = has_visible_keys = slots_under_way = was_flushed = _no
-    has_unreplicated_writes = needed_memory_bytes = _no
+    has_unreplicated_writes = needed_memory_bytes = was_in_full_sync = _no
 
     def replication_history(self) -> str:
         return ""

@@ -163,7 +163,7 @@ def test_a_replaced_master_does_not_announce_the_end_of_its_reports() -> None:
     assert not sent(cluster.run(100), MessageType.PONG)
 
 
-@pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "behind", "saves less", "stop"])
+@pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "loading", "behind", "saves less", "stop"])
 def test_only_a_replica_that_was_in_sync_reports_it_and_requests_votes_before_the_node_timeout(flaw: str) -> None:
     cluster = Cluster()
     bench, master = cluster.bench, cluster.a
@@ -180,6 +180,7 @@ def test_only_a_replica_that_was_in_sync_reports_it_and_requests_votes_before_th
     bench.hear(master, MessageType.PING, repl_offset=200, mflags=mflags)  # The stream can arrive after this message.
     bench.data.offset = 99 if flaw == "behind" else 100
     bench.data.link_lost_ms = {"link was down": bench.now_ms - 300, "link hangs": 0}.get(flaw, bench.now_ms)
+    bench.data.full_sync_ended_ms = bench.now_ms - (0 if flaw == "loading" else 300)
     bench.data.is_link_up, bench.data.is_synchronised = False, True
 
     effects = cluster.crash(master, is_in_sync=False) + cluster.run(500)
