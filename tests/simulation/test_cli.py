@@ -10,6 +10,7 @@ from cluster.admin.loading import restore_plan
 from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.membership import removal
+from cluster.admin.membership.hand_over import HandOver
 from cluster.admin.slots import reshard
 from cluster.admin.slots.key_migration import KeyMigrator
 from cluster.simulation.operator.routines import Shutdown
@@ -133,6 +134,33 @@ def test_a_hand_over_continues_after_the_new_node_has_replaced_its_crashed_maste
     crash = "meanwhile until-tool Syncing, wait 2, kill node0, wait 2500, start node0"
 
     assert statuses(f"cluster 1 1 1; clients log; {crash}; hand-over node0") == [1, 0]
+
+
+def test_the_old_replica_may_migrate_to_an_orphaned_master_during_its_hand_over() -> None:
+    """The seed gives the old replica the smaller id, so it is the one that migrates."""
+    lines: list[str] = []
+    steps = "set appendonly no; cluster 2 1 1; child-time 6500; hand-over node3"
+    tell(Story(5, steps_in(steps)), lines.append)
+
+    assert any("node3" in line and "Migrating to orphaned master" in line for line in lines)
+
+
+@pytest.mark.parametrize("step", ["_switch_shard", "_fail_over"])
+def test_a_hand_over_stops_if_the_new_node_has_migrated(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The pause stands for the time in which other shards sync, or in which the new node saves."""
+    proceed = getattr(HandOver, step)
+
+    def pause_first(work: HandOver, *arguments: object) -> None:
+        work.context.sleep_s(6)
+        proceed(work, *arguments)
+
+    monkeypatch.setattr(HandOver, step, pause_first)
+    lines: list[str] = []
+    with pytest.raises(AssertionError, match="the CLI fails"):
+        tell(Story(1, steps_in("set appendonly no; cluster 2 1 1; hand-over node0")), lines.append)
+
+    assert any("has left the shard" in line for line in lines)
+    assert not any("Failover election won" in line for line in lines)
 
 
 def test_a_rotation_that_deletes_the_backup_of_a_running_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

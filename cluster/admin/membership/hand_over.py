@@ -307,13 +307,17 @@ class HandOver:
         with self.context.console.progress("Syncing", len(replicas)) as bar:
 
             def are_in_sync() -> bool:
-                written_bytes = int(read_info(master.link).get("master_repl_offset", 0))
+                master_info = read_info(master.link)
+                written_bytes = int(master_info.get("master_repl_offset", 0))
                 now_ms = self.context.now_ms()
                 done = 0
                 for node, watch in zip(replicas, watches, strict=True):
                     info = read_info(node.link)
                     if info.get("role") == "master":
                         raise Refused(f"[ERR] {node.address} has become a master in the meantime.")
+                    is_linked = info.get("master_link_status") == "up"
+                    if is_linked and info.get("master_replid") != master_info.get("master_replid"):
+                        _require_same_shard(node, master)
                     done += watch.is_in_sync(info, now_ms)
                     # Another full sync may succeed.
                     if watch.has_given_up or info.get("master_sync_in_progress") != "1":
@@ -375,6 +379,7 @@ class HandOver:
         for attempt in range(1, _FAILOVER_ATTEMPTS + 1):
             epoch = _current_epoch(successor)
             _require_no_failure(successor, read_info(successor.link))
+            _require_same_shard(successor, master)
             self.has_requested_failover = True
             call(successor.link, "CLUSTER", "FAILOVER")
             if self.context.wait_until(has_taken_over, _FAILOVER_TIMEOUT_MS, _POLL_MS):
@@ -458,6 +463,23 @@ class SyncWatch:
 def _require_no_failure(node: ClusterNode, info: dict[str, str]) -> None:
     if failure := failure_of(info):
         raise CannotSync(f"[ERR] {node.address} {failure}.")
+
+
+def _require_same_shard(replica: ClusterNode, master: ClusterNode) -> None:
+    """Raise Refused if a replica has left the shard of ``master``.
+
+    While master A has both its old and its new replica, either may migrate to a master B that has none. The offset of
+    that replica then says nothing about A's data, and a manual failover would give it B's slots.
+    """
+    rows = {row.node_id: row for row in read_nodes(replica.link)}
+    master_id = rows[replica.node_id].master_id
+    if master_id not in (None, master.node_id) and master.node_id in rows and rows[master.node_id].slot_ranges:
+        raise Refused(
+            f"[ERR] {replica.address} has left the shard of {master.address} in the meantime.",
+            hint="A spare replica migrates to a master that has none. To prevent that, run this before you retry:\n"
+            f"  redis-cli -h {replica.address.host} -p {replica.address.port} "
+            "CONFIG SET cluster-allow-replica-migration no",
+        )
 
 
 def _current_epoch(node: ClusterNode) -> str | None:

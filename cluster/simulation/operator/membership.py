@@ -171,6 +171,9 @@ class HandOver(Removal):
     def __init__(self, world: World, old: Node, new: Node) -> None:
         super().__init__(world, old, new)
         self._new = new
+        self._shards: dict[Node, set[object]] = {}
+        """The shards in which the old and the new node have been during this run."""
+        self._began_ms = 0
 
     def recover(self) -> None:
         """Repair an undo that was cut short too. Nodes then know the new node's old id."""
@@ -188,13 +191,25 @@ class HandOver(Removal):
         return ""
 
     def command_line(self) -> Words:
+        self._shards, self._began_ms = {self._old: set(), self._new: set()}, self.world.now_ms
         is_begun = self._old in self.world.nodes and _nodes_knowing(self.world.present, self._old_id)
         pair = f"{contact(self._old)}={contact(self._new)}"
         options = ["--allow-differences"] * bool(self._old.settings.shares_users)  # They come when the node joins.
         return ("hand-over", self.contact(self._old, self._new), pair, *options) if is_begun else self._removal()
 
+    def watch(self) -> None:
+        for node, shards in self._shards.items():
+            shards.add(self.world.checker.roles[node].shard)
+
+    def _has_joined_shard(self) -> bool:
+        """Return whether the new node is in the old one's shard, or replica migration has separated the two."""
+        roles = self.world.checker.roles
+        if any(roles.migrated_ms.get(node, -1) >= self._began_ms for node in self._shards):
+            return bool(self._shards[self._old] & self._shards[self._new])
+        return roles.are_of_one_shard(self._old, self._new)
+
     def ended(self, *, has_succeeded: bool) -> None:
-        if has_succeeded and not self.world.checker.roles.are_of_one_shard(self._old, self._new):
+        if has_succeeded and not self._has_joined_shard():
             self.world.fail(f"hand-over has succeeded, but {self._new} is not in the shard of {self._old}")
         super().ended(has_succeeded=has_succeeded)
 
