@@ -10,9 +10,9 @@ from cluster import clock
 from cluster.errors import CommandError
 from cluster.settings import SavePoint
 from cluster.simulation.checkers.syncs import log_paths
-from cluster.simulation.clients.connection import Reply
+from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.machines.cli import contact
-from cluster.simulation.machines.node import NODES_CONF
+from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.tables.operations import OPERATIONS
 from cluster.simulation.world import World
@@ -391,3 +391,18 @@ def test_a_replica_with_a_snapshot_from_just_before_the_crash_is_elected_early()
         until node3 received 5000; wait 20; kill node0; expect node3 master 2000
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_a_proxied_connection_closes_if_the_masters_host_restarts_before_it_counts_as_failed() -> None:
+    """The replica has nothing to send, so no reset tells it that the master has lost the connection."""
+    world = World(0)
+    perform(world, f"set cluster-plain-port {PLAIN_PORT}; set appendonly yes; set appendfsync always; cluster 3")
+    link = Connection(world.nodes[2], PLAIN_PORT)
+    link.send([["BLPOP", "jobs", 0]], lambda _replies: None)
+    world.run(100)
+    assert link.is_open
+
+    perform(world, "cut-power node0; wait 20; start node0; wait 4000")
+
+    assert world.nodes[0].is_master
+    assert not link.is_open

@@ -16,10 +16,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.gossip.transport.sockets import begin_connection, host_bytes, prepare_connection
+from cluster.gossip.transport.sockets import begin_connection, host_bytes
 from cluster.machine import MACHINE
 from cluster.node.clients.poller import READ, WRITE
-from cluster.node.plain.proxied import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT, name_option
+from cluster.node.plain.proxied import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT, name_option, watch_machine
 from cluster.node.tls.server_names import server_name_of
 from cluster.node.tls.socket import TlsSocket, text_of
 from cluster.replication.unit_encoding import encode_command
@@ -73,7 +73,7 @@ class Opening:
                 host_bytes(self.node.ip), self.node.port, flags=socket.AI_NUMERICHOST
             )[0]
             self.link, _ = begin_connection(family, target, settings.bind_source_addr, self._ports.take())
-            prepare_connection(self.link, keepalive_seconds=settings.tcp_keepalive)
+            watch_machine(self.link, settings)
             self._wait_for(WRITE)
         except OSError as failure:
             self._fail(text_of(failure))

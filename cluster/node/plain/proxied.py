@@ -21,6 +21,8 @@ from cluster.resp.encode import simple
 from cluster.sessions.blocking import may_block
 
 if TYPE_CHECKING:
+    import socket
+
     from cluster.node.clients.connection import Client
     from cluster.node.plain.port import PlainPort
     from cluster.settings import Settings
@@ -62,7 +64,7 @@ def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[by
     names = _certificate_names(server.settings, argv)
     if named_user(server, names) is not None and not _may_act_as_any_user(client):
         return simple(REFUSED + b" " + _CANNOT_DELEGATE)
-    _watch_machine(client)
+    watch_machine(client.sock, server.settings)
     plain.closing.may_have_sessions = client.is_plain = client.is_proxied = client.suits_sentinel = True
     if argv[-2].lower() == NODE_OPTION:
         client.proxy_node_id = argv[-1].decode("latin-1")
@@ -92,14 +94,14 @@ def _may_act_as_any_user(client: Client) -> bool:
     return cmd is not None and server.acl.check(client.user, cmd, words) is None
 
 
-def _watch_machine(client: Client) -> None:
-    """Let TCP end the session after about cluster-node-timeout, if the other node's host stops responding.
+def watch_machine(sock: socket.socket, settings: Settings) -> None:
+    """Let TCP end a proxied connection after about cluster-node-timeout, if the other node's host has lost it.
 
-    Otherwise a blocked BLPOP of that session would pop an element that the master cannot deliver.
+    Otherwise a blocked BLPOP would pop an element that the master cannot deliver. On the replica, it would wait for a
+    master whose host has restarted too quickly to count as failed.
     """
-    settings = client.server.settings
     seconds = max(settings.cluster_node_timeout // 2000, 1)  # The probes take as long again.
-    prepare_connection(client.sock, keepalive_seconds=min(seconds, settings.tcp_keepalive or seconds))
+    prepare_connection(sock, keepalive_seconds=min(seconds, settings.tcp_keepalive or seconds))
 
 
 def _host_of(address: str) -> str:

@@ -146,7 +146,7 @@ class Host:
         """Switch the machine off. Its connections are not closed, and what was not synced may be lost."""
         self.is_powered, self.power_cuts = False, self.power_cuts + 1
         for end in self.endpoints:
-            end.fail(0)
+            end.vanish()
         self.kill()
         self.disk.lose_power(self.rng)
 

@@ -61,6 +61,8 @@ class Endpoint(Descriptor):
         self.stalled_until_ms = 0
         self.stuck_since_ms: int | None = None
         """The time since which the first packet of the queue cannot pass."""
+        self.keepalive_ms = 0
+        """The time in which TCP keepalive notices that the peer's machine has lost the connection; 0: never."""
 
     @property
     def port(self) -> int:
@@ -158,6 +160,19 @@ class Endpoint(Descriptor):
         self.is_broken, self.is_connecting, self.queued_bytes = True, False, 0
         self.queue.clear()
         self.notify()
+
+    def vanish(self) -> None:
+        """Break this end without a word to the peer, which only notices that if it sends data or keepalive probes.
+
+        The model has probes only for the end that has connected.
+        """
+        self.fail(0)
+        if self.peer is not None and self.peer.is_outbound and self.peer.keepalive_ms:
+            self.host.scheduler.after(self.peer.keepalive_ms, self.peer._time_out)
+
+    def _time_out(self) -> None:
+        if not (self.is_gone or self.is_broken or self.queue):  # TCP sends no probes while it repeats data.
+            self.fail(errno.ETIMEDOUT)
 
 
 class Tap(Protocol):

@@ -56,8 +56,10 @@ class SimulatedSocket:
     def gettimeout(self) -> float | None:
         return None if self._timeout_ms == NEVER_MS else self._timeout_ms / 1000
 
-    def setsockopt(self, level: int, option: int, _value: object) -> None:
+    def setsockopt(self, level: int, option: int, value: Any) -> None:
         self._resets_at_close |= (level, option) == (socket.SOL_SOCKET, socket.SO_LINGER)
+        if (level, option) == (socket.IPPROTO_TCP, getattr(socket, system.KEEPALIVE_IDLE, None)):
+            self.end.keepalive_ms = 2000 * value  # A node's probes take about as long as the idle time before them.
 
     def getsockopt(self, level: int, option: int) -> int:
         assert (level, option) == (socket.SOL_SOCKET, socket.SO_ERROR)
