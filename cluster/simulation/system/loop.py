@@ -86,6 +86,9 @@ class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
                 self._closed.add(task)
                 trio.lowlevel.reschedule(task)
 
+    def start_thread(self, work: Callable[[], None], done: Callable[[], None]) -> None:
+        raise NotImplementedError("a simulated node imports in place, because it shares its interpreter")
+
     async def in_thread(self, work: Callable[[], _Result], *, abandon_on_cancel: bool) -> _Result:
         await trio.lowlevel.checkpoint_if_cancelled()
         done, results, failures = _Flag(), [], []
