@@ -406,3 +406,11 @@ def test_a_proxied_connection_closes_if_the_masters_host_restarts_before_it_coun
 
     assert world.nodes[0].is_master
     assert not link.is_open
+
+
+def test_a_node_counts_as_running_after_a_sigterm_during_a_load_is_aborted() -> None:
+    steps = """
+        load-time 400; servers 2; ballast 8; clients counters; hurry 200; wait 200; new-history node0; wait 60
+        terminate node1; wait 4; send node1 SHUTDOWN ABORT; wait 1000; start node1
+    """
+    tell(Story(0, steps_in(steps)))

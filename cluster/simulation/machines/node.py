@@ -87,7 +87,7 @@ class Node(Host):
         self.has_lost_proxy = False
         """True while a proxy that all connections pass has ended."""
         self._slowest_sync_ms = 0
-        self._has_pending_sigterm = False
+        self._was_terminated_in_load = False
         self._written: Configuration = {}
         self._idle: dict[int, list[Connection]] = {}
         self.disk.make_directory(DIR)
@@ -127,7 +127,7 @@ class Node(Host):
     def shut_down(self) -> None:
         """Send SIGTERM. The process ends some time later, or refuses."""
         if self.is_running:
-            self._has_pending_sigterm = self.is_loading
+            self._was_terminated_in_load = self.is_loading
             self.process.send_signal(signal.SIGTERM)
             self.process.run_now()
 
@@ -164,7 +164,7 @@ class Node(Host):
 
     def process_ends(self) -> None:
         super().process_ends()
-        self.is_starting = self._has_pending_sigterm = False
+        self.is_starting = self._was_terminated_in_load = False
         self.show_state()
         self.checker.ended(self)
 
@@ -285,7 +285,8 @@ class Node(Host):
 
     @property
     def is_stopping(self) -> bool:
-        return self._has_pending_sigterm or self.server.stopping.is_requested or self.server.stopping.in_progress
+        is_unnoticed = self._was_terminated_in_load and signal.SIGTERM in self.process.pending_signals
+        return is_unnoticed or self.server.stopping.is_requested or self.server.stopping.in_progress
 
     @property
     def in_cluster(self) -> bool:

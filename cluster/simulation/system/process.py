@@ -54,6 +54,8 @@ class SimulatedProcess(Process):
         self.is_stopped = False
         self.exit_code = 0
         """The exit code after the end, or the negated signal."""
+        self.pending_signals: set[int] = set()
+        """The signals whose handlers have yet to run."""
         self.calls_until_crash: int | None = None
         """The number of further calls with an effect (a write, a send, a sync, a rename) before ``on_crash``."""
         self.on_crash: Callable[[], None] = self.end
@@ -87,9 +89,14 @@ class SimulatedProcess(Process):
             for thread in self.threads:
                 thread.wake()
         elif callable(handler):
-            self.loop.call_soon(lambda: handler(number, None))
+            self.pending_signals.add(number)
+            self.loop.call_soon(lambda: self._deliver(number, handler))
         elif handler != signal.SIG_IGN:
             self.end(-number)
+
+    def _deliver(self, number: int, handler: Callable[[int, None], object]) -> None:
+        self.pending_signals.discard(number)
+        handler(number, None)
 
     def end(self, code: int = -signal.SIGKILL) -> None:
         """End the process at once, and close its descriptors."""
