@@ -199,12 +199,25 @@ class _Generator:
             else:
                 before.append(f"{naming}; {fault.begin}".format(x=name))
                 after.append(fault.end.format(x=name))
-        if "durable" in self.given and len(faults) + (OPERATIONS["full-copy"] in operations) > 1:
+        if "durable" in self.given and _can_affect_two_members(operations, faults):
             before.append("call-operator")  # A majority may lose its data. The shard then waits for a TAKEOVER.
         if "files" in self.given and "tool" not in operations[0].gives.split() and self.rng.random() < _BUSY_SHARE:
             before.append("slow-save masters|nodes 100|400")
         others = (f"heal; {operation.before}; {operation.steps}" for operation in operations[1:])
         return [*before, *disruptive_faults, operations[0].steps, *others, *after, "heal"]
+
+
+def _can_affect_two_members(operations: list[Operation], faults: list[Fault]) -> bool:
+    """Return whether two members of a durable shard can lack their data at once.
+
+    While the lost member A is being replaced, B may restart from a truncated or unsynced file. B and C then elect no
+    master, because A and B may have committed a write that C lacks.
+    """
+    unsynced = (FAULTS["file-off"], FAULTS["other-appendfsync"])
+    weakens_files = any("loses-files" in fault.gives.split() or fault in unsynced for fault in faults)
+    if weakens_files and operations[0] is OPERATIONS["replace-machine"]:
+        return True
+    return len(faults) + (OPERATIONS["full-copy"] in operations) > 1
 
 
 def _beside(mate: Fault, victim: str, disruptive_fault: str) -> str:

@@ -95,3 +95,13 @@ def test_no_disk_is_lost_while_a_drain_leaves_two_masters() -> None:
 
     assert not [story for story in stories if "every-slot" in story and "erase x0" in story]
     assert any("every-slot" in story for story in stories)
+
+
+@pytest.mark.parametrize("fault", ["torn-file", "file-off", "other-appendfsync"])
+def test_an_operator_is_called_if_a_durable_member_loses_files_while_another_is_being_replaced(fault: str) -> None:
+    only = [name for name, shape in SHAPES.items() if "durable" in shape.gives.split() and "listed" not in shape.gives]
+    only += ["aof-always", "replace-machine", fault]
+
+    steps = generate(0, only, GeneratorOptions(episodes=1), faults_at_once=[1])
+
+    assert steps.index("leave lost") < steps.index("call-operator") < steps.index("replace lost")
