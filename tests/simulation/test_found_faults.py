@@ -414,3 +414,12 @@ def test_a_node_counts_as_running_after_a_sigterm_during_a_load_is_aborted() -> 
         terminate node1; wait 4; send node1 SHUTDOWN ABORT; wait 1000; start node1
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_an_empty_master_may_serve_if_its_replica_restarts_without_data_before_it_takes_over() -> None:
+    """The replica is back at once, so the checker never finds it down."""
+    steps = """
+        set appendonly no; set save; cluster 2 1 1; clients log; hurry 200; wait 300
+        kill node0; start node0; until node0 ready; wait 1; kill node3; start node3
+    """
+    tell(Story(0, steps_in(steps)))

@@ -72,6 +72,9 @@ class Owners(Rule):
                 checker.replies.begin_branch(item, node)
         self.loaded[node] = checker.files[node].versions
         self._emptied.pop(node, None)
+        for _window, awaited in self._emptied.values():
+            if node in awaited and window_of_start(checker, node):
+                awaited.remove(node)  # It has lost writes too, and may have been down only between two polls.
         if checker.files[node].is_edited:
             self.restored.add(node)
         if window := window_of_start(checker, node):
