@@ -144,6 +144,8 @@ def _was_in_sync(replica: Replica) -> bool:
     master = replica.master
     if replica.source_lost_ms is None or master.link.lost_ms is None:
         return False
+    if replica.full_sync_ms is not None and replica.full_sync_ms >= master.link.lost_ms:
+        return False  # Its link came up and ended after the load, so it lacks the writes since the snapshot.
     return replica.source_lost_ms >= master.link.lost_ms - SAME_LOSS_MS and replica.offset >= master.offset
 
 

@@ -124,6 +124,8 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         # A master that has run since an operator replaced it has lost nothing, even if its data set is empty.
         is_intact = fields.get("role") == "master" and fields.get("run_id", "") == instance.master.relieved_run_id
         instance.is_without_data = (has_no_source and not (has_keys or is_intact)) or "replica_without_data" in fields
+        if fields.get("master_sync_in_progress") == "1":
+            instance.full_sync_ms = ctx.now_ms
         if down_s < 0 or fields.get("master_link_status") != "down":
             instance.source_lost_ms = None
         else:

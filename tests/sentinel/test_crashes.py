@@ -94,6 +94,18 @@ def test_a_master_whose_replicas_were_not_in_sync_has_the_usual_time_to_return(d
     assert "+sdown" not in events(world)
 
 
+def test_a_replica_that_was_loading_its_snapshot_was_not_in_sync() -> None:
+    """Its link comes up after the load, and so seems to have lasted until the crash."""
+    world = given_sentinels()
+    perform(world, "stop node1; erase node1 data; load-time node1 1000; start node1; until node1 received 9000")
+    write(world.nodes[0])
+    perform(world, "wait 300; kill node0")
+
+    world.run(WAIT_MS + 1000)
+
+    assert "+sdown" not in events(world)
+
+
 def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> None:
     """Its link seems to be up, but delivers nothing."""
     world = given_sentinels()
