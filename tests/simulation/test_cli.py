@@ -156,11 +156,12 @@ def test_a_hand_over_stops_if_the_new_node_has_migrated(step: str, monkeypatch: 
 
     monkeypatch.setattr(HandOver, step, pause_first)
     lines: list[str] = []
-    with pytest.raises(AssertionError, match="the CLI fails"):
-        tell(Story(1, steps_in("set appendonly no; cluster 2 1 1; hand-over node0")), lines.append)
+    tell(Story(1, steps_in("set appendonly no; cluster 2 1 1; hand-over node0")), lines.append)
 
-    assert any("has left the shard" in line for line in lines)
-    assert not any("Failover election won" in line for line in lines)
+    refusal = next(index for index, line in enumerate(lines) if "has left the shard" in line)
+    elections = [index for index, line in enumerate(lines) if "Failover election won" in line]
+    assert len(elections) == 1
+    assert elections[0] > refusal  # The operator has followed the advice, and retried.
 
 
 def test_a_rotation_that_deletes_the_backup_of_a_running_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

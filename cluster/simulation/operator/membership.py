@@ -201,6 +201,15 @@ class HandOver(Removal):
         for node, shards in self._shards.items():
             shards.add(self.world.checker.roles[node].shard)
 
+    def run(self) -> bool:
+        """Run the command. If it has stopped because the new node has migrated, follow its advice."""
+        has_succeeded = super().run()
+        has_migrated = self.world.checker.roles.migrated_ms.get(self._new, -1) >= self._began_ms
+        if has_succeeded or not (has_migrated and self.cli.has_printed(f"{contact(self._new)} has left the shard")):
+            return has_succeeded
+        self._new.try_command("CONFIG", "SET", "cluster-allow-replica-migration", "no")
+        return super().run()
+
     def _has_joined_shard(self) -> bool:
         """Return whether the new node is in the old one's shard, or replica migration has separated the two."""
         roles = self.world.checker.roles
