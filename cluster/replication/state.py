@@ -130,7 +130,12 @@ class ReplicationState:
     down_since_ms: int | None = None
     """The time at which an established link was lost. None before the first one and while the link is up."""
     last_full_sync_ms: tuple[int, int] = (0, 0)
-    """The times at which the last completed full synchronisation began and ended."""
+    """The times at which the last completed full synchronisation began and ended.
+
+    The first is 0 for a snapshot from the master's disk, whose save may have begun long before for another replica.
+    """
+    has_caught_up: bool = False
+    """True once the writes that the master accepted during that synchronisation have arrived."""
     has_complete_data: bool = False
     """For a replica: True if the data set is complete, whatever its age. False while a snapshot replaces the data, and
     before the first synchronisation of a server without data."""
@@ -310,7 +315,8 @@ class ReplicationState:
             database=database,
         )
         self.cached_master = None
-        self.last_full_sync_ms = (self.transfer.began_ms if self.transfer is not None else now_ms, now_ms)
+        began_ms = self.transfer.began_ms if self.transfer is not None and not self.transfer.total_bytes else 0
+        self.last_full_sync_ms, self.has_caught_up = (began_ms, now_ms), False
         self.transfer = None
         self.link = LinkState.CONNECTED
         self.down_since_ms = None
