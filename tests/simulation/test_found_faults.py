@@ -445,3 +445,11 @@ def test_an_empty_master_may_serve_if_its_replica_restarts_without_data_before_i
         kill node0; start node0; until node0 ready; wait 1; kill node3; start node3
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_a_backup_is_not_expected_on_a_master_whose_load_outlasts_the_failback_window() -> None:
+    steps = """
+        set appendonly yes; cluster 2 2; clients log; hurry 200; wait 300; load-time node0 1200
+        restore-snapshot node0 0; expect node0 not-master
+    """
+    tell(Story(0, steps_in(steps)))

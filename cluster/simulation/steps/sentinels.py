@@ -69,6 +69,8 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
         yield Wait(pause_ms)
         master.start()
         world.converge()
+        if not master.is_master and world.checker.roles[master].flagged_by:
+            return  # A slow load has outlasted the failback window, which ends with FAIL.
         for item, value in values.items():
             world.checker.replies.expect(item, [value])
 
