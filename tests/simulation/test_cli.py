@@ -136,6 +136,12 @@ def test_a_hand_over_continues_after_the_new_node_has_replaced_its_crashed_maste
     assert statuses(f"cluster 1 1 1; clients log; {crash}; hand-over node0") == [1, 0]
 
 
+def test_a_refused_hand_over_succeeds_after_the_advised_copy_config() -> None:
+    restart = "meanwhile until-tool Performing, kill node1, set node1 appendonly yes, wait 500, start node1"
+
+    assert statuses(f"set appendonly no; cluster 2 1; {restart}; hand-over node1") == [1, 1, 0, 0]
+
+
 def test_the_old_replica_may_migrate_to_an_orphaned_master_during_its_hand_over() -> None:
     """The seed gives the old replica the smaller id, so it is the one that migrates."""
     lines: list[str] = []

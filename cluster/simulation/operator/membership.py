@@ -202,13 +202,27 @@ class HandOver(Removal):
             shards.add(self.world.checker.roles[node].shard)
 
     def run(self) -> bool:
-        """Run the command. If it has stopped because the new node has migrated, follow its advice."""
+        """Run the command. If it has rightly refused to go on, follow its advice and run it again."""
         has_succeeded = super().run()
+        if not has_succeeded and self._copy_appendonly():
+            has_succeeded = super().run()
         has_migrated = self.world.checker.roles.migrated_ms.get(self._new, -1) >= self._began_ms
         if has_succeeded or not (has_migrated and self.cli.has_printed(f"{contact(self._new)} has left the shard")):
             return has_succeeded
         self._new.try_command("CONFIG", "SET", "cluster-allow-replica-migration", "no")
         return super().run()
+
+    def _copy_appendonly(self) -> bool:
+        """Run the advised ``copy-config`` if a fault has turned on the old node's AOF. Return whether it has run."""
+        old, new = self._old, self._new
+        if self.may_meet_fault or not self.cli.has_printed(f"{contact(new)} has appendonly 'no' instead of 'yes'"):
+            return False
+        if new.settings.appendonly or not old.settings.appendonly:
+            return False
+        new.directives["appendonly"] = "yes"
+        if self.cli.call("copy-config", contact(old), contact(new), "--setting=appendonly"):
+            self.world.fail(f"copy-config fails: {self.cli.lines[-3:]}")
+        return True
 
     def _has_joined_shard(self) -> bool:
         """Return whether the new node is in the old one's shard, or replica migration has separated the two."""
