@@ -26,7 +26,7 @@ def hook(event, arguments):
         with open(GATES + ("/in-loop" if is_in_loop else "/in-thread"), "a") as log:
             print(name, file=log)
         while os.path.exists(f"{GATES}/{name}"):
-            time.sleep(0.02)
+            time.sleep(0.02)  # The import lasts until the test removes this file.
         if os.path.exists(f"{GATES}/{name}.fails"):
             raise OSError(24, "Too many open files")
 

@@ -9,7 +9,7 @@ A trio task for each client would serve about half as many requests per second a
 After an iteration, the reactor "lingers": it polls directly for up to LINGER_S, because waiting through trio takes
 about as long as serving a request. It does not linger while another task has work to do.
 
-A replica delays the reads of a busy stream from its master (replication/read_delay.py), and lingers meanwhile.
+A replica collects a busy stream for a moment before it applies it (replication/read_delay.py), and lingers meanwhile.
 
 Iterations run in time slices (time_slices.py). While there are deferred requests (run_queue.py), the reactor reads all
 ready clients into the run queue, serves the urgent ones, and then serves the others for one slice.
