@@ -150,6 +150,7 @@ def test_shared_indexes_and_migrated_documents_wait_for_their_code(nodes) -> Non
     assert voter.call("DBSIZE") == 0
     voter.release(JSON)
     eventually(lambda: master.call("DBSIZE") == 0)
+    eventually(lambda: [3300, 3300] in [entry[:2] for entry in voter.call("CLUSTER", "SLOTS")])
     assert voter.call("JSON.GET", "{b}") == b"1"
     assert JSON not in voter.imported("in-loop")  # The links of a migration are small, and imported in place.
 
