@@ -13,6 +13,7 @@ from cluster.late_imports import NUMPY, RETRY_MS, LateImports
 from cluster.search import numpy_import
 from tests.support.clusters import meet, nodes_seen_by
 from tests.support.durable import DurableCluster
+from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode, eventually, parse_info
 from tests.support.wire import encode
 
@@ -216,8 +217,9 @@ def test_a_forked_debugger_imports_in_place(node: GatedNode) -> None:
 @pytest.mark.slow
 def test_a_replica_applies_its_stream_before_the_reads_that_waited_with_it(node: GatedNode) -> None:
     with OurNode() as master, node.raw() as reader:
-        node.call("REPLICAOF", "127.0.0.1", master.port)
-        eventually(lambda: is_linked(node) and master.call("WAIT", 1, 100) == 1)
+        follow(node, master)
+        master.call("SET", "first", 1)
+        in_sync(master, node)
         node.hold(JSON)
         reader.send("JSON.GET", "k")
         node.wait_at(JSON)

@@ -22,6 +22,7 @@ from hashslot import Cluster
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import person_at
 from tests.support.history import assert_failover
+from tests.support.replication import in_sync
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import KINDS, Kind, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
@@ -35,7 +36,7 @@ def pair(request: pytest.FixtureRequest) -> Iterator[tuple[OurNode, Server]]:
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
         for name in "kept", "changed", "first", "second":
             master.call("SET", name, 0)
-        assert master.call("WAIT", 1, 0) == 1
+        in_sync(master, replica)
         yield master, replica
 
 
@@ -206,7 +207,7 @@ def test_expired_and_evicted_data_does_not_count() -> None:
         master.call("SET", "evicted", 1, "EX", 10_000)
         master.call("HSET", "hash", "field", 1, "other", 1)
         master.call("HEXPIRE", "hash", 100, "FIELDS", 1, "field")
-        assert master.call("WAIT", 1, 0) == 1
+        in_sync(master, replica)
         replica.call("REPLICAOF", "NO", "ONE")
         master.call("DEBUG", "FAULT", "CLOCK", 200_000)
         assert master.call("GET", "expired") is None and master.call("HGETALL", "hash") == [b"other", b"1"]

@@ -508,7 +508,9 @@ def test_a_paused_replica_reads_its_masters_stream_and_applies_nothing(mode: str
             assert replica.call("MGET", "k", "k2") == [b"1", None]
             replica.call("CLIENT", "UNPAUSE")
         eventually(lambda: replica.call("MGET", "k", "k2") == [b"3", b"x" * 100_000])
-        assert master.call("WAIT", 1, 30_000) == 1
+        with master.raw() as connection:
+            connection.call("SET", "k3", "1")
+            assert connection.call("WAIT", 1, 30_000) == 1
         assert master.call("DEBUG", "DIGEST") == replica.call("DEBUG", "DIGEST")
 
 

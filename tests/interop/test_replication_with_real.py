@@ -222,8 +222,8 @@ def test_wait_and_getack(pair: tuple[Server, Server]) -> None:
         connection.call("SET", "key", "last")
         connection.call("WAIT", 2, 0)
         assert connection.call("EXEC")[0] == b"OK"
-    with pytest.raises(ReplyError, match="WAIT cannot be used with replica instances"):
-        replica.call("WAIT", 0, 0)
+    with pytest.raises(ReplyError, match="WAIT cannot be used with replica instances"), replica.raw() as connection:
+        connection.call("WAIT", 0, 0)
 
 
 def test_many_pipelined_writes(pair: tuple[Server, Server]) -> None:

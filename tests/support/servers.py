@@ -279,7 +279,12 @@ class Server:
         return self._machine.call(connect) if self._machine else connect()
 
     def call(self, *arguments: Argument) -> Any:
-        """Send one command on a new connection and return its reply. Raises `ReplyError` for an error reply."""
+        """Send one command on a new connection and return its reply. Raises `ReplyError` for an error reply.
+
+        WAIT and WAITAOF are refused, because they cover only the writes of their own connection.
+        """
+        if arguments[0] in ("WAIT", "WAITAOF"):
+            raise ValueError(f"{arguments[0]} waits for no write on a new connection: use `raw` or `in_sync`")
         with self.raw() as connection:
             return connection.call(*arguments)
 

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,12 @@ def test_an_error_reply_is_raised_by_call_and_returned_by_ask(kind: Kind) -> Non
         assert isinstance(connection.ask("NOSUCH"), ReplyError)
         with pytest.raises(ReplyError, match="unknown command"):
             connection.call("NOSUCH")
+
+
+@pytest.mark.parametrize("request_", ["WAIT 1 0", "WAITAOF 1 0 0"])
+def test_call_refuses_to_wait_on_a_new_connection(request_: str) -> None:
+    with closing(make_server("ours")) as server, pytest.raises(ValueError, match="waits for no write"):
+        server.call(*request_.split())
 
 
 def test_a_paused_server_is_killed_at_the_end(kind: Kind) -> None:

@@ -13,6 +13,7 @@ from redis.cluster import parse_cluster_shards, parse_cluster_slots
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.durable import DurableCluster
 from tests.support.ports import lease_port
+from tests.support.replication import in_sync
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Server
 from tests.support.waiting import eventually
@@ -97,6 +98,8 @@ def use_all_features(master: Server, nodes: list[Server]) -> None:
     master.call("XGROUP", "CREATE", "jobs", "workers", "0")
     master.call("XREADGROUP", "GROUP", "workers", "first", "STREAMS", "jobs", ">")
     for node in nodes:
+        if node is not master:
+            in_sync(master, node)
         node.call("ACL", "SETUSER", "shop", "on", ">secret", "~order:*", "+@read", "(%W~log:* +set)")
         with node.raw() as connection:
             connection.ask("AUTH", "shop", "wrong")
@@ -167,7 +170,6 @@ def test_the_reports_of_sentinels_and_of_their_servers() -> None:
     directives = {"appendonly": "yes", "slowlog_log_slower_than": 0}
     with SentinelGroup(sentinels=["ours", "ours"], nodes=["ours", "ours"], node_directives=directives) as group:
         use_all_features(group.master, group.nodes)
-        assert group.master.call("WAIT", 1, 0) == 1
         for node in group.nodes:
             assert unreadable(node.port, OF_A_NODE) == []
         assert unreadable(group.sentinels[0].port, OF_EVERY_PROCESS | OF_SENTINELS) == []

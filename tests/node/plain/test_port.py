@@ -14,6 +14,7 @@ from cluster.sessions.registry import load_command_table
 from tests.support.clusters import key_slot, meet
 from tests.support.loading import tool
 from tests.support.ports import lease_port
+from tests.support.replication import in_sync
 from tests.support.servers import OurNode, hashslot_cli, parse_info
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection
@@ -117,6 +118,7 @@ def test_writes_across_slots_and_databases_reach_replica_and_files(shard: Shard,
     digest = plain.call("DEBUG", "DIGEST")
 
     assert plain.call("WAIT", 1, 0) == 1
+    in_sync(shard.master, shard.replica)  # WAIT does not cover the other client's BLMOVE.
     assert shard.replica.call("DEBUG", "DIGEST") == digest
     for load in ("LOADAOF", "RELOAD"):
         with shard.master.raw() as ordinary:
