@@ -9,6 +9,7 @@ from cluster.failover.lost_data_wait import LostDataWait
 from cluster.gossip.nodes import Condition, Node
 from cluster.node.persistence.snapshots import Snapshots
 from cluster.replication.data_files import DataFiles
+from cluster.simulation.checkers import roles
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
 
@@ -57,6 +58,20 @@ def test_nosave_may_roll_back_later_if_no_majority_could_flag_the_master() -> No
     story = f"set appendonly no; {PAIR}; send nodes SAVE; {UNSAVED}; stop node0 NOSAVE"
 
     assert "backup" in windows_of(f"{story}; kill node1 node2; wait 3000; start nodes")
+
+
+def test_a_late_failback_after_a_crash_is_found_even_without_a_fail_flag(monkeypatch: pytest.MonkeyPatch) -> None:
+    story = f"""
+        set appendonly no; {PAIR}; send node0 SAVE; copy-folder node0; {UNSAVED}; send node0 SAVE
+        kill node0; put-back node0 data; expect node3 master 4000
+    """
+    monkeypatch.setattr(roles, "_has_flagged", lambda *_: False)
+    assert "backup" in windows_of(f"{story}; start node0")
+    assert "backup" not in windows_of(f"{story}; wait 3000; start node0")
+    monkeypatch.setattr(Failback, "_is_in_time", lambda *_: True)
+
+    with pytest.raises(AssertionError, match=r"node0 shows .* but it must be in"):
+        windows_of(f"{story}; wait 3000; start node0")
 
 
 @pytest.mark.parametrize("machines", ["cluster 2 1 1", "servers 2; watch 1 down-after-milliseconds=5000"])

@@ -102,8 +102,9 @@ def _is_back_in_time(change: Succession) -> bool:
     down_ms = successor.started_ms - successor.ended_ms - checker.reach.propagation_ms
     if not successor.in_cluster:
         return any(each.is_ready and down_ms <= each.watched.down_after_ms for each in checker.world.sentinels)
-    is_flagged = change.former in checker.roles[successor].flagged_by
-    return down_ms <= successor.settings.cluster_node_timeout or not is_flagged
+    role = checker.roles[successor]
+    is_extended = role.has_handed_over and change.former not in role.flagged_by
+    return down_ms <= successor.settings.cluster_node_timeout or is_extended
 
 
 def _is_backup(change: Succession) -> bool:

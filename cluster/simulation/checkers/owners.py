@@ -210,7 +210,7 @@ class Owners(Rule):
             return
         if is_succession := checker.roles.are_of_one_shard(former, successor):
             self._emptied.pop(former, None)
-            window = window_of_succession(Succession(checker, former, successor))
+            window = self._note_succession(former, successor)
         else:
             window = window_of_migration(checker, slot, former, successor)
             for node in self.world.shard_of(successor):
@@ -227,13 +227,19 @@ class Owners(Rule):
             self._open(window, successor, self._items_in(slot))
         checker.roles[successor].has_complete_data = True  # A master's data set is what it has.
 
+    def _note_succession(self, former: Node, successor: Node) -> str | None:
+        """Record how a master has lost its role, and return the loss window that this opens, if any."""
+        checker = self.world.checker
+        checker.roles[former].has_handed_over = former.is_ready and former.is_stopping
+        return window_of_succession(Succession(checker, former, successor))
+
     def _inherit_imports(self, successor: Node) -> None:
         """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
         checker = self.world.checker
         for slot, former in self._importers.items():
             if former is not successor and checker.roles.are_of_one_shard(former, successor):
                 self._importers[slot] = successor
-                if window := window_of_succession(Succession(checker, former, successor)):
+                if window := self._note_succession(former, successor):
                     self._open(window, successor, self._items_in(slot))
 
     def at_rest(self) -> None:

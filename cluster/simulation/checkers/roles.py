@@ -42,6 +42,8 @@ class Role:
     """The history that this process has loaded, if it has started without keys under Sentinel."""
     flagged_by: frozenset[Node] = frozenset()
     """The nodes that had flagged this one as FAIL when this process started."""
+    has_handed_over: bool = False
+    """True if it has lost its slots during a graceful shutdown, and no later process has synced with a master."""
     was_linked: bool = False
     """True if this process has been in sync with a master."""
     planned_ms: int = 0
@@ -83,7 +85,9 @@ class Roles(Rule):
         # An empty node with cluster-members rejoins the shard of the node that it replaces.
         knows_no_peers = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
         has_keys = node.key_count > 0
-        self._roles[node] = Role(object() if knows_no_peers else self[node].shard, node.is_master or has_keys, has_keys)
+        before = self[node]
+        self._roles[node] = Role(object() if knows_no_peers else before.shard, node.is_master or has_keys, has_keys)
+        self[node].has_handed_over = before.has_handed_over
         if self.world.sentinels and not has_keys:
             self[node].empty_history = node.server.history_tracker.present()
         if node.in_cluster:
@@ -107,6 +111,7 @@ class Roles(Rule):
         elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
             role.has_complete_data = role.was_linked = True
             role.shard, role.left_by = self[node.master].shard, None
+            role.has_handed_over &= node.is_stopping
         elif text.startswith(_FORCED):
             role.forced_ms = self.world.now_ms
         elif text.startswith(_PLANNED):
