@@ -14,6 +14,7 @@ from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT
 from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.system.network import Endpoint
 from cluster.simulation.tables.operations import OPERATIONS
 from cluster.simulation.world import World
 from tests.support.simulated_clusters import given_cluster
@@ -428,6 +429,24 @@ def test_a_proxied_connection_closes_if_the_masters_host_restarts_before_it_coun
 
     assert world.nodes[0].is_master
     assert not link.is_open
+
+
+def test_a_write_may_reach_the_master_after_the_node_that_proxied_it_was_killed() -> None:
+    """The clients of node1 see their connections close, while its kernel still has their writes."""
+    world = World(0)
+    perform(world, f"set cluster-plain-port {PLAIN_PORT}; cluster 3; clients log; hurry 200 10")
+    proxy = world.nodes[1]
+
+    def writes_under_way() -> list[Endpoint]:
+        return [
+            end for end in proxy.endpoints if any(b"APPEND" in data for _, data in end.queue if type(data) is bytes)
+        ]
+
+    world.scheduler.run_until(world.now_ms + 2000, writes_under_way)
+    link = writes_under_way()[0]
+    link.queue[:] = [(ready_ms + 400, packet) for ready_ms, packet in link.queue]
+
+    perform(world, "kill node1; wait 600; expect-no-loss")
 
 
 def test_a_node_counts_as_running_after_a_sigterm_during_a_load_is_aborted() -> None:

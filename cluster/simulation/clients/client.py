@@ -15,6 +15,7 @@ from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.clients.writes import Commands, Turn
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.system.host import UNIX_OFFSET_MS
+from cluster.simulation.system.network import RETRANSMIT_MS, Endpoint
 from cluster.simulation.tables.workloads import Workload
 
 if TYPE_CHECKING:
@@ -126,6 +127,11 @@ class Client:
                 is_left = bool(write.waiter) and [None] in outcomes
                 self._checker.acknowledged_write(attempt, write.passes[-1] if is_left else write.value)
                 return self._confirm() if self._workload.confirmation else self._pause()
+            return on_errors(errors)
+
+        def on_errors(errors: list[Exception]) -> None:
+            if self._port != PORT and _has_abandoned_requests(self._node):
+                return self._world.scheduler.after(RETRANSMIT_MS, lambda: on_errors(errors))
             is_undecided = write.passes or any(isinstance(error, ConnectionError) for error in errors)
             self._checker.unanswered(attempt) if is_undecided else self._checker.refused(attempt)
             return self._retry(errors[0])
@@ -251,6 +257,23 @@ class Client:
         self._ask_for_durability(connection)
         connection.send(asking + commands, unpack)
         return connection
+
+
+def _has_abandoned_requests(proxy: Node) -> bool:
+    """Return whether packets of a proxied connection that has ended are on their way to a session of the master.
+
+    If node1 is killed just after it has passed a write on, the client sees the close before the master gets the write.
+    The checker needs the requests of an item in one order, so the client waits until that write has run or cannot run.
+    """
+    ends = [
+        node.process.descriptors.get(client.sock.fileno())
+        for node in proxy.world.nodes
+        if node is not proxy and node.is_ready
+        for client in node.server.sessions.by_id.values()
+        if client.is_proxied
+    ]
+    links = [end.peer for end in ends if isinstance(end, Endpoint) and end.peer is not None]
+    return any(link.host is proxy and link.queue and (link.is_gone or not proxy.is_running) for link in links)
 
 
 def _is_refusal(node: Node, error: str) -> bool:
