@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
 
 import attrs
 
@@ -19,8 +19,12 @@ from cluster.clock import monotonic_ms, stand_still
 
 _LOAD_TIMEOUT_MS: Final = 600_000
 _LOAD_POLL_MS: Final = 100
+_RETRY_COUNT: Final = 150
+_RETRY_PAUSE_S: Final = 0.1
 _CLOSING_ERRORS: Final = ("DENIED", "ERR max number of clients")
 """A node sends these in place of its first reply, and closes the connection."""
+
+T = TypeVar("T")
 
 
 @attrs.define
@@ -48,6 +52,17 @@ class Context:
     def _wait_for_load(self, address: Address, has_loaded: Callable[[], bool]) -> None:
         self.console.complain(f"*** {address} is loading its data. Waiting up to {_LOAD_TIMEOUT_MS // 60_000} minutes.")
         self.wait_until(has_loaded, _LOAD_TIMEOUT_MS, _LOAD_POLL_MS)
+
+    def read_with_retries(self, read: Callable[[Link], T], link: Link) -> T:
+        """Return ``read(link)``. Repeat it for about 15 seconds while it raises a temporary ReplyError."""
+        for _ in range(_RETRY_COUNT):
+            try:
+                return read(link)
+            except ReplyError as error:
+                if not error.is_temporary:
+                    raise
+            self.sleep_s(_RETRY_PAUSE_S)
+        return read(link)
 
     def close(self) -> None:
         for link in self._links:

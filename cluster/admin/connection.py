@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 from cluster import system
 from cluster.admin.address import Address
 from cluster.admin.connection_state import ConnectionState
-from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, ReplyError, UnexpectedReply
+from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, ReplyError, UnexpectedReply, is_temporary
 from cluster.clock import monotonic_ms
 from cluster.machine import MACHINE
 from cluster.native.kernel import bulk_array
@@ -341,6 +341,19 @@ def call(link: Link, *command: Argument, timeout_s: float = REPLY_TIMEOUT_S) -> 
 def raise_error(link: Link, reply: Reply) -> Reply:
     """Return ``reply``, or raise ReplyError if it is an error."""
     if isinstance(reply, ErrorReply):
+        raise ReplyError(link.address, str(reply))
+    return reply
+
+
+def call_optional(link: Link, *command: Argument, timeout_s: float = REPLY_TIMEOUT_S) -> Reply:
+    """Send a command that the node may lack or forbid. Return the reply even if it is an error, unless temporary."""
+    link.send(*command)
+    return raise_if_temporary(link, link.receive(timeout_s))
+
+
+def raise_if_temporary(link: Link, reply: Reply) -> Reply:
+    """Return ``reply``, or raise ReplyError if it is a temporary error."""
+    if isinstance(reply, ErrorReply) and is_temporary(str(reply)):
         raise ReplyError(link.address, str(reply))
     return reply
 

@@ -11,6 +11,15 @@ if TYPE_CHECKING:
     from cluster.admin.address import Address
 
 
+def is_temporary(error_text: str) -> bool:
+    """Return whether an error reply is due to the node's present state.
+
+    Such a reply must never count as "has none" or "does not support it". For example, ``restore --replace`` would
+    delete the indexes of a master that answers CLUSTERDOWN for a moment, and not create them again.
+    """
+    return error_text.partition(" ")[0] in ("BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "TRYAGAIN")
+
+
 class AdminError(Exception):
     """A failure that ends an operation. ``hint`` is advice."""
 
@@ -71,6 +80,7 @@ class ReplyError(NodeError):
         self.text = text
         self.reason = text.partition(", with args")[0]
         """The reply without the arguments that the error for an unknown command repeats. They can be passwords."""
+        self.is_temporary = is_temporary(text)
 
 
 class UnexpectedReply(NodeError):

@@ -12,7 +12,9 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, connect
 from cluster.admin.errors import Refused
-from cluster.admin.membership.hand_over_differences import _lost_indexes
+from cluster.admin.membership.hand_over_differences import Pair, _lost_indexes
+from tests.admin.cluster_model import ModelCluster
+from tests.admin.fake_user import person_at
 from tests.support.loading import tool
 from tests.support.replication import Start, follow, in_sync
 from tests.support.servers import Server, eventually
@@ -99,5 +101,6 @@ def test_a_hand_over_without_the_list_of_indexes_needs_two_nodes_that_can_search
     with contextlib.ExitStack() as stack:
         links = [connect(Address("127.0.0.1", server.port), Credentials()) for server in servers]
         old, able, unable = (SimpleNamespace(link=stack.enter_context(contextlib.closing(link))) for link in links)
-        assert list(_lost_indexes(old, able)) == []
-        assert "may lack search indexes" in next(_lost_indexes(old, unable))
+        context = person_at(ModelCluster()).context
+        assert list(_lost_indexes(context, Pair(old, able, old, is_linked=False))) == []
+        assert "may lack search indexes" in next(_lost_indexes(context, Pair(old, unable, old, is_linked=False)))

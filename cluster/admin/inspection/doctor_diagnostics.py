@@ -107,9 +107,9 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
     settings = ask("settings", read_settings, ()) or {}
     cluster_info = call_text(node.link, "CLUSTER", "INFO")
     try:
-        indexes = (read_indexes(node.link) or {}) if node.slots else {}
-    except HiddenIndexes as hidden:
-        indexes, refusals["indexes"] = {}, hidden.reason
+        indexes = read_indexes(node.link) if node.slots else {}
+    except (HiddenIndexes, ReplyError) as refusal:
+        indexes, refusals["indexes"] = {}, refusal.reason
     return Diagnostics(
         node,
         info=info,

@@ -22,7 +22,7 @@ import attrs
 
 from cluster.admin.address import Address, Url, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Credentials, ErrorReply, Reply, call, call_text
+from cluster.admin.connection import Credentials, ErrorReply, Reply, call, call_optional, call_text
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.loading.key_loader import KeyLoader, Presence, ReadAhead, bounded, key_name, key_text, require_loaded
@@ -209,9 +209,7 @@ class _Import:
 
     def _is_down(self, address: Address) -> bool:
         """Return whether a master serves no keys. SCAN answers even then, also while the master waits for its data."""
-        link = self._source.link(address)
-        link.send("CLUSTER", "INFO")
-        reply = link.receive()
+        reply = call_optional(self._source.link(address), "CLUSTER", "INFO")
         return isinstance(reply, bytes) and b"cluster_state:fail" in reply
 
     def _count_keys(self) -> Counter[int]:
@@ -261,11 +259,14 @@ class _Import:
         """Give the target the search indexes of the source, which all its masters have."""
         source, target = self._source, self._loader.router
         try:
-            indexes = read_indexes(source.link(source.masters[0])) or {}
+            indexes = source.context.read_with_retries(read_indexes, source.link(source.masters[0]))
         except HiddenIndexes as hidden:
             self._console.left_out("index", "*", hidden.reason)
             return
-        for name, reason in create_indexes(target.link(target.masters[0]), indexes):
+        except ReplyError as error:
+            self._console.left_out("index", "*", f"{error.address} answers: {error.reason}")
+            return
+        for name, reason in create_indexes(target.context, target.link(target.masters[0]), indexes):
             self._console.left_out("index", name, reason)
 
     def _conclude(self, databases: Sequence[int], layout: object) -> bool:

@@ -31,7 +31,7 @@ from cluster.admin.connection import (
     call_text,
     info_fields,
 )
-from cluster.admin.errors import CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.errors import CannotConnect, ConnectionLost, NodeError, Refused, ReplyError, is_temporary
 from cluster.admin.loading.stale_masters import NAME_THE_MASTER, StaleMasterCheck
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import read_nodes
@@ -47,8 +47,6 @@ _PAUSE_S: Final = 0.05
 _QUICK_TRIES: Final = 3
 _WAIT_MS: Final = 1000
 _ONLINE_REPLICA: Final = re.compile(r"ip=(.*),port=(\d+),state=online,offset=(\d{1,20})")
-_TRANSIENT_ERRORS: Final = ("MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "BUSY")
-"""The errors after which a command has not run, and may succeed later."""
 
 
 class KeyRouter:
@@ -266,7 +264,7 @@ class KeyRouter:
                 self._unsettled.setdefault(link.address, sent_ms)
             for index in refused:
                 word, *rest = str(replies[index]).split(" ")
-                if word == "ASK" or word in _TRANSIENT_ERRORS:
+                if word in ("ASK", "MOVED") or is_temporary(word):
                     again[index] = self._asked_node(link.address, rest) if word == "ASK" else None
                     cause = f"{link.address} answers: {replies[index]}"
                     is_stale |= word != "ASK"
@@ -335,7 +333,7 @@ class KeyRouter:
         is_same_connection = self.context.now_ms() - written_ms < IDLE_MS  # WAIT covers only its own writes.
         confirmed = link.receive()
         if not isinstance(confirmed, int):  # The node has a new role, or the user may not send WAIT.
-            return True
+            return not is_temporary(str(confirmed))
         return confirmed >= count and is_same_connection
 
 

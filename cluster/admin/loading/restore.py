@@ -137,7 +137,7 @@ def _load(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader, 
         loader.require_disk_space()
     indexes = plan.indexes
     if options.replace and plan.selection.is_everything:  # The deletion of all keys drops the target's indexes.
-        indexes = (read_indexes(router.link(router.masters[0])) or {}) | indexes
+        indexes = router.context.read_with_retries(read_indexes, router.link(router.masters[0])) | indexes
     # The libraries come first: if a master refuses them, it still has its keys. A full master takes them later.
     for address, _, error in _load_libraries(plan, loader):
         if not (options.replace and error.startswith("OOM")):
@@ -149,7 +149,7 @@ def _load(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader, 
             console.info(f">>> Deleting {plan.selection}")
             _delete(loader, plan.selection)
         refusals = _load_libraries(plan, loader)
-        lacking = list(create_indexes(router.link(router.masters[0]), indexes))
+        lacking = list(create_indexes(router.context, router.link(router.masters[0]), indexes))
         console.info(f">>> Restoring to {len(router.masters)} masters")
         with contextlib.closing(batches(console, "Restoring (KB)", files, plan.selection)) as chosen:
             if options.is_partial and not (options.replace or options.overwrites):

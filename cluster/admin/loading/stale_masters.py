@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster.admin.address import Address, parse_address, parse_port
-from cluster.admin.connection import info_fields, read_info
+from cluster.admin.connection import call_optional, info_fields, read_info
 from cluster.admin.errors import ConnectionLost, NodeError, Refused
 from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_config import read_setting
@@ -93,9 +93,7 @@ class StaleMasterCheck:
         return ""
 
     def _has_stepped_down(self, master: Address) -> bool:
-        link = self._router.link(master)
-        link.send("CLUSTER", "INFO")
-        reply = link.receive()
+        reply = call_optional(self._router.link(master), "CLUSTER", "INFO")
         return isinstance(reply, bytes) and lacks_majority(info_fields(reply.decode("utf-8", "replace")))
 
     def _in_cluster(self, master: Address) -> set[Address]:
@@ -121,9 +119,7 @@ class StaleMasterCheck:
         router, now_ms = self._router, self._router.context.now_ms
         if self._hello_ms is not None and now_ms() - self._hello_ms < _HELLO_VALID_MS:
             return
-        link = router.link(router.contact)
-        link.send("PUBSUB", "NUMSUB", _HELLO_CHANNEL)
-        match link.receive():
+        match call_optional(router.link(router.contact), "PUBSUB", "NUMSUB", _HELLO_CHANNEL):
             case [_, int(count)] if count:
                 if (named := self._master_in_next_hello()) is not None:
                     self._require_target_at(named)

@@ -246,8 +246,8 @@ def _bring_users(context: Context, view: ClusterView, node: ClusterNode, master:
     A user that only some nodes have may be a deleted one. It is named, and not copied. If the ``master`` of a new
     replica has it, it counts as left out, because a failover would shut its clients out.
     """
-    present = _user_names(node)
-    names_of = {donor: names for donor in (view.nodes if present else ()) if (names := _user_names(donor))}
+    present = _user_names(context, node)
+    names_of = {donor: names for donor in (view.nodes if present else ()) if (names := _user_names(context, donor))}
     for donor, names in names_of.items():
         missing = names - present
         common = sorted(missing.intersection(*names_of.values()))
@@ -268,9 +268,11 @@ def _bring_users(context: Context, view: ClusterView, node: ClusterNode, master:
         present |= missing
 
 
-def _user_names(node: ClusterNode) -> set[str]:
+def _user_names(context: Context, node: ClusterNode) -> set[str]:
     """Return the names of a node's users; none if the node does not tell them to the CLI's user."""
     try:
         return set(read_users(node.link))
-    except ReplyError:
+    except ReplyError as error:
+        if error.is_temporary:
+            context.console.left_out("user", "*", f"{node.address} refuses to list its users: {error.reason}")
         return set()

@@ -26,7 +26,7 @@ from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.membership.create import connect_empty_node, wait_for_state_ok
 from cluster.admin.membership.data_checks import require_no_sole_writes
 from cluster.admin.membership.forget import forget
-from cluster.admin.membership.hand_over_differences import require_same_setup
+from cluster.admin.membership.hand_over_differences import Pair, require_same_setup
 from cluster.admin.membership.hand_over_plan import (
     Member,
     Newcomer,
@@ -84,6 +84,7 @@ def hand_over(
     work.may_evict = allow_differences
     console.info(">>> Nodes and their replacements")
     asked: set[tuple[str, str, bool, str]] = set()  # A master's keys are scanned once for each kind of new node.
+    pairs: list[Pair] = []
     for one in work.replacements:
         old, new = work.node(one.old_id), work.node(one.new_id)
         console.line(f"{'M' if old.is_master else 'S'}: {old.address} -> {new.address}")
@@ -108,7 +109,7 @@ def hand_over(
             console.warn(f"   [WARNING] {new.address}: {warning}")
         if has_plain_port(old_info) and not has_plain_port(new_info):
             console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so standalone clients cannot use it")
-    pairs = [(work.node(one.old_id), work.node(one.new_id)) for one in work.replacements]
+        pairs.append(Pair(old, new, master, is_linked=old_info.get("master_link_status") == "up"))
     require_same_setup(context, pairs, allow_differences)
     if not accept and not console.confirm("Can I replace these nodes?"):
         raise Aborted("*** Not accepted. Nothing was changed.")

@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import read_info
+from cluster.admin.connection import Link, read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
 from cluster.admin.membership.successors import memory_shortage
 from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
-from cluster.admin.nodes.node_config import read_libraries, read_settings, read_users
+from cluster.admin.nodes.node_config import read_libraries_if_any, read_settings, read_users
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode
 from cluster.admin.printable import printable_name
 
+T = TypeVar("T")
 Settings: TypeAlias = Mapping[str, str]
 _SYNCS: Final = {"no": 0, "everysec": 1, "always": 2}
 
@@ -39,13 +40,23 @@ _SAFETY: Final[Mapping[str, Callable[[Settings], int]]] = {
 """The directives that keep data. A node with a greater number loses less."""
 
 
-def require_same_setup(context: Context, pairs: Sequence[tuple[ClusterNode, ClusterNode]], allow: bool) -> None:
+class Pair(NamedTuple):
+    """A node and its replacement."""
+
+    old: ClusterNode
+    new: ClusterNode
+    master: ClusterNode  # Of the old node's shard. It may be either of the two.
+    is_linked: bool  # The old node is a replica with a link to that master.
+
+
+def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> None:
     """Raise Refused if a new node lacks a user or keeps less data than its old one. With ``allow``, only warn."""
     losses, commands = [], []
-    for old, new in pairs:
+    for pair in pairs:
+        old, new = pair.old, pair.new
         settings, users = _weaker_settings(context, old, new), _lost_users(context, old, new)
-        losses += [f"{new.address} {text}" for text in (*settings.values(), *users.values(), *_lost_code(old, new))]
-        losses += [f"{new.address} {text}" for text in _lost_indexes(old, new)]
+        texts = (*settings.values(), *users.values(), *_lost_code(context, pair), *_lost_indexes(context, pair))
+        losses += [f"{new.address} {text}" for text in texts]
         for option, names in (("--setting", settings), ("--acl-user", users)):
             commands += [copy_command(old.address, [new.address], option, names)] if any(names) else []
         _warn_of_unsaved(context, new)
@@ -98,6 +109,8 @@ def _lost_users(context: Context, old: ClusterNode, new: ClusterNode) -> dict[st
     try:
         before, after = read_users(old.link), read_users(new.link)
     except ReplyError as error:
+        if error.is_temporary:
+            raise
         if error.text.startswith("NOPERM"):
             return {"": f"may lack users, because {error.address} refuses ACL LIST: {error.reason}"}
         if release(read_info(old.link, "server")) >= (6, 0):  # Older servers have no users.
@@ -108,26 +121,43 @@ def _lost_users(context: Context, old: ClusterNode, new: ClusterNode) -> dict[st
     return lost | {name: f"has different rules for the user {name}" for name in changed}
 
 
-def _lost_code(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
-    """Describe the libraries of ``new`` that its first synchronisation deletes or replaces."""
-    with contextlib.suppress(ReplyError):
-        if new.is_master and not new.slots and (own := read_libraries(new.link)):
-            kept = read_libraries(old.link)
-            yield from (f"would lose its library {name}" for name, code in own.items() if kept.get(name) != code)
+def _read_replicated(context: Context, pair: Pair, read: Callable[[Link], T]) -> T:
+    """Read what the old node has when it is in sync. Its master answers for a replica that is unlinked or refuses."""
+    if pair.is_linked:
+        with contextlib.suppress(ReplyError):
+            return read(pair.old.link)
+    return context.read_with_retries(read, pair.master.link)
 
 
-def _lost_indexes(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
-    """Describe the search indexes that ``new`` does not get. Only nodes of Hashslot that can search pass them on."""
+def _lost_code(context: Context, pair: Pair) -> Iterator[str]:
+    """Describe the libraries of the new node that its first synchronisation deletes or replaces."""
+    new = pair.new
     try:
-        before = read_indexes(old.link) or {}
-        after = read_indexes(new.link) if before else None
+        if new.is_master and not new.slots and (own := context.read_with_retries(read_libraries_if_any, new.link)):
+            kept = _read_replicated(context, pair, read_libraries_if_any)
+            yield from (f"would lose its library {name}" for name, code in own.items() if kept.get(name) != code)
+    except ReplyError as error:
+        if error.is_temporary:
+            raise
+        yield f"may lose libraries, because {error.address} refuses FUNCTION LIST: {error.reason}"
+
+
+def _lost_indexes(context: Context, pair: Pair) -> Iterator[str]:
+    """Describe the search indexes that the new node does not get.
+
+    Only nodes of Hashslot that can search pass them on. Between two of those, it does not matter what the new node has
+    now: in a resumed hand-over of a durable shard, it refuses to list its indexes until it has synced.
+    """
+    try:
+        before = _read_replicated(context, pair, read_indexes)
+        if not before or (all(before.values()) and passes_indexes_on(pair.new.link)):
+            return
+        after = context.read_with_retries(read_indexes, pair.new.link)
     except HiddenIndexes:
-        if not (passes_indexes_on(old.link) and passes_indexes_on(new.link)):
+        if not (passes_indexes_on(pair.old.link) and passes_indexes_on(pair.new.link)):
             yield "may lack search indexes. To list them, the user needs +@search and %R~*"
         return
-    for name, words in before.items():
-        if after is None or not (words or name in after):
-            yield f"would lack the search index {name.decode(errors='replace')}"
+    yield from (f"would lack the search index {name.decode(errors='replace')}" for name in before if name not in after)
 
 
 def _settings_of(context: Context, node: ClusterNode) -> Settings:
@@ -135,6 +165,8 @@ def _settings_of(context: Context, node: ClusterNode) -> Settings:
     try:
         return read_settings(node.link)
     except ReplyError as error:
+        if error.is_temporary:
+            raise
         context.console.warn(f"   [WARNING] {node.address}: most of its settings are not compared: {error.reason}")
     info = read_info(node.link)
     shown = {

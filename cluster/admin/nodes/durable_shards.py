@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
-from cluster.admin.connection import call, call_text, info_field, read_info
+from cluster.admin.connection import call, call_optional, info_field, read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.view import ClusterNode, ClusterView
@@ -89,7 +89,7 @@ def can_be_durable(nodes: Sequence[ClusterNode]) -> bool:
 
 
 def rules_of(node: ClusterNode) -> ShardRules:
-    return ORDINARY if _field(node, "writes") is None else DURABLE
+    return ORDINARY if _checked_field(node, "writes") is None else DURABLE
 
 
 def lacks_majority(fields: Mapping[str, str]) -> bool:
@@ -106,7 +106,7 @@ def check_key_by_key(
     context: Context, node: ClusterNode, cause: str, remedy: str, *, has_atomic_migrations: bool
 ) -> None:
     """Raise Refused if the shard of ``node`` needs an atomic slot migration. Only warn if that node has none."""
-    if _field(node, "writes") is None:
+    if _checked_field(node, "writes") is None:
         return
     if has_atomic_migrations:
         raise Refused(
@@ -146,7 +146,7 @@ def sole_writes(view: ClusterView, node: ClusterNode) -> str:
 
     A node that has just started, or is cut off from the takeover's initiator, does not show ``durable_stopped`` yet.
     """
-    members, stopped = set(_members(node)), _field(node, "stopped")
+    members, stopped = set(_members(node, _checked_field)), _checked_field(node, "stopped")
     if not members or stopped == "removed" or not total_keys(info := read_info(node.link)):
         return ""
     if stopped in _SPARED:
@@ -160,7 +160,7 @@ def sole_writes(view: ClusterView, node: ClusterNode) -> str:
 def require_majorities(view: ClusterView) -> None:
     """Raise Refused if a durable master with slots has no majority. It does not tell which keys it has."""
     for node in view.masters:
-        if node.slots and not _serves(node, _field(node, "state")):
+        if node.slots and not _serves(node, _checked_field(node, "state")):
             add = f"Add a replica first: {PROGRAM} add-node <new node> {node.address} --master-id {node.address}"
             raise Refused(
                 f"[ERR] The durable shard of {node.address} has no majority. Nothing was changed.",
@@ -296,7 +296,7 @@ def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
             f"[ERR] The durable shard of {master.address} has no majority, so it cannot take a new member.",
             hint=_check_hint(master),
         )
-    if _field(master, "writes") is not None and not can_be_durable([replica]):
+    if _checked_field(master, "writes") is not None and not can_be_durable([replica]):
         raise Refused(
             f"[ERR] {replica.address} does not support durable-writes, and the shard of {master.address} is durable.",
             hint="To turn off durable writes in this shard:\n"
@@ -311,7 +311,7 @@ def wait_for_change(context: Context, master: ClusterNode, joining: Set[str], le
         members = set(_members(master))
         return joining <= members and not leaving & members and _field(master, "state") == "ok"
 
-    if _members(master) and not context.wait_until(is_done, _MEMBERS_TIMEOUT_MS, _POLL_MS):
+    if _members(master, _checked_field) and not context.wait_until(is_done, _MEMBERS_TIMEOUT_MS, _POLL_MS):
         raise Refused(
             f"[ERR] The durable shard of {master.address} did not change its members.",
             hint="It needs a majority for that. CLUSTER INFO shows durable_members and durable_state.",
@@ -395,12 +395,20 @@ def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: st
     console.line("   " + next((text for name, text in _POWER_FAILURES.items() if name in storages), ""))
 
 
-def _members(node: ClusterNode) -> list[str]:
-    return [name for name in (_field(node, "members") or "").split(",") if name]
-
-
 def _field(node: ClusterNode, name: str) -> str | None:
+    """Return a field for a report or a poll; None if the node is not durable, or does not tell it now."""
     try:
-        return info_field(call_text(node.link, "CLUSTER", "INFO"), f"durable_{name}")
+        return _checked_field(node, name)
     except ReplyError:
-        return None  # The node loads its data, or the user may not ask.
+        return None
+
+
+def _checked_field(node: ClusterNode, name: str) -> str | None:
+    """Return a field for a safety check, which a busy or loading node must not pass. Raises a temporary ReplyError."""
+    if not isinstance(reply := call_optional(node.link, "CLUSTER", "INFO"), bytes):
+        return None  # The user may not ask.
+    return info_field(reply.decode("utf-8", "replace"), f"durable_{name}")
+
+
+def _members(node: ClusterNode, read: Callable[[ClusterNode, str], str | None] = _field) -> list[str]:
+    return [name for name in (read(node, "members") or "").split(",") if name]

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeAlias
 
-from cluster.admin.connection import ErrorReply, Link, Reply, read_info
-from cluster.admin.errors import Refused
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import ErrorReply, Link, Reply, call_optional, raise_error, read_info
+from cluster.admin.errors import Refused, ReplyError, is_temporary
 from cluster.admin.printable import printable_name
 
 Indexes: TypeAlias = dict[bytes, list[bytes]]
@@ -30,28 +31,37 @@ def _is_forbidden(reply: Reply) -> bool:
     return isinstance(reply, ErrorReply) and str(reply).startswith("NOPERM")
 
 
-def read_indexes(link: Link) -> Indexes | None:
-    """Return all indexes and aliases of a node. None: it has no search. Raises HiddenIndexes."""
-    link.send("FT._DEFINITIONS")
-    if isinstance(commands := link.receive(), list):
+def _is_unknown(reply: Reply) -> bool:
+    return isinstance(reply, ErrorReply) and str(reply).startswith("ERR unknown command")
+
+
+def read_indexes(link: Link) -> Indexes:
+    """Return all indexes and aliases of a node. Raises HiddenIndexes, or ReplyError if the node does not tell them."""
+    if isinstance(commands := call_optional(link, "FT._DEFINITIONS"), list):
         return by_name(commands)
-    link.send("FT._LIST")
-    reply = link.receive()
-    is_forbidden = _is_forbidden(commands) or _is_forbidden(reply)
-    if not (is_forbidden or isinstance(reply, list)):
-        return None
-    # FT._LIST leaves out the indexes that the user may not read, but INFO counts all.
+    reply = call_optional(link, "FT._LIST")
+    # INFO counts all indexes, even if FT._LIST is renamed, or leaves out those that the user may not read.
     names = reply if isinstance(reply, list) else []
     count = read_info(link, "search").get("search_number_of_indexes", "")
-    if int(count) > len(names) if count.isdecimal() else is_forbidden:
+    is_forbidden = _is_forbidden(commands) or _is_forbidden(reply)
+    if count.isdecimal():
+        is_complete = int(count) <= len(names)
+    else:
+        is_complete = not is_forbidden and (isinstance(reply, list) or _is_unknown(reply))
+    if not is_complete:
+        if not is_forbidden:
+            raise_error(link, reply)
         raise HiddenIndexes(link)
     return {name: [] for name in names}
 
 
 def passes_indexes_on(link: Link) -> bool:
-    """Return whether a node is one of Hashslot that can search. Its user needs no permission for that."""
+    """Return whether a node is one of Hashslot that can search.
+
+    A server looks a command up before it checks permissions or its own state, so these errors show that it has search.
+    """
     link.send("FT._DEFINITIONS")
-    return isinstance(reply := link.receive(), list) or _is_forbidden(reply)
+    return isinstance(reply := link.receive(), list) or _is_forbidden(reply) or is_temporary(str(reply))
 
 
 def build_percent(info: Mapping[str, str]) -> int | None:
@@ -60,12 +70,12 @@ def build_percent(info: Mapping[str, str]) -> int | None:
     return int(text) if text.isdecimal() else None
 
 
-def create_indexes(link: Link, wanted: Indexes) -> Iterator[tuple[str, str]]:
+def create_indexes(context: Context, link: Link, wanted: Indexes) -> Iterator[tuple[str, str]]:
     """Create what a master lacks; it tells the other nodes. Yield each name that is left out, with the reason."""
     try:
-        present = (read_indexes(link) or {}) if wanted else {}
-    except HiddenIndexes:
-        present = {}  # The master refuses each name that it has.
+        present = context.read_with_retries(read_indexes, link) if wanted else {}
+    except (HiddenIndexes, ReplyError):
+        present = {}  # The master refuses each name that it has or cannot create.
     for name, words in sorted(wanted.items(), key=lambda item: item[1][:1] != [b"FT.CREATE"]):
         if name in present:
             if words and present[name] and present[name] != words:

@@ -7,7 +7,18 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.admin.address import Address
-from cluster.admin.connection import Link, Reply, call, call_each, call_keys, call_text, info_field
+from cluster.admin.connection import (
+    Link,
+    Reply,
+    call,
+    call_each,
+    call_keys,
+    call_optional,
+    call_text,
+    info_field,
+    read_info,
+)
+from cluster.admin.errors import ReplyError
 from cluster.admin.printable import printable_name
 
 _OWN_DIRECTIVES: Final = (
@@ -22,9 +33,8 @@ _OWN_DIRECTIVES: Final = (
 
 
 def read_setting(link: Link, name: str) -> str | None:
-    """Return a directive's value, or None if the node does not tell it."""
-    link.send("CONFIG", "GET", name)
-    return _text_pairs(link.receive()).get(name)
+    """Return a directive's value, or None if the node does not tell it. Raises a temporary ReplyError."""
+    return _text_pairs(call_optional(link, "CONFIG", "GET", name)).get(name)
 
 
 def read_replica_priority(link: Link) -> int:
@@ -68,6 +78,16 @@ def read_libraries(link: Link) -> dict[str, str]:
     reply = call(link, "FUNCTION", "LIST", "WITHCODE")
     libraries = map(_text_pairs, reply if isinstance(reply, list) else ())
     return {library.get("library_name", ""): library.get("library_code", "") for library in libraries}
+
+
+def read_libraries_if_any(link: Link) -> dict[str, str]:
+    """Do the same as ``read_libraries``, but accept a lasting refusal of a node whose INFO counts no library."""
+    try:
+        return read_libraries(link)
+    except ReplyError as error:
+        if error.is_temporary or read_info(link, "memory").get("number_of_libraries", "0") != "0":
+            raise
+        return {}
 
 
 def save_changes(link: Link, *, has_settings: bool, has_users: bool) -> bool:

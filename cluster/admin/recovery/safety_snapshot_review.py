@@ -240,7 +240,7 @@ def _compare_definitions(comparison: Comparison, files: RestoreFiles, loader: Ke
     for name in sorted({name for names in lacking.values() for name in names}):
         comparison.missing_definitions.append(f"library {printable_name(name)}")
     comparison.differing_definitions += [f"library {printable_name(name)}" for name in sorted(differing)]
-    present = (read_indexes(router.link(router.masters[0])) or {}) if files.indexes else {}
+    present = router.context.read_with_retries(read_indexes, router.link(router.masters[0])) if files.indexes else {}
     for name, words in sorted(files.indexes.items()):
         if name not in present:
             comparison.missing_definitions.append(f"index {printable_name(name)}")

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from typing import TYPE_CHECKING
 
-from cluster.admin.connection import ErrorReply, call_each, read_info
+from cluster.admin.connection import ErrorReply, call_each, call_optional, raise_if_temporary, read_info
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.databases import require_databases, selected, used_databases
 from cluster.admin.nodes.types import has_type
@@ -111,8 +111,7 @@ def _require_types(
 
 def _key_of_unknown_type(node: ClusterNode, info: Mapping[str, str], slots: Set[int]) -> bytes | None:
     """Return a key whose type Hashslot lacks, or None."""
-    node.link.send("MODULE", "LIST")
-    modules = node.link.receive()
+    modules = call_optional(node.link, "MODULE", "LIST")
     known = {b"lua", b"search", *(name.encode() for kind in _added_types() for name in kind.modules)}
     if isinstance(modules, list) and any(module[1] not in known for module in modules):
         return _find(node, slots, "", _with_unknown_type)
@@ -122,7 +121,7 @@ def _key_of_unknown_type(node: ClusterNode, info: Mapping[str, str], slots: Set[
 def _with_unknown_type(node: ClusterNode, keys: Sequence[bytes]) -> bytes | None:
     known = [*_BASIC_TYPES, *(kind.name for kind in _added_types())]
     for key, kind in zip(keys, call_each(node.link, [("TYPE", key) for key in keys]), strict=True):
-        if not isinstance(kind, ErrorReply) and kind not in known:
+        if not isinstance(raise_if_temporary(node.link, kind), ErrorReply) and kind not in known:
             return key
     return None
 
@@ -182,8 +181,7 @@ def _find(
 def _scan(node: ClusterNode, kind: str) -> Iterator[list[bytes]]:
     cursor = b"0"
     while True:
-        node.link.send("SCAN", cursor, "COUNT", _SCAN_COUNT, *(("TYPE", kind) if kind else ()))
-        reply = node.link.receive()
+        reply = call_optional(node.link, "SCAN", cursor, "COUNT", _SCAN_COUNT, *(("TYPE", kind) if kind else ()))
         if isinstance(reply, ErrorReply):
             return  # The node lacks the type, or this user may not look.
         cursor, keys = reply
@@ -196,11 +194,11 @@ def _with_expiring_field(node: ClusterNode, keys: Sequence[bytes]) -> bytes | No
     cursors = dict.fromkeys(keys, b"0")
     while cursors:
         replies = call_each(node.link, [("HSCAN", key, at, "COUNT", _SCAN_COUNT) for key, at in cursors.items()])
+        replies = [raise_if_temporary(node.link, reply) for reply in replies]
         pages = {key: reply for key, reply in zip(cursors, replies, strict=True) if isinstance(reply, list)}
         for key, (_, words) in pages.items():
             if words:
-                node.link.send("HPTTL", key, "FIELDS", len(words) // 2, *words[::2])
-                times = node.link.receive()
+                times = call_optional(node.link, "HPTTL", key, "FIELDS", len(words) // 2, *words[::2])
                 if isinstance(times, list) and max(times, default=-1) >= 0:
                     return key
         cursors = {key: at for key, (at, _) in pages.items() if at != b"0"}

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import attrs
 
 from cluster.admin.amounts import short_bytes, short_count
-from cluster.admin.connection import Link, Reply
+from cluster.admin.connection import Link, Reply, call_optional
 from cluster.admin.nodes.view import ClusterNode
 from cluster.slots.ranges import parse_range
 
@@ -100,5 +100,9 @@ def read_jobs(link: Link) -> list[Job] | None:
 
 
 def jobs_of(masters: Iterable[ClusterNode]) -> list[Job]:
-    """Return the exports of these masters. The source of each is the master that lists it."""
-    return [attrs.evolve(job, source_id=node.node_id) for node in masters for job in read_jobs(node.link) or ()]
+    """Return the exports of these masters, each with its master as the source. Raises a temporary ReplyError."""
+    return [
+        attrs.evolve(job, source_id=node.node_id)
+        for node in masters
+        for job in parse_jobs(call_optional(node.link, "CLUSTER", "GETSLOTMIGRATIONS", timeout_s=_TIMEOUT_S)) or ()
+    ]

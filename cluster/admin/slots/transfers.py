@@ -6,16 +6,19 @@ and keeps its own. Notes go to standard error, because scripts read the lines of
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, read_info
+from cluster.admin.connection import Link, call, read_info
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.durable_shards import check_key_by_key, rules_of
+from cluster.admin.nodes.node_config import read_libraries_if_any
 from cluster.admin.nodes.plain_shards import require_port_unused
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
@@ -86,7 +89,8 @@ class Transfers:
                 f"*** {source.address} runs Valkey, which loses the writes of MSETEX during an atomic slot migration. "
                 "If clients use MSETEX, stop them for the migration, or add --key-by-key (not for durable shards)."
             )
-        self._compare_functions(source, target)
+        with contextlib.suppress(ReplyError):  # _bring_functions asks again.
+            self._compare_functions(source, target, read_libraries_if_any)
         return route
 
     def _warn(self, text: str) -> None:
@@ -170,10 +174,12 @@ class Transfers:
                 self._execute(route, bar, 0, stop)
                 self.settle()
 
-    def _compare_functions(self, source: ClusterNode, target: ClusterNode) -> dict[bytes, bytes]:
+    def _compare_functions(
+        self, source: ClusterNode, target: ClusterNode, read: Callable[[Link], dict[str, str]]
+    ) -> dict[str, str]:
         """Warn of the libraries that differ, and return those that the target lacks."""
-        libraries = _libraries(source)
-        present = _libraries(target) if libraries else {}
+        libraries = read(source.link)
+        present = read(target.link) if libraries else {}
         for name, code in libraries.items():
             if present.get(name, code) != code:
                 self._warn(
@@ -184,12 +190,20 @@ class Transfers:
 
     def _bring_functions(self, source: ClusterNode, target: ClusterNode) -> None:
         """Load the missing libraries into the target. Their code, unlike FUNCTION DUMP, suits every version."""
-        for name, code in self._compare_functions(source, target).items():
+        read = partial(self.context.read_with_retries, read_libraries_if_any)
+        try:
+            lacking = self._compare_functions(source, target, read)
+        except ReplyError as error:
+            if error.is_temporary:
+                raise
+            self.context.console.left_out("library", "*", f"{error.address} refuses to list them: {error.reason}")
+            return
+        for name, code in lacking.items():
             try:
                 call(target.link, "FUNCTION", "LOAD", code)
             except ReplyError as error:
                 reason = f"{target.address} refuses it: {error.text}"
-                self.context.console.left_out("library", name.decode("utf-8", "replace"), reason)
+                self.context.console.left_out("library", printable_name(name), reason)
 
 
 def _loses_writes(source: ClusterNode) -> bool:
@@ -206,14 +220,6 @@ def _has_stray_keys(route: Route) -> bool:
     if any(job.is_open for job in read_jobs(source.link) or ()):
         return False  # Valkey counts the keys that it imports.
     return any(keys_by_slot(target, set(route.slots) - read_myself(target.link).slots).values())
-
-
-def _libraries(node: ClusterNode) -> dict[bytes, bytes]:
-    """Return the code of each library of functions, by name. Redis 6 has none."""
-    node.link.send("FUNCTION", "LIST", "WITHCODE")
-    reply = node.link.receive()
-    listed = [dict(zip(words[::2], words[1::2], strict=False)) for words in reply] if isinstance(reply, list) else []
-    return {fields[b"library_name"]: fields[b"library_code"] for fields in listed if b"library_code" in fields}
 
 
 def describe_job(view: ClusterView, job: Job) -> str:
