@@ -239,7 +239,7 @@ fuzz-wheel: release-wheels
 	$(MAKE) fuzz COMPILED=build/wheel
 
 test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## run tests/interop and tests/chaos against the optimised compiled build
-	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) tests/interop tests/chaos $(PYTEST_ARGS)
+	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) --only-servers tests/interop tests/chaos $(PYTEST_ARGS)
 
 test-python-build: $(VENV)/.development redis  ## run the server tests of `make test-all` at full size against the Python build
 	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all --only-servers --hypothesis-profile=default $(PYTEST_ARGS)

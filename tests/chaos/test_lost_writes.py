@@ -121,6 +121,7 @@ def test_each_server_leads_to_the_file_of_a_replica_of_a_replica(pair: tuple[Our
             assert (listed.returncode, listed.stdout.count(str(path))) == (0, 1), listed.stdout + listed.stderr
 
 
+@pytest.mark.release(except_for=["ours"])
 def test_a_second_run_after_a_complete_one_leaves_nothing_out(pair: tuple[OurNode, Server]) -> None:
     master, replica = pair
     replica.call("REPLICAOF", "NO", "ONE")
@@ -132,6 +133,7 @@ def test_a_second_run_after_a_complete_one_leaves_nothing_out(pair: tuple[OurNod
     assert replica.call("GET", "kept") == b"1"
 
 
+@pytest.mark.release(except_for=["ours"])
 def test_writes_go_back_into_their_own_database_and_change_no_other_key(pair: tuple[OurNode, Server]) -> None:
     master, replica = pair
     replica.call("REPLICAOF", "NO", "ONE")
@@ -146,6 +148,7 @@ def test_writes_go_back_into_their_own_database_and_change_no_other_key(pair: tu
     assert replica.call("EVAL", "redis.call('SELECT', 1) return redis.call('GET', 'kept')", 0) == b"in 1"
 
 
+@pytest.mark.release(except_for=["ours"])
 def test_nothing_is_written_twice_elsewhere_or_over_a_later_change(
     pair: tuple[OurNode, Server], tmp_path: Path
 ) -> None:

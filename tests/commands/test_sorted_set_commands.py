@@ -10,6 +10,7 @@ import functools
 import pytest
 
 from tests.support.costs import allocated_bytes, counted_calls
+from tests.support.examples import scaled
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
@@ -232,24 +233,26 @@ def test_a_walk_finds_what_is_there_throughout(client: HarnessClient) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_a_large_one_answers_at_once(bench: ServerHarness, client: HarnessClient) -> None:
-    """With 200,000 members, ranks, ranges and changes take few steps. None of these copies or counts the members."""
-    count = 200_000
+    """In a large set, ranks, ranges and changes take few steps. None of these copies or counts the members."""
+    count = scaled(200_000)
+    rank = count * 3 // 4
     client.ask("ZADD", "z", *(word for n in range(count) for word in (b"%d" % (n * 7919 % count), b"%d" % n)))
-    assert ask(client, "ZCARD z") == b":200000\r\n"
+    assert ask(client, "ZCARD z") == b":%d\r\n" % count
     ask(client, "ZRANK z 0")  # The first request counts all members.
 
     def requests(number: int) -> None:
         assert ask(client, f"ZRANK z {number}") == b":%d\r\n" % (number * 7919 % count)
-        client.pipeline(("ZADD", "z", "100000.5", "x"), ("ZRANGE", "z", "150000", "150002"), ("ZREM", "z", "x"))
-        assert ask(client, "ZCOUNT z 10 (199990") == b":199980\r\n"
+        client.pipeline(("ZADD", "z", f"{count // 2}.5", "x"), ("ZRANGE", "z", rank, rank + 2), ("ZREM", "z", "x"))
+        assert ask(client, f"ZCOUNT z 10 ({count - 10}") == b":%d\r\n" % (count - 20)
 
     times = 100
     with counted_calls() as calls:
         for number in range(times):
             requests(number)
     assert calls.count < 1000 * times
-    # Some bytes are for requests and replies in sockets' buffers. A list of the members would take 1.6 MB.
+    # Some bytes are for requests and replies in sockets' buffers. A list of the members would take 8 bytes for each.
     assert allocated_bytes(functools.partial(requests, number) for number in range(times)) < 200_000 * times
 
 

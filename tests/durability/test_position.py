@@ -150,6 +150,14 @@ def stop_the_replicas(shard: ShardHarness) -> None:
     ],
 )
 @pytest.mark.slow
+@pytest.mark.release(
+    except_for=[
+        "cut_power_of_all-True",
+        "stop_one_after_the_other-False",
+        "stop_the_master_for_an_election-True",
+        "stop_the_replicas-False",
+    ]
+)
 def test_restarted_members_continue_the_stream(stop: Callable[[ShardHarness], None], has_file: bool) -> None:
     shard = written_shard(appendonly=has_file)
     before = copies(shard)

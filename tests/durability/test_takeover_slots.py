@@ -96,6 +96,7 @@ def has_synced_file(node: Node) -> bool:
 
 @pytest.mark.parametrize("is_other_durable", [False, True])
 @pytest.mark.parametrize("role", ["initiator", "master"])
+@pytest.mark.release(except_for=["initiator-True", "master-False"])
 def test_an_initiator_leaves_a_slot_that_has_moved_and_deletes_its_keys(role: str, is_other_durable: bool) -> None:
     story = Story(is_other_durable=is_other_durable)
     initiator = getattr(story, role)

@@ -219,6 +219,7 @@ def started(*options: str) -> Iterator[tuple[dict[str, Any], redis.Redis]]:
     "server",
     [pytest.param("hashslot", marks=pytest.mark.slow), pytest.param("redis-server", marks=pytest.mark.real_redis)],
 )
+@pytest.mark.release(except_for=["hashslot"])
 def test_a_reply_means_that_the_fault_holds(server: str) -> None:
     with started("--server", server, "--password", "secret", "--announce", "localhost") as (status, control):
         first = redis.Redis("127.0.0.1", status["port"], password="secret", retry=None, socket_timeout=60)

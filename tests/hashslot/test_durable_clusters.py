@@ -14,6 +14,7 @@ DURABLE = {"durable-writes": "yes"}
 
 @pytest.mark.parametrize("masters", [1, 3])
 @pytest.mark.slow
+@pytest.mark.release(except_for=["3"])
 def test_a_write_survives_its_master_without_wait(masters: int) -> None:
     with hashslot.Cluster(masters=masters, replicas=2, directives=DURABLE) as cluster, cluster.client() as client:
         client.set("order", "paid")

@@ -1,10 +1,11 @@
-"""Tests of the plugin in a project outside the checkout, with the installed wheel: in parallel, and with kills."""
+"""Tests of the plugin in a project outside the checkout, also with the installed wheel: in parallel, and with kills."""
 
 from __future__ import annotations
 
 import os
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -43,9 +44,11 @@ def test_orders(hashslot_cluster, number):
 """
 
 
-@pytest.fixture(scope="module")
-def python(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """Return the interpreter of an environment with the wheel."""
+@pytest.fixture(scope="module", params=["checkout", pytest.param("wheel", marks=pytest.mark.release)])
+def python(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """Return the interpreter of an environment in which the package is installed."""
+    if request.param == "checkout":
+        return sys.executable
     wheel = build_wheel(tmp_path_factory.mktemp("source"))
     return install(wheel, tmp_path_factory.mktemp("environment") / "venv")[0]
 

@@ -96,6 +96,7 @@ def check_aof(node: Server) -> str:
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 @pytest.mark.parametrize(("writer", "reader"), DIRECTIONS)
+@pytest.mark.release(except_for=["ours-real-yes", "ours-real-no", "real-ours-yes", "real-ours-no"])
 def test_a_directory_is_read_by_the_other(writer: Kind, reader: Kind, preamble: str) -> None:
     directives = {"aof_use_rdb_preamble": preamble, "aof_timestamp_enabled": "yes"}
     with server(writer, **directives) as first, first.client() as client:

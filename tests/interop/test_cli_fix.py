@@ -35,6 +35,7 @@ def ask(node: Server, database: int, *command: str) -> object:
         return connection.call(*command)
 
 
+@pytest.mark.release(except_for=["ours"])
 def test_fix_keeps_the_values_that_clients_see(cluster: ClusterFixture) -> None:
     source, target, _, successor = cluster.nodes
     database = 1 if source.call("CONFIG", "GET", "cluster-databases") else 0

@@ -93,6 +93,7 @@ def test_the_client_and_a_second_start_follow_to_other_ports(six_node: ExampleTe
     ("example", "usual", "blocked", "offset"),
     [("six-node", 7000, 7004, BUS_PORT_OFFSET), ("plain-port", 7200, 7204, 0), ("sentinel", 7100, 7111, 0)],
 )
+@pytest.mark.release(except_for=["six-node-7000-7004-10000"])
 def test_kept_data_moves_to_free_ports(tmp_path: Path, example: str, usual: int, blocked: int, offset: int) -> None:
     with closing(ExampleTerminal(tmp_path, example)) as terminal:
         first, second = terminal.ports[usual], terminal.ports[usual] + terminal.step

@@ -84,6 +84,7 @@ def synchronised(start: Start, master_kind: Kind, *replica_kinds: Kind, diskless
 
 @pytest.mark.parametrize("diskless", ["yes", "no"], ids=["diskless", "disk"])
 @pytest.mark.exec_nodes  # Forked nodes share the secret of their hashes, and so the order of their sets.
+@pytest.mark.release(except_for=["alike-ours-diskless", "to real-ours-disk", "from real-ours-diskless"])
 def test_full(kinds: tuple[Kind, Kind], diskless: str, start: Start) -> None:
     master, replica = synchronised(start, *kinds, diskless=diskless)
     same_data(master, replica)

@@ -116,6 +116,7 @@ def test_full_synchronisation_replaces_everything(kinds: tuple[Kind, Kind], disk
 
 @pytest.mark.parametrize("mode", ["on-empty-db", "swapdb"])
 @pytest.mark.parametrize("diskless", ["yes", "no"])
+@pytest.mark.release(except_for=["yes-swapdb", "no-on-empty-db"])
 def test_a_snapshot_straight_into_memory(mode: str, diskless: str, start: Start) -> None:
     master, replica = start("real", repl_diskless_sync=diskless), start("ours", repl_diskless_load=mode)
     fill(master, 2000)

@@ -40,6 +40,7 @@ def password_of(group: SentinelGroup) -> str | None:
     return str(group.master.directives["requirepass"]) if "requirepass" in group.master.directives else None
 
 
+@pytest.mark.release(except_for=["passwords"])
 def test_redis_py_follows_a_failover(group: SentinelGroup) -> None:
     addresses = [("127.0.0.1", sentinel.port) for sentinel in group.sentinels]
     password = password_of(group)
@@ -103,6 +104,7 @@ backend redis-master
 """
 
 
+@pytest.mark.release(except_for=["open"])
 def test_haproxy_follows_a_failover(group: SentinelGroup, tmp_path: Path) -> None:
     real_servers.require(real_servers.HAPROXY)
     password = password_of(group)

@@ -23,6 +23,7 @@ from tests.support.wire import ReplyError
         pytest.param(["real", "ours", "real"], ["real", "ours", "real"], id="mixed-2", marks=pytest.mark.real_redis),
     ],
 )
+@pytest.mark.release(except_for=["ours", "mixed-2"])
 def test_a_killed_master_is_replaced_and_comes_back_as_a_replica(sentinels: list[Kind], nodes: list[Kind]) -> None:
     with SentinelGroup(sentinels=sentinels, nodes=nodes) as group:
         old = group.current_master()

@@ -51,6 +51,7 @@ def count_events(group: SentinelGroup, name: str) -> int:
 
 
 @pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.release(except_for=["frozen", "cut off"])
 def test_a_master_that_is_gone_is_replaced(group: SentinelGroup, fault: str) -> None:
     old = settle(group)
     begin, end = FAULTS[fault]
@@ -81,6 +82,7 @@ def test_a_replica_that_is_gone_changes_nothing(group: SentinelGroup, fault: str
 
 
 @pytest.mark.parametrize("fault", ["killed", "frozen"])
+@pytest.mark.release(except_for=["frozen"])
 def test_a_leading_sentinel_that_is_gone_is_replaced(group: SentinelGroup, fault: str) -> None:
     old = settle(group)
     attempts = {sentinel: sentinel.log_text().count("+try-failover") for sentinel in group.sentinels}

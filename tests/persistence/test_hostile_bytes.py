@@ -225,7 +225,7 @@ def test_a_tiny_member_costs_its_place_in_a_table_and_no_more(name: str) -> None
 
 
 def _small(code: int, body: Callable[[int], bytes], count: int = 5000) -> bytes:
-    return rdb(*(bytes((code,)) + stored(WORDS[number]) + body(number) for number in range(count)))
+    return rdb(*(bytes((code,)) + stored(WORDS[number]) + body(number) for number in range(scaled(count))))
 
 
 def _packed(*texts: bytes) -> bytes:
@@ -252,6 +252,7 @@ SMALL_COLLECTIONS = {
 
 @pytest.mark.parametrize("name", SMALL_COLLECTIONS)
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_small_collections_are_packed(name: str, each_build: str) -> None:
     data = _small(*SMALL_COLLECTIONS[name])
     load(data, Keyspace(1))
@@ -270,6 +271,7 @@ TINY = {
 
 @pytest.mark.parametrize("name", TINY)
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_a_key_costs_two_objects_and_a_place_and_no_more(name: str, each_build: str) -> None:
     """A valid key with a tiny value may be too small for the normal limit."""
     code, body = TINY[name]
@@ -277,4 +279,4 @@ def test_a_key_costs_two_objects_and_a_place_and_no_more(name: str, each_build: 
     data = _small(code, lambda _number: body, count)
     keyspace = Keyspace(1)
     allowed = KEY_BYTES * UNPACKED_FACTOR["C" if code == RdbType.STRING else each_build]
-    assert attempt(lambda: load(data, keyspace), count * allowed // FACTOR)
+    assert attempt(lambda: load(data, keyspace), scaled(count) * allowed // FACTOR)

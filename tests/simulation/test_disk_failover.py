@@ -104,6 +104,7 @@ def test_the_last_replica_with_a_working_disk_does_not_migrate() -> None:
 
 @pytest.mark.parametrize("stop", ["kill", "terminate"])
 @pytest.mark.parametrize("failing", [3, 4])
+@pytest.mark.release(except_for=["3-kill", "4-terminate"])
 def test_a_replica_with_a_working_disk_is_preferred_as_successor(stop: str, failing: int) -> None:
     world = World(0, save="3600 1", replica_ignore_disk_write_errors=True, cluster_allow_replica_migration=False)
     perform(world, f"cluster 3 1 1; fill-disk node{failing}; send node{failing} BGSAVE; wait 1500")

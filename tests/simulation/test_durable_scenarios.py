@@ -39,6 +39,7 @@ def test_a_manual_failover_answers_every_write_and_needs_no_snapshot() -> None:
 
 @pytest.mark.parametrize("is_forced", [False, True])
 @pytest.mark.parametrize("members", ["4", "5"])
+@pytest.mark.release(except_for=["4-True", "5-False"])
 def test_the_operator_chooses_the_next_master_of_a_large_shard(members: str, is_forced: bool) -> None:
     world = started(members)
     world.clients.is_writing = not is_forced  # FORCE needs a replica that lacks nothing.

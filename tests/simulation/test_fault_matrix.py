@@ -46,6 +46,7 @@ def test_a_shard_without_a_replica_is_reported_as_down() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end", restarts.DELAYED_ENDS)
+@pytest.mark.release(except_for=["stop a; stop b"])
 def test_a_stale_replica_does_not_replace_a_master_that_has_stopped_with_it(end: str) -> None:
     assert restarts.Case("form 6 1", "aof", "stale, master restarted", end, "a last").run() == OK
 

@@ -240,6 +240,7 @@ def test_a_node_that_was_reset_stays_outside_until_its_directory_is_empty() -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("count", "replicas", "lost"), [(3, 2, (0, 1)), (3, 2, (1, 2)), (6, 1, (0, 1))])
+@pytest.mark.release(except_for=["3-2-lost0", "6-1-lost2"])
 def test_the_loss_of_most_disks_waits_for_a_takeover(count: int, replicas: int, lost: tuple[int, int]) -> None:
     world = formed(count, replicas)
     empty = [world.nodes[index] for index in lost]

@@ -72,6 +72,9 @@ class Story:
 @both_moves
 @both_files
 @pytest.mark.parametrize("first", ["replica", "target"])
+@pytest.mark.release(
+    except_for=["replica-snapshot-key-by-key", "replica-aof-whole", "target-snapshot-whole", "target-aof-key-by-key"]
+)
 def test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys(files: str, how: str, first: str) -> None:
     story = Story(files, how)
     master, replica = story.master, story.replica
@@ -112,6 +115,9 @@ def test_a_rollback_to_a_snapshot_from_before_an_atomic_migration_drops_the_move
 @both_moves
 @both_files
 @pytest.mark.parametrize("part", ["data", "folder"])
+@pytest.mark.release(
+    except_for=["data-snapshot-key-by-key", "data-aof-whole", "folder-snapshot-whole", "folder-aof-key-by-key"]
+)
 def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, how: str, part: str) -> None:
     """With its old nodes.conf, the source has the slot again. Otherwise ``fix`` brings the keys to the target."""
     story = Story(files, how)
@@ -165,6 +171,14 @@ def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_
 @both_moves
 @both_files
 @pytest.mark.parametrize("absence", ["down", "without its link"])
+@pytest.mark.release(
+    except_for=[
+        "down-snapshot-whole",
+        "down-aof-key-by-key",
+        "without its link-snapshot-key-by-key",
+        "without its link-aof-whole",
+    ]
+)
 def test_a_replica_that_missed_the_move_drops_the_moved_keys_as_master(files: str, how: str, absence: str) -> None:
     story = Story(files, how)
     master, replica = story.master, story.replica

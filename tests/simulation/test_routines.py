@@ -98,6 +98,7 @@ def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch)
 
 @pytest.mark.parametrize("unsaved", ["", UNSAVED], ids=["complete files", "unsaved writes"])
 @pytest.mark.parametrize("machines", ["cluster 2 1 1", "servers 2; watch 1"])
+@pytest.mark.release(except_for=["cluster 2 1 1-unsaved writes", "servers 2; watch 1-complete files"])
 def test_a_yield_to_a_stale_replica_is_found(monkeypatch: pytest.MonkeyPatch, machines: str, unsaved: str) -> None:
     story = f"set appendonly no; {machines}; {WRITES}; {EMPTIED.format(unsaved=unsaved)}"
     assert windows_of(story) <= {"unsaved"}

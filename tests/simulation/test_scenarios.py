@@ -11,9 +11,20 @@ from cluster.simulation.__main__ import parser, story_of
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
 from cluster.simulation.story import tell
 
-FIXED = [(name, seed) for name, scenario in SCENARIOS.items() for seed in range(len(scenario.stories))]
+
+def is_variant(stories: tuple[str, ...], seed: int) -> bool:
+    """Return whether an earlier script of the scenario has the same comment, and so tests the same rule."""
+    *earlier, comment = (story.strip().partition("\n")[0] for story in stories[: seed + 1])
+    return comment.startswith("#") and comment in earlier
+
+
+FIXED = [
+    pytest.param(name, seed, marks=pytest.mark.release if is_variant(scenario.stories, seed) else ())
+    for name, scenario in SCENARIOS.items()
+    for seed in range(len(scenario.stories))
+]
 DRAWN = [name for name, scenario in SCENARIOS.items() if not scenario.stories]
-LATER_SEEDS = [pytest.param(seed, marks=pytest.mark.slow if seed < 3 else pytest.mark.release) for seed in range(1, 10)]
+LATER_SEEDS = [pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 10)]
 
 
 def run(scenario: str, seed: int) -> int:

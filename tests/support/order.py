@@ -26,6 +26,8 @@ LONG_FILES: Final = (
 )
 """The files that take half a minute or more, and that the alphabet puts near the end. They begin in this order."""
 _SHARE_OF_LONG: Final = 0.3
+_SHARE_OF_SIMULATIONS: Final = 0.7
+"""Simulations compute most. In alphabetical order they would run at the end, when no test waits for a server."""
 _SHARE_OF_SERVERS: Final = 0.85
 
 
@@ -33,7 +35,8 @@ def in_order(has_servers: Mapping[str, bool]) -> list[str]:
     """Return the files, with each kind spread evenly over the first share of the run."""
     kinds = {_SHARE_OF_LONG: [file for file in LONG_FILES if file in has_servers]}
     for file in sorted(has_servers.keys() - LONG_FILES):
-        kinds.setdefault(_SHARE_OF_SERVERS if has_servers[file] else 1.0, []).append(file)
+        share = _SHARE_OF_SERVERS if has_servers[file] else 1.0
+        kinds.setdefault(_SHARE_OF_SIMULATIONS if file.startswith("tests/simulation/") else share, []).append(file)
     places = {file: share * index / len(files) for share, files in kinds.items() for index, file in enumerate(files)}
     return sorted(places, key=lambda file: (places[file], file))
 

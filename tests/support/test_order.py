@@ -24,5 +24,14 @@ def test_long_files_begin_in_the_first_half() -> None:
     assert all((REPOSITORY / file).exists() for file in LONG_FILES)
 
 
+def test_simulations_run_beside_the_tests_with_servers() -> None:
+    simulations = {f"tests/simulation/test_{number}.py": False for number in range(10)}
+
+    order = in_order(FILES | simulations)
+
+    assert order[0] in simulations or order[1] in simulations
+    assert simulations.keys().isdisjoint(order[-10:])
+
+
 def test_workers_that_collect_in_different_orders_agree() -> None:
     assert in_order(dict(reversed(FILES.items()))) == in_order(FILES)

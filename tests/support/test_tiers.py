@@ -44,6 +44,10 @@ def test_size(): print(f"size {scaled(1000)}")
 
 @pytest.mark.release
 def test_release(): pass
+
+@pytest.mark.release(except_for=["usual"])
+@pytest.mark.parametrize("variant", ["usual", "rare"])
+def test_variant(variant): pass
 """,
 }
 
@@ -66,30 +70,34 @@ def names_with(result: str, output: str) -> set[str]:
 def test_the_first_tier_has_few_examples_and_no_real_server(tmp_path: Path) -> None:
     output = run_suite(tmp_path)
 
-    assert names_with("PASSED", output) == {"unit", "property", "story"}
+    assert names_with("PASSED", output) == {"unit", "property", "story", "variant[usual]"}
     assert names_with("FAILED", output) == {"unmarked"}
     assert "mark it with real_redis" in output
     assert "10 examples" in output
 
 
 @pytest.mark.slow
-def test_the_second_tier_has_the_rest_and_more_examples_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
+def test_the_second_tier_has_the_rest_and_larger_sizes_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/test_skipped.py").write_text("import pytest; pytest.importorskip('no_such_module')")
+    (tmp_path / "tests/test_renamed.py").write_text(
+        "import pytest\n@pytest.mark.release(except_for=['old'])\ndef test_renamed(): pass"
+    )
 
     output = run_suite(tmp_path, "--tier", "test-all", "--continue-on-collection-errors", ci="true")
 
-    assert names_with("PASSED", output) == {"kill", "property", "size", "story"}
+    assert names_with("PASSED", output) == {"kill", "size", "story"}
     assert names_with("FAILED", output) == {"slow"}
     assert "ERROR tests/test_skipped.py" in output
-    assert "25 examples" in output
+    assert "ERROR tests/test_renamed.py" in output
+    assert "size 250" in output
 
 
 @pytest.mark.slow
 def test_the_third_tier_has_all_examples_and_the_full_sizes(tmp_path: Path) -> None:
     output = run_suite(tmp_path, "--tier", "release")
 
-    assert names_with("PASSED", output) == {"property", "size", "release"}
+    assert names_with("PASSED", output) == {"property", "size", "release", "variant[rare]"}
     assert "100 examples" in output
     assert "size 1000" in output
 

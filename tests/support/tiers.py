@@ -10,6 +10,7 @@ tests/README.md says which marker a new test needs.
 from __future__ import annotations
 
 import os
+from collections.abc import Generator
 from typing import Final
 
 import hypothesis
@@ -38,6 +39,15 @@ _DIRECTORIES_WITH_SERVERS: Final = (
     "tests/laptop/",
     "tests/tools/",
 )
+_WITHOUT_TESTED_BUILD: Final = (
+    "tests/simulation/",
+    "tests/hashslot/test_simulat",
+    "tests/hashslot/test_documentation.py",
+    "tests/hashslot/test_first_test.py",
+    "tests/hashslot/test_outside_project.py",
+    "tests/interop/test_examples.py",
+)
+"""The path prefixes of tests that ignore HASHSLOT_PACKAGE. Their nodes are simulated, or started by another program."""
 _NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "PlainShard", "make_server", "hashslot")
 _WORKERS_MAX: Final = 12
 
@@ -45,18 +55,27 @@ _WORKERS_MAX: Final = 12
 def tier_of(item: pytest.Item) -> str:
     """Return the first tier that runs a test."""
     for marker, tier in _TIER_OF_MARKER.items():
-        if item.get_closest_marker(marker):
+        if any(_case_of(item) not in _exceptions(mark) for mark in item.iter_markers(marker)):
             return tier
     return next((tier for directory, tier in _TIER_OF_DIRECTORY.items() if item.nodeid.startswith(directory)), TEST)
+
+
+def _case_of(item: pytest.Item) -> str | None:
+    return item.callspec.id if hasattr(item, "callspec") else None
+
+
+def _exceptions(mark: pytest.Mark) -> list[str]:
+    """Return the ids of the cases to which a marker does not apply, as in ``release(except_for=["redis-7.0"])``."""
+    return list(mark.kwargs.get("except_for", ()))
 
 
 def tiers_of(item: pytest.Item) -> set[str]:
     """Return all tiers that run a test. Later tiers repeat the tests that gain by more examples or compiled nodes."""
     tiers = {tier_of(item)}
-    if TEST in tiers and (_is_random(item) or starts_nodes(item)):
+    if TEST in tiers and starts_nodes(item) and _uses_tested_build(item):
         tiers.add(TEST_ALL)
     # `make test-python-build` runs those with servers at their full size.
-    if (_is_random(item) or item.get_closest_marker("scaled")) and not has_servers(item):
+    if (_is_random(item) or item.get_closest_marker("scaled")) and not _uses_tested_build(item):
         tiers.add(RELEASE)
     return tiers
 
@@ -79,6 +98,11 @@ def has_servers(item: pytest.Item) -> bool:
     return bool(needs_program) or item.nodeid.startswith(_DIRECTORIES_WITH_SERVERS) or starts_nodes(item)
 
 
+def _uses_tested_build(item: pytest.Item) -> bool:
+    """Return whether HASHSLOT_PACKAGE may change what a test runs."""
+    return has_servers(item) and not item.nodeid.startswith(_WITHOUT_TESTED_BUILD)
+
+
 def chosen_tiers(config: pytest.Config) -> set[str]:
     """Return the tiers that the command line asks for."""
     if named := config.getoption("--tier"):
@@ -93,7 +117,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=(TEST, TEST_ALL, RELEASE),
         help="the tests of this make target. Default: test, or all tests of the files and folders that are named",
     )
-    parser.addoption("--only-servers", action="store_true", help="leave out the tests that start no server")
+    parser.addoption(
+        "--only-servers", action="store_true", help="leave out the tests that start no server of the tested build"
+    )
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -105,9 +131,22 @@ def pytest_configure(config: pytest.Config) -> None:
         hypothesis.settings.load_profile(profile)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem(collector: pytest.Collector, name: str) -> Generator[None, object, object]:
+    """Refuse an unknown id in ``except_for``. Otherwise a renamed case would leave CI unnoticed."""
+    made = yield
+    if isinstance(made, list) and made and collector.config.getoption("--cluster-kinds") == "ours":
+        named = {case for mark in made[0].iter_markers("release") for case in _exceptions(mark)}
+        if named and (unknown := named - set(map(_case_of, made))):
+            raise collector.CollectError(f"{name} has no case {sorted(unknown)}")
+    return made
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     tiers, only_servers = chosen_tiers(config), config.getoption("--only-servers")
-    others = {item: None for item in items if not tiers & tiers_of(item) or (only_servers and not has_servers(item))}
+    others = {
+        item: None for item in items if not tiers & tiers_of(item) or (only_servers and not _uses_tested_build(item))
+    }
     config.hook.pytest_deselected(items=list(others))
     items[:] = [item for item in items if item not in others]
 

@@ -74,6 +74,7 @@ def test_a_replica_that_has_missed_two_failovers_keeps_nothing(files: str) -> No
 
 @both_files
 @pytest.mark.parametrize("victim", [0, 1], ids=["master", "replica"])
+@pytest.mark.release(except_for=["master-aof", "replica-snapshot"])
 def test_a_crash_raises_no_alarm(files: str, victim: int) -> None:
     scene = Scene.of_cluster(files, **SHORT_BACKLOG)
     server = scene.shard[victim]

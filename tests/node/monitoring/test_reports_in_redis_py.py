@@ -134,6 +134,7 @@ def cluster_with_all_features(compat_mode: str) -> Iterator[DurableCluster]:
 
 
 @pytest.mark.parametrize("compat_mode", ["redis-7.0", "redis-8.0", "valkey-9.1"])
+@pytest.mark.release(except_for=["redis-7.0"])
 def test_the_reports_of_a_cluster_and_of_its_plain_ports(compat_mode: str) -> None:
     with cluster_with_all_features(compat_mode) as cluster:
         master = cluster.elected()

@@ -80,6 +80,7 @@ def test_few_seeds_have_a_costly_fault() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("row", ["lost-machine", "new-address"])
 @pytest.mark.parametrize("setup", [PAIR, CLUSTER, SHARD], ids=lambda setup: setup.kind)
+@pytest.mark.release(except_for=["replication-lost-machine", "cluster-new-address", "shard-lost-machine"])
 def test_an_address_goes_away_but_the_data_and_the_redundancy_stay(setup: Setup, row: str) -> None:
     def test(world):
         before = set(world.addresses)
