@@ -162,6 +162,7 @@ def check_all(mode: str, monkeypatch: pytest.MonkeyPatch, seed: int, count: int,
 
 
 @pytest.mark.parametrize("mode", COMPAT_MODES)
+@pytest.mark.slow
 def test_a_sample_of_each_command(mode: str, monkeypatch: pytest.MonkeyPatch) -> None:
     check_all(mode, monkeypatch, list(COMPAT_MODES).index(mode), count=0, count_if_keywords=30)
 

@@ -96,6 +96,7 @@ def test_a_restart_finds_a_config_file_with_a_relative_path(monkeypatch: pytest.
     assert restart_arguments("/etc/redis.conf") == ["-m", "cluster.node", "/etc/redis.conf", "--port", "1"]
 
 
+@pytest.mark.slow
 def test_a_restart_that_cannot_save_is_refused() -> None:
     with OurNode(save="3600 1000", enable_protected_configs="yes") as node:
         (node.directory / "dump.rdb").mkdir()

@@ -105,6 +105,7 @@ def test_data_is_kept_in_a_directory_that_is_given(shell: Shell, tmp_path: Path)
     assert redis_cli(shell.port, "CONFIG", "GET", "maxmemory").stdout == f"maxmemory\n{50 << 20}\n"
 
 
+@pytest.mark.slow
 def test_a_password(shell: Shell) -> None:
     words = ("--set", "requirepass=secret", "--set", "masterauth=secret")
     started = shell.run("up", "--masters", "1", "--replicas", "1", *words)

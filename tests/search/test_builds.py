@@ -328,6 +328,7 @@ def test_a_query_outlasts_its_limits_while_a_master_builds(
     assert list(map(str, replies)) == ["i: no such index" if is_dropped else str(shards.FOUND)] * 2
 
 
+@pytest.mark.slow
 def test_queries_go_on_while_all_nodes_alter_an_index(held: set[Any]) -> None:
     world = shards.start(2)
     first, second = world.nodes
@@ -371,6 +372,7 @@ def hold_while(monkeypatch: pytest.MonkeyPatch, is_held: Callable[[], bool]) -> 
 
 @pytest.mark.usefixtures("simulated")
 @pytest.mark.parametrize("role", ["master", "replica"])
+@pytest.mark.slow
 def test_a_node_that_starts_is_ready_only_with_its_indexes(monkeypatch: pytest.MonkeyPatch, role: str) -> None:
     """The append-only file has no definition, so the index comes from the shared records."""
     world = shards.start(1, int(role == "replica"), appendonly=True, appendfsync="always")

@@ -14,6 +14,7 @@ from cluster.simulation.__main__ import main, parser, story_of
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
 from cluster.simulation.steps.table import BEFORE_MACHINES, BEGINNINGS, GIVEN_NAMES, NEED_CLUSTER, STEPS
 from cluster.simulation.story import Story, proofread, steps_in, tell
+from tests.support.examples import scaled
 
 FAILING = "servers 1\r\n\r\nwait 10; kill node0  # Nothing starts it again.\r\nwait 20; expect node0 running\r\n"
 BEGUN = "servers 1; clients log; "
@@ -181,9 +182,10 @@ def test_a_failure_shows_the_end_of_a_trace_that_goes_to_a_file(
 
 
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_no_fixed_or_generated_script_has_a_mistake() -> None:
     assert {*BEGINNINGS, *BEFORE_MACHINES, *NEED_CLUSTER, *GIVEN_NAMES} <= set(STEPS)
     options = parser().parse_args([])
     for name, scenario in SCENARIOS.items():
-        for seed in range(100 if name == DEFAULT else len(scenario.stories) or 1):
+        for seed in range(scaled(100) if name == DEFAULT else len(scenario.stories) or 1):
             proofread(story_of(name, seed, options).steps)

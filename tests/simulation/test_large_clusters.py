@@ -103,6 +103,7 @@ def test_the_loss_of_a_third_of_the_masters_causes_few_messages_with_gossip() ->
 
 @pytest.mark.parametrize("direction", ["both", "outbound", "inbound"])
 @pytest.mark.parametrize("nodes", [NODES - 20, NODES + 2])
+@pytest.mark.slow
 def test_a_master_that_reaches_all_nodes_but_a_majority_of_masters_stops_in_time(nodes: int, direction: str) -> None:
     masters = nodes // 2
     world = LargeWorld(1, masters, TIMEOUT_MS)
@@ -120,6 +121,7 @@ def test_a_master_that_reaches_all_nodes_but_a_majority_of_masters_stops_in_time
     assert master.state.health is ClusterHealth.FAIL
 
 
+@pytest.mark.slow
 def test_a_slow_network_stops_no_master_and_adds_few_messages() -> None:
     def messages(delay_ms_max: int) -> int:
         world = LargeWorld(1, NODES // 2, TIMEOUT_MS, delay_ms_max)
@@ -131,6 +133,7 @@ def test_a_slow_network_stops_no_master_and_adds_few_messages() -> None:
 
 
 @pytest.mark.parametrize(("delay_ms_max", "limit_ms"), [(3, 500), (300, 6000)])
+@pytest.mark.slow
 def test_ten_unresponsive_machines_are_replaced_with_one_election_each(delay_ms_max: int, limit_ms: int) -> None:
     world = LargeWorld(1, 22, TIMEOUT_MS, delay_ms_max)
     world.run(2000)

@@ -318,6 +318,7 @@ def test_a_promoted_replica_logs_again_if_its_synchronisation_failed() -> None:
             assert replica.call("KEYS", "*") == [b"a"]
 
 
+@pytest.mark.slow
 def test_a_cluster_node_comes_back_with_its_slots_and_its_data() -> None:
     with OurNode(cluster=True, appendonly="yes", appendfsync="always") as node:
         node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)

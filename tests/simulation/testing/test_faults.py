@@ -126,6 +126,7 @@ def test_a_disruptive_fault_waits_for_the_end_of_another() -> None:
 
 
 @pytest.mark.parametrize("setup", [REPLICATION, CLUSTER, SENTINEL, SHARD], ids=lambda setup: setup.kind)
+@pytest.mark.slow
 def test_a_forced_failover_loses_writes_except_in_a_durable_shard(setup: Setup) -> None:
     run, numbers, last = replay(setup, "lag-and-forced-failover@INCRBY:2")
 
