@@ -91,6 +91,10 @@ class AppendOnlyFile:
         self.sync_in_progress = False
         self.position = 0
         """The number of additions to the buffer since the process started."""
+        self.fed_bytes = 0
+        """The size of those additions."""
+        self.unstreamed_bytes = 0
+        """The part of them that the replication stream may lack: timestamps, and the first SELECT of each file."""
         self._synced_position = 0
         self._syncing_position = 0
         """The position that is on the disk when all running fsyncs have ended, also those of earlier files."""
@@ -210,9 +214,14 @@ class AppendOnlyFile:
             unix_s = (clock.system_unix_ms() if clock.is_shifted() else self._keyspace.now_ms) // 1000
             if unix_s > self._timestamp_unix_s:
                 self._timestamp_unix_s = unix_s
-                data = b"#TS:%d\r\n%b" % (unix_s, data)
+                annotation = b"#TS:%d\r\n" % unix_s
+                self.unstreamed_bytes += len(annotation)
+                data = annotation + data
+        if self._selected_database == NO_DATABASE:
+            self.unstreamed_bytes += len(encode_select(self._settings.databases))
         self._buffer.append(data)
         self.buffer_bytes += len(data)
+        self.fed_bytes += len(data)
         self.position += 1
 
     def flush(self, *, force: bool = False) -> None:
@@ -573,6 +582,8 @@ class AppendOnlyFile:
         if self._buffer and self._written_database != NO_DATABASE:
             self._buffer.insert(0, encode_select(self._written_database))  # A load begins each file in database 0.
             self.buffer_bytes += len(self._buffer[0])
+            self.fed_bytes += len(self._buffer[0])
+            self.unstreamed_bytes += len(self._buffer[0])
         self._written_database = NO_DATABASE
 
     def forget_selected_database(self) -> None:

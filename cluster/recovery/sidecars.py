@@ -1,4 +1,4 @@
-"""Reads and writes the sidecar files: one line of words each, which describes the data files beside it.
+"""Reads and writes the sidecar files: lines of words that describe the data files beside it.
 
 A sidecar is only evidence, so a missing or damaged one reads as empty, and a failed write raises no error.
 """
@@ -38,12 +38,21 @@ class Sidecar(NamedTuple):
                 return []
         return line.decode("latin-1").split()
 
-    def write(self, base: str, words: Iterable[object], *, fsync: bool = False) -> bool:
+    def read_appendix(self, base: str) -> list[str]:
+        """Return the words of the second line, which Hashslot 0.4 ignores. Its checksum also covers the first."""
+        first, second, *_rest = *self._lines(base), b""
+        checksum, _, line = second.partition(b" ")
+        return line.decode("latin-1").split() if checksum == b"%08x" % zlib.crc32(first + line) else []
+
+    def write(self, base: str, words: Iterable[object], *, appendix: str = "", fsync: bool = False) -> bool:
         """Replace the words, and return whether that has worked."""
         path, line = base + self.suffix, " ".join(map(str, words)).encode()
         try:
             if self.is_written_in_place:
-                _overwrite(path, (b"%08x %b" % (zlib.crc32(line), line)).ljust(self.padded_bytes - 1) + b"\n", fsync)
+                content = b"%08x %b" % (zlib.crc32(line), line)
+                if second := appendix.encode():
+                    content += b"\n%08x %b" % (zlib.crc32(content + second), second)
+                _overwrite(path, content.ljust(self.padded_bytes - 1) + b"\n", fsync)
             else:
                 with Replacement(path, path + ".tmp") as file:
                     file.write(line + b"\n")
@@ -53,9 +62,12 @@ class Sidecar(NamedTuple):
 
     def first_line(self, base: str) -> bytes:
         """Return the line as it is in the file."""
+        return self._lines(base)[0]
+
+    def _lines(self, base: str) -> list[bytes]:
         with contextlib.suppress(OSError), MACHINE.files.open_file(base + self.suffix, "rb") as file:
-            return file.read(_BYTES_MAX).lstrip().partition(b"\n")[0].strip()
-        return b""
+            return [line.strip() for line in file.read(_BYTES_MAX).lstrip().split(b"\n")]
+        return [b""]
 
 
 FILES: Final = Sidecar(".files", is_written_in_place=True, padded_bytes=512)

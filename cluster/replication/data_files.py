@@ -73,11 +73,13 @@ class DataFiles:
 def _has_gone_further(replica: ReplicationHistory, replica_offset: int, position: Span) -> bool:
     """Return whether a replica has probably passed ``position``, although the histories do not prove it.
 
-    After a power cut, the size of an AOF still shows about where it ends. A Redis replica reports only an offset.
+    An AOF that has outgrown its record has streamed about as much as it has grown. A truncated one has a true lower
+    bound, which needs no estimate. A Redis replica reports only an offset.
     """
     end = max(position.offset, position.reach - SLACK_BYTES)
     if (span := replica.span_of(position.replid)) is not None:
-        return max(span.offset, span.likely_end - SLACK_BYTES) > end
+        has_lower_bound = span.offset > 0 and replica.position == span.as_truncated_position
+        return span.offset > end or (not has_lower_bound and span.likely_end - SLACK_BYTES > end)
     return not replica.ancestors and replica_offset > end
 
 

@@ -52,6 +52,11 @@ class Span(NamedTuple):
         """The offset that a crashed node has reached if its stream has grown just as much as its AOF."""
         return self.offset + max(self.reach - self.offset - SLACK_BYTES, 0) // STREAM_BYTES_PER_FILE_BYTE
 
+    @property
+    def as_truncated_position(self) -> Span:
+        """The position of a truncated AOF that ends in this span. Its last write may be anywhere before that end."""
+        return Span(self.replid, 0, self.reach)
+
     def __str__(self) -> str:
         return f"{self.replid}:{self.offset}:{self.reach}"
 
@@ -142,6 +147,6 @@ def contains(holder: ReplicationHistory, other: ReplicationHistory) -> bool | No
     if (shared := holder.span_of(position.replid)) is None:
         return False if any(holder.span_of(span.replid) for span in other.ancestors) else None
     # A replica inherits the inexact span of a master that has crashed, together with the data.
-    if position.reach <= shared.offset or position == shared:
+    if position.reach <= shared.offset or position in (shared, shared.as_truncated_position):
         return True
     return False if position.offset > shared.reach else None

@@ -11,6 +11,8 @@ REPLICAS = {
     "behind": "a:30",
     "inexact": "a:30:500",
     "far ahead by the size of its AOF": "a:30:900",
+    "truncated before the end of the files": "a:0:9000 | a:30:9000",
+    "truncated after it": "a:0:200 | a:41:200",
     "former master": "z:70",
     "ahead": "a:41",
     "inexact and ahead": "a:40:900",
@@ -18,7 +20,7 @@ REPLICAS = {
     "unrelated": "c:90",
     "no history": "",
 }
-COMPARABLE = ["behind", "inexact", "former master"]
+COMPARABLE = ["behind", "inexact", "truncated before the end of the files", "former master"]
 
 
 @pytest.mark.parametrize(

@@ -275,6 +275,88 @@ def test_an_emptied_snapshot_does_not_erase_a_replica_whose_long_aof_has_lost_it
     assert story.jobs_in_the_end() == [1, 1]
 
 
+def with_long_stream(set_up: str, files: str) -> Story:
+    """Return a pair whose replica has an AOF. Under Sentinel, the stream is mostly messages, which no AOF has."""
+    story = Story(set_up, files)
+    for node in (story.master, story.replica):
+        node.command("CONFIG", "SET", "aof-timestamp-enabled", "yes")
+    story.replica.command("CONFIG", "SET", "appendonly", "yes")
+    story.replica.directives["appendonly"] = True
+    story.add_jobs()
+    publish(story)
+    return story
+
+
+def publish(story: Story, size_bytes: int = 5000) -> None:
+    story.master.command("PUBLISH", JOBS, "x" * size_bytes)
+    story.world.run(300)
+
+
+def cut_off_aof_at(node: Node, word: bytes) -> None:
+    """Make a stopped node's AOF end inside the command that has ``word``."""
+    (path,) = [path for path in node.disk.files(DIR) if path.endswith(".incr.aof")]
+    content = node.disk.read(path)
+    cut_off_aof(node, len(content) - content.rindex(word))
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+@pytest.mark.parametrize(
+    ("emptying", "torn", "keys"), [("flushed", b"second", 1), ("popped", b"second", 1), ("flushed", b"FLUSHALL", 0)]
+)
+def test_a_replica_with_a_truncated_aof_takes_over_only_if_the_rest_has_a_write_after_the_emptying(
+    set_up: str, emptying: str, torn: bytes, keys: int
+) -> None:
+    story = with_long_stream(set_up, "snapshot")
+    story.master.command(*EMPTYINGS[emptying])
+    story.master.command("SAVE")
+    story.master.command("SET", "{b}", 1)
+    story.master.command("SET", "{b}second", 1)
+    story.world.run(300)
+    publish(story, 50_000)
+    story.stop(story.replica, "kill")
+    story.stop(story.master, "kill")
+
+    cut_off_aof_at(story.replica, torn)
+    story.replica.start()
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [keys, keys]
+
+
+def test_a_replica_that_cannot_show_its_lead_keeps_a_safety_snapshot() -> None:
+    """The message may as well have come after the writes, which would then have been flushed."""
+    story = with_long_stream("sentinel", "snapshot")
+    story.master.command("PUBLISH", JOBS, "x" * 5000)
+    story.master.command("FLUSHALL")
+    story.master.command("SET", "{b}unproven", 1)
+    story.add_jobs()
+    story.stop(story.replica, "kill")
+    story.stop(story.master, "kill")
+
+    cut_off_aof(story.replica, 5)
+    story.replica.start()
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [0, 0]
+    assert any(b"{b}unproven" in content for path, content in story.replica.disk.files(DIR).items() if ".rdb" in path)
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+def test_messages_after_its_lost_write_do_not_make_a_master_with_a_truncated_aof_seem_ahead(set_up: str) -> None:
+    story = with_long_stream(set_up, "aof")
+    story.master.command("FLUSHALL")
+    story.add_jobs()
+    story.stop(story.replica)
+    publish(story)
+    story.stop(story.master, "kill")
+
+    cut_off_aof(story.master, 5)
+    story.replica.start()
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [1, 1]
+
+
 @pytest.mark.parametrize(("lost", "written"), [(1, 50), (50, 1)])
 def test_under_sentinel_the_side_with_more_writes_survives(lost: int, written: int) -> None:
     """The snapshot of a flush has no replication offset, so the master starts without a backlog."""

@@ -5,7 +5,8 @@ offset.
 
 The append-only file stays as Redis writes it. The sidecar record ``<appendfilename>.origin`` beside
 it names the replication history of the file at some size. The cron renews the record, and a shutdown leaves an exact
-one. After a crash, the file's further bytes tell about how much further the stream has gone.
+one. After a crash, the file's further bytes tell about how much further the stream has gone. If the file is shorter
+than recorded, the checkpoints in the record's second line give bounds (aof_checkpoints.py).
 
 The record is fsynced only after a rewrite, which voids the former one. If it is missing, damaged or of other files, the
 replication history is empty.
@@ -22,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.gossip.nodes import ClusterHealth
 from cluster.machine import MACHINE
+from cluster.node.provenance.aof_checkpoints import Checkpoint, add_checkpoint, bounds_after_loss, parse_checkpoints
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import HISTORY_FIELD
 from cluster.recovery import sidecars
@@ -63,6 +65,9 @@ class HistoryTracker:
         self._recorded: tuple[object, ...] = ()
         self._base: tuple[str, str] = ("", "")
         """The name of the base of the append-only file, and its fingerprint."""
+        self._checkpoints: list[Checkpoint] = []
+        self._checkpoints_of = ("", 0)
+        """The replication id and the data set to which the checkpoints belong."""
 
     @property
     def version(self) -> tuple[int, int]:
@@ -186,10 +191,21 @@ class HistoryTracker:
         fingerprint = (aof.directory.manifest.base, aof.current_size, stream.replid, offset)
         if fingerprint == self._recorded or not (repl_history := str(self.present())):
             return
+        self._add_checkpoint()
         with contextlib.suppress(OSError):
             words = self._base_fingerprint(), self._aof_bytes(), repl_history
-            if sidecars.ORIGIN.write(self._record_base(), words, fsync=fsync):
+            checkpoints = " ".join(map(str, self._checkpoints))
+            if sidecars.ORIGIN.write(self._record_base(), words, appendix=checkpoints, fsync=fsync):
                 self._recorded = fingerprint
+
+    def _add_checkpoint(self) -> None:
+        aof, stream = self._server.aof, self._stream
+        is_counted = self._server.replication.feed.backlog is not None and not stream.rules.is_durable
+        if not is_counted or self._checkpoints_of != (stream.replid, stream.data_set_number):
+            self._checkpoints, self._checkpoints_of = [], (stream.replid, stream.data_set_number)
+        if is_counted:
+            offsets = stream.master_repl_offset, stream.last_write.offset
+            add_checkpoint(self._checkpoints, Checkpoint(aof.fed_bytes, aof.unstreamed_bytes, *offsets))
 
     def _is_in_a_command(self) -> bool:
         return self._server.loader.is_loading or self._server.scripting.is_busy
@@ -199,7 +215,13 @@ class HistoryTracker:
             base, size, *words = sidecars.ORIGIN.read(self._record_base())
             if base != self._base_fingerprint():
                 return ReplicationHistory()
-            return after_growth(parse_history(" ".join(words)), self._aof_bytes() - int(size))
+            recorded, grown_bytes = parse_history(" ".join(words)), self._aof_bytes() - int(size)
+            if not grown_bytes or not recorded.ancestors:
+                return recorded
+            if grown_bytes > 0:
+                return _after_growth(recorded, grown_bytes)
+            checkpoints = parse_checkpoints(sidecars.ORIGIN.read_appendix(self._record_base()))
+            return _after_truncation(recorded, -grown_bytes, checkpoints)
         except (OSError, ValueError):
             return ReplicationHistory()
 
@@ -224,15 +246,19 @@ class HistoryTracker:
         return self._base[1]
 
 
-def after_growth(recorded: ReplicationHistory, grown_bytes: int) -> ReplicationHistory:
-    """Return the replication history of an append-only file that has grown by some bytes since its record, or has
-    shrunk.
-    """
-    if not grown_bytes or not recorded.ancestors:
-        return recorded
+def _after_growth(recorded: ReplicationHistory, grown_bytes: int) -> ReplicationHistory:
+    """Return the replication history of an append-only file that is longer than its record says."""
     latest, *earlier = recorded.ancestors
-    stream_bytes = max(grown_bytes, grown_bytes * STREAM_BYTES_PER_FILE_BYTE)
-    span = Span(latest.replid, latest.offset, max(latest.reach + stream_bytes + SLACK_BYTES, 0))
-    if grown_bytes < 0:  # After a power cut or a truncation, the file may end in any of its histories.
-        span, earlier = span._replace(offset=0), []
+    span = latest._replace(reach=latest.reach + grown_bytes * STREAM_BYTES_PER_FILE_BYTE + SLACK_BYTES)
     return ReplicationHistory(None if recorded.position is None else span, (span, *earlier))
+
+
+def _after_truncation(
+    recorded: ReplicationHistory, lost_bytes: int, checkpoints: list[Checkpoint]
+) -> ReplicationHistory:
+    """Return the same for a shorter file. Without a checkpoint before its end, it may end in any of its histories."""
+    latest, *earlier = recorded.ancestors
+    lower, upper = bounds_after_loss(checkpoints, lost_bytes) if checkpoints else (0, latest.reach - lost_bytes)
+    span = Span(latest.replid, lower, max(upper + SLACK_BYTES, 0))
+    ancestors = (span, *earlier) if lower else (span,)
+    return ReplicationHistory(None if recorded.position is None else span.as_truncated_position, ancestors)
