@@ -110,6 +110,7 @@ class CompatMode:
 
         # --- Connections
         self.replies_first: Final = newer  # A reply precedes the messages that its command causes.
+        self.waits_for_own_writes: Final = newer  # WAIT omits what others wrote before the client's last command.
         self.limits_whole_input: Final = newer  # `client-query-buffer-limit` also counts MULTI's queue.
         self.queues_at_maxmemory: Final = newer  # At `maxmemory`, MULTI queues commands that need no memory.
         self.not_in_transaction: Final = (  # MULTI refuses a forbidden command with this error.

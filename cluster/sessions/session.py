@@ -192,6 +192,7 @@ class Session:
         "replica",
         "reply_mode",
         "request",
+        "seen_offset",
         "server",
         "shows_data",
         "subscriptions",
@@ -290,6 +291,8 @@ class Session:
         self.close_after_reply = False
         self.write_offset = 0
         """Replication offset after this client's last write. WAIT waits until replicas have reached it."""
+        self.seen_offset = 0
+        """Replication offset at the end of this client's last request. Redis 7.0's WAIT waits for that too."""
         self.aof_position = 0
         """The position of the append-only file after this client's last write, for WAITAOF."""
         self.last_command = b"NULL"

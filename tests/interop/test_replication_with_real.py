@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.servers import Kind, Server, eventually, make_server
 from tests.support.waiting import PATIENCE
-from tests.support.wire import ReplyError
+from tests.support.wire import ReplyError, encode
 
 pytestmark = pytest.mark.real_redis
 
@@ -225,6 +225,23 @@ def test_wait_and_getack(pair: tuple[Server, Server]) -> None:
         assert connection.call("EXEC")[0] == b"OK"
     with pytest.raises(ReplyError, match="WAIT cannot be used with replica instances"), replica.raw() as connection:
         connection.call("WAIT", 0, 0)
+
+
+@pytest.mark.parametrize("is_pipelined", [False, True])
+def test_wait_covers_what_others_wrote_before_the_last_command(pair: tuple[Server, Server], is_pipelined: bool) -> None:
+    master, replica = pair
+    follow(replica, master)
+    with master.raw() as first, master.raw() as second:
+        first.call("SET", "key", 1)
+        assert first.call("WAIT", 1, 30_000) == 1
+        replica.pause()
+        assert first.call("SADD", "set", "member") == 1
+        repeated, wait = encode("SADD", "set", "member"), encode("WAIT", 1, 50)
+        for data in [repeated + wait] if is_pipelined else [repeated, wait]:
+            second.sendall(data)
+        assert [second.reply(), second.reply()] == [0, 0]
+        replica.resume()
+        assert second.call("WAIT", 1, 30_000) == 1
 
 
 def test_many_pipelined_writes(pair: tuple[Server, Server]) -> None:

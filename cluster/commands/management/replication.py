@@ -183,11 +183,14 @@ def wait(client: Session, argv: list[bytes]) -> bytes | None:
     wanted = parse_integer(argv[1])
     timeout_ms = parse_timeout_ms(client, argv[2])
     now_ms = clock.monotonic_ms()
+    server = client.server
     offset = client.write_offset
+    if not server.settings.compat_mode.waits_for_own_writes:
+        # A client that repeats SADD after a reconnect changes nothing, but still needs the first attempt replicated.
+        offset = max(offset, client.seen_offset)
     acked = feed.waits.replicas_acked(offset)
     if acked >= wanted or client.in_exec:
         return integer(acked)
-    server = client.server
     waiter = AckWaiter(client, offset, wanted)
     server.sessions.block(
         client,

@@ -292,6 +292,7 @@ class Dispatcher:
             server.tracking.end_command(client)
         if self._keyspace.effects:
             self.end_unit()
+        client.seen_offset = self._replication_state.master_repl_offset
         if server.blocking.ready and not server.scripting.is_busy:
             self._serve_blocked()
 
