@@ -323,6 +323,24 @@ def test_a_replica_with_a_truncated_aof_takes_over_only_if_the_rest_has_a_write_
     assert story.jobs_in_the_end() == [keys, keys]
 
 
+def test_the_same_if_the_replica_has_run_without_its_master_before_the_truncation() -> None:
+    story = with_long_stream("cluster", "snapshot")
+    story.master.command("FLUSHALL")
+    story.master.command("SET", "{b}", 1)
+    story.add_jobs()
+    story.stop(story.replica, "kill")
+    story.stop(story.master, "kill")
+    story.replica.start()
+    story.world.run(500)
+    story.stop(story.replica)
+
+    cut_off_aof(story.replica, 5)
+    story.replica.start()
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [1, 1]
+
+
 def test_a_replica_that_cannot_show_its_lead_keeps_a_safety_snapshot() -> None:
     """The message may as well have come after the writes, which would then have been flushed."""
     story = with_long_stream("sentinel", "snapshot")
