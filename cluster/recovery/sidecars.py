@@ -39,7 +39,10 @@ class Sidecar(NamedTuple):
         return line.decode("latin-1").split()
 
     def read_appendix(self, base: str) -> list[str]:
-        """Return the words of the second line, which Hashslot 0.4 ignores. Its checksum also covers the first."""
+        """Return the words of the second line, which Hashslot 0.4 ignores.
+
+        Its checksum also covers the first line, so it stays valid across writes of the same words without an appendix.
+        """
         first, second, *_rest = *self._lines(base), b""
         checksum, _, line = second.partition(b" ")
         return line.decode("latin-1").split() if checksum == b"%08x" % zlib.crc32(first + line) else []

@@ -200,8 +200,6 @@ class HistoryTracker:
 
     def _add_checkpoint(self) -> None:
         aof, stream = self._server.aof, self._stream
-        if not aof.fed_bytes and self.present() == self._loaded:
-            return  # The loaded checkpoints still describe the file.
         is_counted = self._server.replication.feed.backlog is not None and not stream.rules.is_durable
         if not is_counted or self._checkpoints_of != (stream.replid, stream.data_set_number):
             self._checkpoints, self._checkpoints_of = [], (stream.replid, stream.data_set_number)
@@ -218,12 +216,11 @@ class HistoryTracker:
             if base != self._base_fingerprint():
                 return ReplicationHistory()
             recorded, grown_bytes = parse_history(" ".join(words)), self._aof_bytes() - int(size)
-            checkpoints = parse_checkpoints(sidecars.ORIGIN.read_appendix(self._record_base()))
             if not grown_bytes or not recorded.ancestors:
-                self._checkpoints = checkpoints
                 return recorded
             if grown_bytes > 0:
                 return _after_growth(recorded, grown_bytes)
+            checkpoints = parse_checkpoints(sidecars.ORIGIN.read_appendix(self._record_base()))
             return _after_truncation(recorded, -grown_bytes, checkpoints)
         except (OSError, ValueError):
             return ReplicationHistory()
