@@ -12,6 +12,7 @@ import pytest
 from cluster.admin import cli_context
 from cluster.admin.connection import Argument, Connection, Credentials, ErrorReply, Reply
 from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.doctor import examine
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.membership.additions import add_node
@@ -21,7 +22,10 @@ from cluster.admin.nodes.indexes import read_indexes
 from cluster.admin.nodes.node_config import save_changes
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
 from cluster.admin.slots import migration_checks
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
+from cluster.admin.slots.open_migrations import read_open_migrations
+from cluster.admin.slots.transfers import Transfers
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at
 from tests.admin.inspection.test_doctor import facts_of, healthy, texts
@@ -33,6 +37,9 @@ from tests.support.servers import OurNode
 DOWN = ErrorReply("CLUSTERDOWN This replica is not in sync with the master of a durable shard")
 BUSY = ErrorReply("BUSY Redis is busy running a script.")
 FORBIDDEN = ErrorReply("NOPERM this user has no permissions to run this command")
+LOADING = ErrorReply("LOADING Valkey is loading the dataset in memory")
+HIDDEN = ErrorReply("NOPERM User app has no permissions to run the 'cluster|getslotmigrations' command")
+REDIS_6_NOPERM = ErrorReply("NOPERM this user has no permissions to run the 'cluster' command or its subcommand")
 CREATE = [b"FT.CREATE", b"books", b"SCHEMA", b"t", b"TAG"]
 LIBRARY = [b"library_name", b"own", b"library_code", b"code"]
 ONE_LIBRARY = b"number_of_libraries:1\r\n"
@@ -94,7 +101,7 @@ def test_the_master_tells_the_indexes_of_an_old_replica_that_has_not_synced(answ
         run(cluster, f"{OLD[3]}={NEW[0]}")
 
 
-@pytest.mark.parametrize(("asked", "start"), [(0, "FT."), (0, "ACL LIST"), (0, "CONFIG GET *"), (6, "FUNCTION LIST")])
+@pytest.mark.parametrize(("asked", "start"), [(0, "ACL LIST"), (0, "CONFIG GET *"), (6, "FUNCTION LIST")])
 def test_a_hand_over_does_not_skip_a_comparison_with_a_busy_node(answer: Answer, asked: int, start: str) -> None:
     cluster = six_nodes()
     answer(cluster.nodes[asked], start, BUSY)
@@ -102,6 +109,56 @@ def test_a_hand_over_does_not_skip_a_comparison_with_a_busy_node(answer: Answer,
     with pytest.raises(ReplyError, match="BUSY"):
         run(cluster, f"{OLD[0]}={NEW[0]}")
     assert len(cluster.nodes[0].known) == 6
+
+
+def test_a_hand_over_between_nodes_that_can_search_needs_no_list_of_indexes(answer: Answer) -> None:
+    """A durable master without a majority lists none, and the hand-over may be meant to replace its bad replica."""
+    cluster = with_index(answer)
+    answer(cluster.nodes[6], "FT._DEFINITIONS", [])
+    for node in (cluster.nodes[0], cluster.nodes[3]):
+        answer(node, "FT.", DOWN)
+
+    assert run(cluster, f"{OLD[3]}={NEW[0]}")[0]
+
+
+@pytest.mark.parametrize("error", [BUSY, ErrorReply("ERR cannot load the code of FT._LIST")])
+def test_only_allow_differences_passes_over_indexes_that_are_not_listed(answer: Answer, error: ErrorReply) -> None:
+    cluster = six_nodes()
+    answer(cluster.nodes[0], "FT.", error)
+    with pytest.raises(Refused, match="may lack search indexes"):
+        run(cluster, f"{OLD[0]}={NEW[0]}")
+
+    assert run(cluster, f"{OLD[0]}={NEW[0]}", allow_differences=True)[0]
+
+
+def with_vector_index(answer: Answer) -> ModelCluster:
+    """Build a cluster with a vector index, and a new node that leaves it out as one without numpy does."""
+    cluster = six_nodes()
+    answer(cluster.nodes[0], "FT._DEFINITIONS", [[*CREATE, b"v", b"VECTOR"]])
+    answer(cluster.nodes[6], "FT._DEFINITIONS", [])
+    for node, count in ((cluster.nodes[0], 1), (cluster.nodes[6], 0)):
+        info = node.do_info([]) + b"hashslot_version:0.5.0\r\n"
+        answer(node, "INFO", info)
+        answer(node, "INFO default search", info + b"search_number_of_indexes:%d\r\n" % count)
+    return cluster
+
+
+def test_a_new_node_that_has_left_out_an_index_takes_over_only_with_allow_differences(answer: Answer) -> None:
+    cluster = with_vector_index(answer)
+    with pytest.raises(Refused, match="has synced, but lacks search indexes"):
+        run(cluster, f"{OLD[0]}={NEW[0]}")
+    assert cluster.nodes[0].slots and len(cluster.nodes[0].known) == 6
+
+    assert run(cluster, f"{OLD[0]}={NEW[0]}", allow_differences=True)[0]
+
+
+def test_a_hand_over_waits_for_an_index_that_has_just_been_created(answer: Answer) -> None:
+    cluster = with_vector_index(answer)
+    info = cluster.nodes[6].do_info([])
+    answer(cluster.nodes[6], "INFO default search", info + b"search_number_of_indexes:1\r\n")
+    answer(cluster.nodes[6], "INFO default search", info + b"search_number_of_indexes:0\r\n", times=5)
+
+    assert run(cluster, f"{OLD[0]}={NEW[0]}")[0]
 
 
 def test_a_hand_over_names_the_libraries_that_a_master_without_functions_would_delete(answer: Answer) -> None:
@@ -170,6 +227,36 @@ def test_doctor_names_a_master_that_does_not_tell_its_indexes(answer: Answer) ->
     assert texts(examine(facts_of(cluster))) == [f"WARNING: the indexes of 10.0.0.2:7000 are not compared: {DOWN}"]
 
 
+# Atomic slot migrations that a node does not list
+
+
+def test_a_reshard_does_not_go_key_by_key_because_a_master_was_busy(answer: Answer) -> None:
+    scene = Scene.make()
+    context = scene.person.context
+    transfers = Transfers(context, load_view(context, scene.nodes[0].address), MigrationOptions())
+    answer(scene.nodes[1], "CLUSTER GETSLOTMIGRATIONS", BUSY, times=1)
+
+    with pytest.raises(ReplyError, match="BUSY"):
+        transfers.route(scene.nodes[0].node_id, scene.nodes[1].node_id, [0])
+
+
+@pytest.mark.parametrize(
+    ("error", "is_healthy", "is_named"), [(LOADING, False, True), (HIDDEN, True, True), (REDIS_6_NOPERM, True, False)]
+)
+def test_check_and_doctor_name_a_master_that_does_not_list_its_migrations(
+    answer: Answer, error: ErrorReply, is_healthy: bool, is_named: bool
+) -> None:
+    cluster = healthy()
+    person = person_at(cluster)
+    for node in (cluster.nodes[1], cluster.nodes[4]):
+        answer(node, "CLUSTER GETSLOTMIGRATIONS", error)
+
+    assert check_cluster(person.context, load_view(person.context, cluster.nodes[0].address)).is_healthy == is_healthy
+    assert ("10.0.0.2:7000 does not list its atomic slot migrations" in person.seen + person.complaints) == is_named
+    warning = f"WARNING: the atomic slot migrations of 10.0.0.2:7000 are not compared: {error}"
+    assert texts(examine(facts_of(cluster))) == [warning] * is_named
+
+
 # Single checks
 
 
@@ -189,6 +276,7 @@ CHECKS: list[tuple[str, Callable[[ClusterView, ClusterNode], object]]] = [
     ("FT._LIST", lambda _, node: read_indexes(node.link)),
     ("CONFIG GET aclfile", lambda _, node: save_changes(node.link, has_settings=False, has_users=True)),
     ("CLUSTER GETSLOTMIGRATIONS", lambda _, node: jobs_of([node])),
+    ("CLUSTER GETSLOTMIGRATIONS", lambda view, _: read_open_migrations(view)),  # fix relies on it.
     ("CLUSTER INFO", require_no_sole_writes),
     ("CLUSTER INFO", lambda view, _: durable_shards.require_majorities(view)),
     ("CLUSTER INFO", lambda _, node: durable_shards.rules_of(node)),
@@ -218,6 +306,19 @@ def test_a_busy_node_passes_no_check(answer: Answer, start: str, check: Callable
 
     with pytest.raises(ReplyError, match="BUSY"):
         check(view, node)
+
+
+@pytest.mark.parametrize(("error", "is_safe"), [(BUSY, True), (LOADING, False)])
+def test_a_restore_survives_a_master_that_is_busy_or_loading_after_the_writes(
+    answer: Answer, error: ErrorReply, is_safe: bool
+) -> None:
+    cluster = healthy()
+    _, node = first_master(cluster)
+    router = router_of(node)
+    answer(cluster.nodes[0], "INFO replication", b"role:master\r\n")  # Its replica is away.
+    answer(cluster.nodes[0], "CLUSTER INFO", error, times=3)
+
+    assert router._is_replicated(node.address, 0) == is_safe
 
 
 def test_a_refused_wait_confirms_no_write(answer: Answer) -> None:

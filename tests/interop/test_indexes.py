@@ -102,5 +102,5 @@ def test_a_hand_over_without_the_list_of_indexes_needs_two_nodes_that_can_search
         links = [connect(Address("127.0.0.1", server.port), Credentials()) for server in servers]
         old, able, unable = (SimpleNamespace(link=stack.enter_context(contextlib.closing(link))) for link in links)
         context = person_at(ModelCluster()).context
-        assert list(_lost_indexes(context, Pair(old, able, old, is_linked=False))) == []
-        assert "may lack search indexes" in next(_lost_indexes(context, Pair(old, unable, old, is_linked=False)))
+        assert list(_lost_indexes(context, Pair(old, able, old, is_linked=False), [])) == []
+        assert "may lack search indexes" in next(_lost_indexes(context, Pair(old, unable, old, is_linked=False), []))

@@ -21,7 +21,7 @@ from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.node_table import ALL_SLOTS
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node, nodes_agree, read_myself, read_nodes
-from cluster.admin.slots.open_migrations import read_open_migrations, slots_in
+from cluster.admin.slots.open_migrations import describe_refusal, read_open_migrations, slots_in
 from cluster.admin.slots.slot_costs import count_in_database
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -88,8 +88,15 @@ def announce_check(context: Context, view: ClusterView, quiet: bool) -> None:
 
 
 def check_atomic_migrations(context: Context, view: ClusterView, findings: Findings) -> None:
-    """Name the atomic slot migrations that have not ended."""
-    moves = read_open_migrations(view)
+    """Name the atomic slot migrations that have not ended, and the masters that do not list them."""
+
+    def report(error: ReplyError) -> None:
+        if error.is_temporary:
+            _find(context, findings, f"[ERR] {describe_refusal(error)}.")
+        else:
+            context.console.warn(f"*** WARNING: {describe_refusal(error)}. Slots may be changing their owner.")
+
+    moves = read_open_migrations(view, report)
     findings.moving = slots_in(moves)
     for move in moves:
         context.console.finding(f"*** {move}")

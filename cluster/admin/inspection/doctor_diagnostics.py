@@ -110,13 +110,20 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         indexes = read_indexes(node.link) if node.slots else {}
     except (HiddenIndexes, ReplyError) as refusal:
         indexes, refusals["indexes"] = {}, refusal.reason
+    rows = tuple(read_nodes(node.link))
+    try:
+        moving = slots_in(migrations_of(view, node))
+    except ReplyError as refusal:
+        moving = frozenset()
+        if node.is_master:  # A replica only repeats those of its master.
+            refusals["atomic slot migrations"] = refusal.reason
     return Diagnostics(
         node,
         info=info,
         cluster_info=cluster_info,
-        rows=tuple(read_nodes(node.link)),
+        rows=rows,
         has_open_bus=_has_open_bus(settings) and not demands_token(cluster_info),
-        moving=slots_in(migrations_of(view, node)),
+        moving=moving,
         settings=settings,
         users=ask("users", read_users, (6, 0)),
         libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,

@@ -298,6 +298,18 @@ class KeyRouter:
         if address in self.rows and "fail" in self.rows[address].flags:
             return False
         deadline_ms = self.context.now_ms() + RETRY_TIMEOUT_MS
+        while True:
+            try:
+                return self._await_replicas(address, written_ms, deadline_ms)
+            except ReplyError as error:
+                if error.text.startswith("LOADING"):  # It has restarted, or has become a replica.
+                    return False
+                if not error.is_temporary or self.context.now_ms() >= deadline_ms:
+                    raise
+            self.context.sleep_s(_PAUSE_S)
+
+    def _await_replicas(self, address: Address, written_ms: int, deadline_ms: int) -> bool:
+        """Do the work of ``_is_replicated`` until the master answers with an error. Raises ReplyError."""
         written_offset = None
         try:
             while True:

@@ -43,7 +43,7 @@ from cluster.admin.membership.successors import require_memory, require_saved
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.failing_replicas import failure_of
-from cluster.admin.nodes.indexes import build_percent
+from cluster.admin.nodes.indexes import build_percent, lacks_indexes
 from cluster.admin.nodes.node_config import read_replica_priority
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
@@ -110,7 +110,7 @@ def hand_over(
         if has_plain_port(old_info) and not has_plain_port(new_info):
             console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so standalone clients cannot use it")
         pairs.append(Pair(old, new, master, is_linked=old_info.get("master_link_status") == "up"))
-    require_same_setup(context, pairs, allow_differences)
+    work.unproven = require_same_setup(context, pairs, allow_differences)
     if not accept and not console.confirm("Can I replace these nodes?"):
         raise Aborted("*** Not accepted. Nothing was changed.")
     try:
@@ -227,6 +227,7 @@ class HandOver:
     unused: list[ClusterNode]  # The new nodes that had no role at the start, and that no shard needs yet.
     has_requested_failover: bool = False
     may_evict: bool = False  # The operator accepts a successor whose maxmemory is too low.
+    unproven: Sequence[ClusterNode] = ()  # The new nodes whose indexes must be counted after their sync.
 
     @property
     def remaining(self) -> list[ClusterNode]:
@@ -303,23 +304,27 @@ class HandOver:
         self._wait_for_agreement()
 
     def wait_for_sync(self, master: ClusterNode, replicas: Sequence[ClusterNode]) -> None:
-        """Wait until each replica has reached the offset that the master had one poll earlier."""
+        """Wait until each replica has reached the offset that the master had one poll earlier, and has its indexes."""
         watches = [SyncWatch() for _ in replicas]
+        sections: dict[ClusterNode, tuple[str, ...]] = {}  # The first poll shows which of them the master knows.
         with self.context.console.progress("Syncing", len(replicas)) as bar:
 
             def are_in_sync() -> bool:
-                master_info = read_info(master.link)
+                master_info = read_info(master.link, *sections.get(master, ()))
                 written_bytes = int(master_info.get("master_repl_offset", 0))
                 now_ms = self.context.now_ms()
                 done = 0
                 for node, watch in zip(replicas, watches, strict=True):
-                    info = read_info(node.link)
+                    info = read_info(node.link, *sections.get(node, ()))
+                    if node in self.unproven and is_hashslot(master_info):
+                        sections[master] = sections[node] = ("default", "search")
                     if info.get("role") == "master":
                         raise Refused(f"[ERR] {node.address} has become a master in the meantime.")
                     is_linked = info.get("master_link_status") == "up"
                     if is_linked and info.get("master_replid") != master_info.get("master_replid"):
                         _require_same_shard(node, master)
-                    done += watch.is_in_sync(info, now_ms)
+                    if watch.is_in_sync(info, now_ms):
+                        done += watch.has_indexes(node, info, master_info, now_ms)
                     # Another full sync may succeed.
                     if watch.has_given_up or info.get("master_sync_in_progress") != "1":
                         _require_no_failure(node, info)
@@ -442,6 +447,7 @@ class SyncWatch:
     _was_copying: bool = False
     _failed_syncs: int = 0
     _idle_since_ms: int | None = None
+    _lacks_indexes_since_ms: int | None = None
 
     def is_in_sync(self, info: dict[str, str], now_ms: int) -> bool:
         """Return whether the replica has reached ``wanted_bytes``. Set ``has_given_up`` if it makes no progress."""
@@ -458,6 +464,24 @@ class SyncWatch:
         self._was_copying = is_copying
         is_idle = self._idle_since_ms is not None and now_ms - self._idle_since_ms >= _IDLE_REPLICA_MS
         self.has_given_up = is_idle or self._failed_syncs >= _FAILED_SYNCS_MAX
+        return False
+
+    def has_indexes(self, node: ClusterNode, info: dict[str, str], master_info: dict[str, str], now_ms: int) -> bool:
+        """Return whether a replica in sync has as many indexes as its master. Raises CannotSync if it stays short.
+
+        A node without numpy, for example, syncs all keys but leaves out each index with a vector field. A short
+        difference means nothing, because a client may just have created or dropped an index.
+        """
+        if not lacks_indexes(info, master_info):
+            self._lacks_indexes_since_ms = None
+            return True
+        if self._lacks_indexes_since_ms is None:
+            self._lacks_indexes_since_ms = now_ms
+        if now_ms - self._lacks_indexes_since_ms >= _IDLE_REPLICA_MS:
+            raise CannotSync(
+                f"[ERR] {node.address} has synced, but lacks search indexes of its master.",
+                hint="Its log says why. To continue without them, add --allow-differences.",
+            )
         return False
 
 

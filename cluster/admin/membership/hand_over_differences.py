@@ -49,13 +49,18 @@ class Pair(NamedTuple):
     is_linked: bool  # The old node is a replica with a link to that master.
 
 
-def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> None:
-    """Raise Refused if a new node lacks a user or keeps less data than its old one. With ``allow``, only warn."""
+def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> list[ClusterNode]:
+    """Raise Refused if a new node lacks a user or keeps less data than its old one. With ``allow``, only warn.
+
+    Return the new nodes whose indexes must be counted after their sync, because no command tells if a node has numpy.
+    """
     losses, commands = [], []
+    unproven: list[ClusterNode] = []
     for pair in pairs:
         old, new = pair.old, pair.new
         settings, users = _weaker_settings(context, old, new), _lost_users(context, old, new)
-        texts = (*settings.values(), *users.values(), *_lost_code(context, pair), *_lost_indexes(context, pair))
+        texts = [*settings.values(), *users.values(), *_lost_code(context, pair)]
+        texts += _lost_indexes(context, pair, unproven)
         losses += [f"{new.address} {text}" for text in texts]
         for option, names in (("--setting", settings), ("--acl-user", users)):
             commands += [copy_command(old.address, [new.address], option, names)] if any(names) else []
@@ -69,6 +74,7 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
         )
     for loss in losses:
         context.console.warn(f"   [WARNING] {loss}")
+    return [] if allow else unproven
 
 
 def require_same_persistence(context: Context, master: ClusterNode, successor: ClusterNode) -> None:
@@ -142,19 +148,26 @@ def _lost_code(context: Context, pair: Pair) -> Iterator[str]:
         yield f"may lose libraries, because {error.address} refuses FUNCTION LIST: {error.reason}"
 
 
-def _lost_indexes(context: Context, pair: Pair) -> Iterator[str]:
-    """Describe the search indexes that the new node does not get.
+def _lost_indexes(context: Context, pair: Pair, unproven: list[ClusterNode]) -> Iterator[str]:
+    """Describe the search indexes that the new node does not get. Add it to ``unproven`` if they may need numpy.
 
     Only nodes of Hashslot that can search pass them on. Between two of those, it does not matter what the new node has
-    now: in a resumed hand-over of a durable shard, it refuses to list its indexes until it has synced.
+    now: in a resumed hand-over of a durable shard, it refuses to list its indexes until it has synced. Nor does the old
+    node need to list them, which it cannot while its durable shard lacks a majority.
     """
     try:
         before = _read_replicated(context, pair, read_indexes)
         if not before or (all(before.values()) and passes_indexes_on(pair.new.link)):
+            if any(word.upper() == b"VECTOR" for words in before.values() for word in words):
+                unproven.append(pair.new)
             return
         after = context.read_with_retries(read_indexes, pair.new.link)
-    except HiddenIndexes:
-        if not (passes_indexes_on(pair.old.link) and passes_indexes_on(pair.new.link)):
+    except (HiddenIndexes, ReplyError) as error:
+        if passes_indexes_on(pair.old.link) and passes_indexes_on(pair.new.link):
+            unproven.append(pair.new)
+        elif isinstance(error, ReplyError):
+            yield f"may lack search indexes, because {error.address} does not list them: {error.reason}"
+        else:
             yield "may lack search indexes. To list them, the user needs +@search and %R~*"
         return
     yield from (f"would lack the search index {name.decode(errors='replace')}" for name in before if name not in after)

@@ -114,15 +114,18 @@ def _report(view: ClusterView, node: ClusterNode) -> Report:
     link = node.link
     link.send("SHUTDOWN", "NO-SUCH-OPTION")  # A node that permits the command replies with a syntax error.
     answer = str(link.receive())
-    return Report(
+    report = Report(
         node.address,
         tuple(read_nodes(link)),
         info_fields("\n".join(call_text(link, *words) for words in _STATUS_COMMANDS)),
         tuple(read_setting(link, name) for name in FILE_SETTINGS),
         refusal="" if "syntax error" in answer else answer,
-        moving=slots_in(migrations_of(view, node)) if node.is_master else frozenset(),
         save_points=read_setting(link, "save"),
     )
+    try:
+        return attrs.evolve(report, moving=slots_in(migrations_of(view, node))) if node.is_master else report
+    except ReplyError as error:
+        return attrs.evolve(report, migrations_error=error)
 
 
 def _wait_until_ready(context: Context, view: ClusterView, nodes: Sequence[ClusterNode], wait_ms: int) -> list[Report]:

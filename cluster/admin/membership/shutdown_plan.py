@@ -10,9 +10,11 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.command_table import PROGRAM
+from cluster.admin.errors import ReplyError
 from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_table import NodeRow, ownership, slots_text
 from cluster.admin.nodes.versions import release
+from cluster.admin.slots.open_migrations import describe_refusal
 
 FILE_SETTINGS: Final = ("dir", "dbfilename", "cluster-config-file")
 _CHOOSE_FILES: Final = frozenset({"appendonly", "dir", "dbfilename"})
@@ -38,6 +40,7 @@ class Report:
     refusal: str = ""  # The reason why the node would refuse SHUTDOWN.
     moving: frozenset[int] = frozenset()  # The slots of its open atomic slot migrations.
     save_points: str | None = None
+    migrations_error: ReplyError | None = None  # The reason why it does not list its atomic slot migrations.
 
     @property
     def unsaved(self) -> frozenset[str]:
@@ -107,6 +110,9 @@ def cautions(reports: Sequence[Report]) -> Iterator[str]:
         ],
     }
     for report in reports:
+        if report.migrations_error is not None:
+            text = "does not let this user list atomic slot migrations, so the stop may interrupt one"
+            texts.setdefault(text, []).append(report)
         if names := sorted(report.unsaved - _CHOOSE_FILES):
             texts.setdefault(f"will lose the change of {', '.join(names)}", []).append(report)
     for text, concerned in texts.items():
@@ -172,6 +178,9 @@ def _moves(reports: Sequence[Report]) -> Iterator[Blocker]:
         yield Blocker(f"slots are open: {slots_text(open_slots)}", remedy)
     if moving := {slot for report in reports for slot in report.moving}:
         yield Blocker(f"an atomic slot migration is in progress: {slots_text(moving)}", is_transient=True)
+    for report in reports:
+        if report.migrations_error is not None and report.migrations_error.is_temporary:
+            yield Blocker(describe_refusal(report.migrations_error), is_transient=True)
 
 
 def _busy_nodes(reports: Sequence[Report]) -> Iterator[Blocker]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, Link, Reply, call_optional, raise_error, read_info
@@ -12,6 +12,7 @@ from cluster.admin.printable import printable_name
 
 Indexes: TypeAlias = dict[bytes, list[bytes]]
 """The command for each name. It is empty if the node does not tell it, as Redis does not."""
+_COUNT_FIELD: Final = "search_number_of_indexes"
 
 
 class HiddenIndexes(Refused):
@@ -42,7 +43,7 @@ def read_indexes(link: Link) -> Indexes:
     reply = call_optional(link, "FT._LIST")
     # INFO counts all indexes, even if FT._LIST is renamed, or leaves out those that the user may not read.
     names = reply if isinstance(reply, list) else []
-    count = read_info(link, "search").get("search_number_of_indexes", "")
+    count = read_info(link, "search").get(_COUNT_FIELD, "")
     is_forbidden = _is_forbidden(commands) or _is_forbidden(reply)
     if count.isdecimal():
         is_complete = int(count) <= len(names)
@@ -68,6 +69,12 @@ def build_percent(info: Mapping[str, str]) -> int | None:
     """Return how far a node is with building its indexes, according to its INFO. None: it builds none."""
     text = info.get("search_index_build_perc", "")
     return int(text) if text.isdecimal() else None
+
+
+def lacks_indexes(replica_info: Mapping[str, str], master_info: Mapping[str, str]) -> bool:
+    """Return whether a replica that can search counts fewer indexes in its INFO than its master."""
+    own, wanted = (info.get(_COUNT_FIELD, "") for info in (replica_info, master_info))
+    return own.isdecimal() and wanted.isdecimal() and int(own) < int(wanted)
 
 
 def create_indexes(context: Context, link: Link, wanted: Indexes) -> Iterator[tuple[str, str]]:

@@ -91,18 +91,13 @@ def _parse_job(fields: dict[bytes, Reply]) -> Job:
 
 
 def read_jobs(link: Link) -> list[Job] | None:
-    """Ask a node for its exports.
+    """Ask a node for its exports. Raises a temporary ReplyError.
 
     Return None if the node has no atomic slot migrations, or does not let this user see them.
     """
-    link.send("CLUSTER", "GETSLOTMIGRATIONS")
-    return parse_jobs(link.receive(_TIMEOUT_S))
+    return parse_jobs(call_optional(link, "CLUSTER", "GETSLOTMIGRATIONS", timeout_s=_TIMEOUT_S))
 
 
 def jobs_of(masters: Iterable[ClusterNode]) -> list[Job]:
     """Return the exports of these masters, each with its master as the source. Raises a temporary ReplyError."""
-    return [
-        attrs.evolve(job, source_id=node.node_id)
-        for node in masters
-        for job in parse_jobs(call_optional(node.link, "CLUSTER", "GETSLOTMIGRATIONS", timeout_s=_TIMEOUT_S)) or ()
-    ]
+    return [attrs.evolve(job, source_id=node.node_id) for node in masters for job in read_jobs(node.link) or ()]

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 import attrs
 
+from cluster.admin.connection import ErrorReply, call_optional
+from cluster.admin.errors import ReplyError
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.slots.hashing import SLOT_COUNT
@@ -33,9 +36,22 @@ class OpenMigration:
         )
 
 
-def read_open_migrations(view: ClusterView) -> list[OpenMigration]:
-    """Ask all masters for their open migrations. If both ends report one, only the source's report is listed."""
-    moves = [move for node in view.masters for move in migrations_of(view, node)]
+def read_open_migrations(
+    view: ClusterView, on_refusal: Callable[[ReplyError], None] | None = None
+) -> list[OpenMigration]:
+    """Ask all masters for their open migrations. If both ends report one, only the source's report is listed.
+
+    ``on_refusal`` gets the error of each master that does not list them. Without it, a temporary error is raised.
+    """
+    moves: list[OpenMigration] = []
+    for node in view.masters:
+        try:
+            moves += migrations_of(view, node)
+        except ReplyError as error:
+            if on_refusal is not None:
+                on_refusal(error)
+            elif error.is_temporary:
+                raise
     exported = slots_in([move for move in moves if move.is_export])
     return [move for move in moves if move.is_export or not move.slots <= exported]
 
@@ -45,10 +61,17 @@ def slots_in(moves: list[OpenMigration]) -> frozenset[int]:
     return frozenset(slot for move in moves for slot in move.slots)
 
 
+def describe_refusal(error: ReplyError) -> str:
+    """Return a sentence, without its period, about an error of :func:`migrations_of`."""
+    return f"{error.address} does not list its atomic slot migrations ({error.reason.removesuffix('.')})"
+
+
 def migrations_of(view: ClusterView, node: ClusterNode) -> list[OpenMigration]:
-    """Ask one node for its open migrations."""
-    node.link.send("CLUSTER", "GETSLOTMIGRATIONS")
-    reply = node.link.receive()
+    """Ask one node for its open migrations. Raises ReplyError if it may have some, but does not list them."""
+    reply = call_optional(node.link, "CLUSTER", "GETSLOTMIGRATIONS")
+    # Redis 6 also forbids subcommands that it lacks, but its error does not name them.
+    if isinstance(reply, ErrorReply) and re.match(r"NOPERM .*'cluster\|", str(reply)):
+        raise ReplyError(node.address, str(reply))
     if not isinstance(reply, list):  # Redis does not know the command.
         return []
     moves = []

@@ -72,11 +72,12 @@ class Transfers:
         elif _has_stray_keys(route):
             self._fall_back(route, stray_keys(target))
         for node in (*route.source.members, *route.target.members) if route.is_atomic else ():
-            if node.is_replica and read_jobs(node.link) is None:
-                self._warn(
-                    f"*** {node.address} does not support atomic slot migration, so it cannot finish one if it "
-                    "becomes master."
-                )
+            with contextlib.suppress(ReplyError):  # A replica that is loading does not hold up the migration.
+                if node.is_replica and read_jobs(node.link) is None:
+                    self._warn(
+                        f"*** {node.address} does not support atomic slot migration, so it cannot finish one if it "
+                        "becomes master."
+                    )
         require_readable(source, target, set(slots), is_atomic=route.is_atomic)
         if target.node_id not in self._named and rules_of(source).is_durable and not rules_of(target).is_durable:
             self._named.add(target.node_id)

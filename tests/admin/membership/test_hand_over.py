@@ -42,10 +42,10 @@ def six_nodes() -> ModelCluster:
     return cluster
 
 
-def run(cluster: ModelCluster, *words: str, contact: int = 0) -> tuple[bool, FakeUser]:
+def run(cluster: ModelCluster, *words: str, contact: int = 0, allow_differences: bool = False) -> tuple[bool, FakeUser]:
     person = person_at(cluster)
     view = load_view(person.context, cluster.nodes[contact].address)
-    return hand_over(person.context, view, words, accept=True), person
+    return hand_over(person.context, view, words, accept=True, allow_differences=allow_differences), person
 
 
 def slots_of(nodes: Sequence[ModelNode]) -> int:

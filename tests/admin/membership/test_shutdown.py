@@ -152,6 +152,7 @@ OBSTACLES: dict[str, Callable[[Stoppable], object]] = {
         n, "on_pause", lambda: n.processes[4].info.update(aof_rewrite_in_progress="1")
     ),
     "atomic slot migration.*--wait": lambda n: setattr(n.cluster.nodes[0], "atomic_migrations", [MOVE]),
+    "10.0.0.1:7000 does not list its atomic.*--wait": lambda n: n.processes[0].refuses.update({"CLUSTER GET": "BUSY"}),
     "10.0.0.3:7001 does not catch up": lambda n: n.processes[0].info.update(master_repl_offset="5"),
 }
 
@@ -184,6 +185,11 @@ def test_an_atomic_migration_is_awaited(nodes: Stoppable) -> None:
     source.atomic_migrations = [MOVE]
     nodes.person.context.sleep_s = lambda _seconds: setattr(source, "atomic_migrations", [])
     assert nodes.run() and "Waiting: an atomic slot migration is in progress: [7]" in nodes.person.seen
+
+
+def test_a_user_who_may_not_list_migrations_is_warned(nodes: Stoppable) -> None:
+    nodes.processes[0].refuses["CLUSTER GET"] = "NOPERM no permissions to run the 'cluster|getslotmigrations' command"
+    assert nodes.run() and "the stop may interrupt one" in nodes.person.complaints
 
 
 def test_ctrl_c_ends_the_pause(nodes: Stoppable) -> None:
