@@ -120,12 +120,13 @@ def _report(view: ClusterView, node: ClusterNode) -> Report:
         info_fields("\n".join(call_text(link, *words) for words in _STATUS_COMMANDS)),
         tuple(read_setting(link, name) for name in FILE_SETTINGS),
         refusal="" if "syntax error" in answer else answer,
-        save_points=read_setting(link, "save"),
     )
-    try:
-        return attrs.evolve(report, moving=slots_in(migrations_of(view, node))) if node.is_master else report
-    except ReplyError as error:
-        return attrs.evolve(report, migrations_error=error)
+    if node.is_master:
+        try:
+            report = attrs.evolve(report, moving=slots_in(migrations_of(view, node)))
+        except ReplyError as error:
+            report = attrs.evolve(report, migrations_error=error)
+    return attrs.evolve(report, save_points=read_setting(link, "save"))
 
 
 def _wait_until_ready(context: Context, view: ClusterView, nodes: Sequence[ClusterNode], wait_ms: int) -> list[Report]:
