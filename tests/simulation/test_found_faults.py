@@ -472,3 +472,15 @@ def test_a_backup_is_not_expected_on_a_master_whose_load_outlasts_the_failback_w
         restore-snapshot node0 0; expect node0 not-master
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_a_master_whose_files_lack_a_flush_yields_to_a_restarted_replica_that_has_saved_it() -> None:
+    """The replica's snapshot has no keys, and is still the later state."""
+    world = World(0)
+    perform(world, "set appendonly no; set save 3600 1; cluster 2; clients log; hurry 200; wait 200; send node0 SAVE")
+    world.nodes[0].command("CONFIG", "SET", "save", "")  # So only the replica saves at FLUSHALL.
+
+    perform(world, "flush node0; hurry 100 20; wait 100; kill node0 node1; start node1 node0; wait 500; heal")
+
+    assert world.nodes[1].is_master
+    assert world.checker.replies.lost["yield"]

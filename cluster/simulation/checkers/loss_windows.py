@@ -80,13 +80,29 @@ def _cannot_compare(change: Succession) -> bool:
     return has_no_offset and not former.server.aof_adapter.has_loaded_aof
 
 
+def _has_loaded_later_writes(change: Succession) -> bool:
+    """Return whether the successor has restarted too, and its own files have a later state than the former master's.
+
+    That state may have no keys: replica B saves at a FLUSHALL, which a power cut then takes from the AOF of master A.
+    """
+    successor, checker = change.successor, change.checker
+    files, former = checker.files[successor], checker.owners.loaded[change.former]
+    if files.is_edited or files.is_replacing or files.versions != checker.owners.loaded[successor]:
+        return False
+    items = [item for item in checker.world.clients.items if successor.claims(item.slot)]
+    leads = [files.versions.get(item, 0) - former.get(item, 0) for item in items]
+    return any(leads) and min(leads) >= 0
+
+
 def _is_yield(change: Succession) -> bool:
     """Return whether a master that has just started gives way to a replica that is not behind it."""
     former, successor, checker = change.former, change.successor, change.checker
     loaded = checker.owners.loaded[former]
     is_fresh = change.is_offered or checker.files[former].versions == loaded
-    if not (is_fresh and change.has_complete_data and (successor.key_count or former.key_count)):
+    if not (is_fresh and (successor.key_count or former.key_count)):
         return False
+    if not change.has_complete_data:
+        return _has_loaded_later_writes(change)
     if _cannot_compare(change):
         return True
     return all(
