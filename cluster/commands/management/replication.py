@@ -187,7 +187,8 @@ def wait(client: Session, argv: list[bytes]) -> bytes | None:
     offset = client.write_offset
     if not server.settings.compat_mode.waits_for_own_writes:
         # A client that repeats SADD after a reconnect changes nothing, but still needs the first attempt replicated.
-        offset = max(offset, client.seen_offset)
+        # The offset can have decreased since, because a member of a durable shard may go back to its last write.
+        offset = max(offset, min(client.seen_offset, replication.state.master_repl_offset))
     acked = feed.waits.replicas_acked(offset)
     if acked >= wanted or client.in_exec:
         return integer(acked)

@@ -275,6 +275,17 @@ def test_a_waiting_client_that_leaves_is_forgotten(bench: ServerHarness, client:
     bench.server.timers.run_due(clock.monotonic_ms() + 200_000)
 
 
+def test_wait_needs_no_offset_beyond_the_end_of_the_stream(bench: ServerHarness, client: HarnessClient) -> None:
+    replication = bench.server.replication
+    replication.state.master_repl_offset = 5000
+    client.ask("PING")
+    replication.state.master_repl_offset = 100  # As in a durable member that goes back to its last write.
+
+    client.ask("WAIT", "1", "0")
+
+    assert [waiter.offset for waiter in replication.feed.waits.waiters] == [100]
+
+
 def test_a_wait_ends_to_the_millisecond(bench: ServerHarness, client: HarnessClient, still_time: FakeClock) -> None:
     client.ask("WAIT", "1", "300")
     still_time.pass_ms(299)
