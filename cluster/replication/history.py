@@ -70,6 +70,11 @@ class ReplicationHistory:
     ancestors: tuple[Span, ...] = ()
     """The spans that the data set contains, the latest first."""
 
+    @property
+    def end(self) -> Span | None:
+        """The position, but for a truncated AOF the span in which it ends, which also has a lower bound."""
+        return next((span for span in self.ancestors if span.as_truncated_position == self.position), self.position)
+
     def span_of(self, replid: str) -> Span | None:
         """Return the part of a history that the data set contains, or None."""
         return next((span for span in self.ancestors if span.replid == replid), None)
@@ -146,7 +151,8 @@ def contains(holder: ReplicationHistory, other: ReplicationHistory) -> bool | No
             return True
     if (shared := holder.span_of(position.replid)) is None:
         return False if any(holder.span_of(span.replid) for span in other.ancestors) else None
-    # A replica inherits the inexact span of a master that has crashed, together with the data.
-    if position.reach <= shared.offset or position in (shared, shared.as_truncated_position):
+    # A replica inherits the inexact span of a master that has crashed, together with the data. Both bounds must match,
+    # because two AOFs that were truncated at different writes can have the same upper one.
+    if position.reach <= shared.offset or other.end == shared:
         return True
     return False if position.offset > shared.reach else None

@@ -22,6 +22,8 @@ CASES = {
     "within that tail": ("a:79", "a:50:80", Order.UNKNOWN),
     "before that tail": ("a:50:80", "a:50", Order.AHEAD),
     "synced from that log, and written to": ("b:9 a:50:80", "a:50:80", Order.AHEAD),
+    "synced from a truncated log": ("b:9 a:50:300", "a:0:300 | a:50:300", Order.AHEAD),
+    "truncated logs with the same upper bound": ("a:0:300 | a:50:300", "a:0:300 | a:140:300", Order.UNKNOWN),
     "another shard": ("a:90", "b:50", Order.UNKNOWN),
     "no history": ("a:90", "", Order.UNKNOWN),
     "no history on either side": ("", "", Order.UNKNOWN),

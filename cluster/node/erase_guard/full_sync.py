@@ -39,12 +39,12 @@ def evidence_of_histories(own: ReplicationHistory, master: ReplicationHistory, m
     """Return what the histories say about replacing ``own`` by a snapshot of the master; None if they are unrelated."""
     if (is_contained := contains(master, own)) is not None:
         return Evidence.PREFIX if is_contained else Evidence.DROPPED_WRITES
-    if own.position is None or (shared := master.span_of(own.position.replid)) is None:
+    if (end := own.end) is None or (shared := master.span_of(end.replid)) is None:
         return None
     # One of the two has crashed, and has only an estimate of how far its AOF goes.
     if shared.replid == master_replid:
         return Evidence.PREFIX  # A master that still uses this id has every byte that was sent under it.
-    return Evidence.CRASH if own.position.likely_end <= shared.likely_end + SLACK_BYTES else Evidence.NONE
+    return Evidence.CRASH if end.likely_end <= shared.likely_end + SLACK_BYTES else Evidence.NONE
 
 
 class OldData:

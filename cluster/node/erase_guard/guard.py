@@ -91,7 +91,7 @@ class EraseGuard:
         if evidence.weight is Weight.PROOF or not self.is_on or not (keys := self._count(slots)):
             return None
         state = State.QUIET if evidence.weight is Weight.LIKELY else State.UNCHECKED
-        position = self._server.history_tracker.present().position if reason is Reason.FULL_SYNC else None
+        position = self._server.history_tracker.present().end if reason is Reason.FULL_SYNC else None
         is_proven = evidence.weight is Weight.LOSS
         file = SafetySnapshot("", reason, state, keys, is_proven=is_proven, position=str(position or ""))
         if slots:

@@ -45,6 +45,14 @@ def test_the_evidence_of_two_histories(position: Span | None, master_reach: int,
     assert evidence_of_histories(ReplicationHistory(position), master, NEW) is evidence
 
 
+@pytest.mark.parametrize(("lower_bound", "evidence"), [(200, Evidence.CRASH), (500, Evidence.NONE)])
+def test_the_lower_bound_of_a_truncated_aof_counts_as_evidence(lower_bound: int, evidence: Evidence) -> None:
+    end = Span(OLD, lower_bound, lower_bound + SLACK_BYTES)
+    master = ReplicationHistory(None, (Span.exactly(NEW, 500), Span.exactly(OLD, 100)))
+
+    assert evidence_of_histories(ReplicationHistory(end.as_truncated_position, (end,)), master, NEW) is evidence
+
+
 @both_files
 @pytest.mark.parametrize("write", [("SET", "{b}old0", "x" * 200), ("DEL", "{b}old0")], ids=["value", "deletion"])
 def test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing(files: str, write: tuple[str, ...]) -> None:
