@@ -94,7 +94,7 @@ class AppendOnlyFile:
         self.fed_bytes = 0
         """The size of those additions."""
         self.unstreamed_bytes = 0
-        """The part of them that the replication stream may lack: timestamps, and the first SELECT of each file."""
+        """The part of them that the replication stream may lack, or has sent earlier: timestamps and SELECT."""
         self._synced_position = 0
         self._syncing_position = 0
         """The position that is on the disk when all running fsyncs have ended, also those of earlier files."""
@@ -188,7 +188,7 @@ class AppendOnlyFile:
         if not self._takes_effects() or not effects:
             return
         if encoded is not None and effects[0][0] == self._selected_database:
-            self._take(encoded)
+            self._take(encoded, effects[0][0])
             return
         if len(effects) > 1:
             effects = [effect for effect in effects if type(effect[1]) is not ReplicasOnly]
@@ -196,20 +196,20 @@ class AppendOnlyFile:
                 return
         elif type(effects[0][1]) is ReplicasOnly:
             return
-        self._take(encode_unit(effects, self._selected_database, self._selects_after_multi))
+        self._take(encode_unit(effects, self._selected_database, self._selects_after_multi), effects[0][0])
         self._selected_database = effects[-1][0]
 
     def feed_requests(self, requests: list[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
         """Add requests that are units of their own. The next flush writes them. ``encoded``: see encode_requests."""
         if self._takes_effects():
-            self._take(encode_requests(requests, self._selected_database, encoded))
+            self._take(encode_requests(requests, self._selected_database, encoded), requests[0][0])
             self._selected_database = requests[-1][0]
 
     def _takes_effects(self) -> bool:
         # Before the first rewrite starts, nothing is logged, because the rewrite will write the whole data set.
         return self._state is _ON or (self._state is AofState.WAIT_REWRITE and self.rewrites.is_running)
 
-    def _take(self, data: bytes) -> None:
+    def _take(self, data: bytes, first_database: int) -> None:
         if self._settings.aof_timestamp_enabled:
             unix_s = (clock.system_unix_ms() if clock.is_shifted() else self._keyspace.now_ms) // 1000
             if unix_s > self._timestamp_unix_s:
@@ -217,8 +217,8 @@ class AppendOnlyFile:
                 annotation = b"#TS:%d\r\n" % unix_s
                 self.unstreamed_bytes += len(annotation)
                 data = annotation + data
-        if self._selected_database == NO_DATABASE:
-            self.unstreamed_bytes += len(encode_select(self._settings.databases))
+        if first_database != self._selected_database:  # The stream may have selected it already, as for a PUBLISH.
+            self.unstreamed_bytes += len(encode_select(first_database))
         self._buffer.append(data)
         self.buffer_bytes += len(data)
         self.fed_bytes += len(data)

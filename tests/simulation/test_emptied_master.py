@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from cluster.simulation.clients.connection import Word
 from cluster.simulation.machines.node import DIR, Configuration, Node
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
@@ -339,6 +340,53 @@ def test_the_same_if_the_replica_has_run_without_its_master_before_the_truncatio
     story.master.start()
 
     assert story.jobs_in_the_end() == [1, 1]
+
+
+def test_a_select_that_the_stream_has_sent_for_a_message_does_not_undo_a_flush() -> None:
+    """The AOF has no PUBLISH, so it has that SELECT only before the next write. It is longer than FLUSHALL."""
+    story = with_long_stream("sentinel", "snapshot")
+    stream = story.master.replication.state
+    offset = stream.master_repl_offset
+    story.world.run_until(lambda: stream.master_repl_offset > offset, LIMIT_MS)  # No hello may come in between.
+    message: list[Word] = ["PUBLISH", JOBS, "x" * 100]
+    story.master.request([["SELECT", 1], message, ["SELECT", 0]], lambda _replies: None)
+    story.world.run(300)
+    story.master.request([["SELECT", 1], ["SET", "k", 1], ["FLUSHALL"], message, ["SELECT", 0]], lambda _replies: None)
+    story.world.run(300)
+    story.stop(story.replica, "kill")
+    story.stop(story.master, "kill")
+
+    cut_off_aof_at(story.replica, b"FLUSHALL")
+    story.replica.start()
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [0, 0]
+
+
+def test_new_writes_in_a_truncated_aof_do_not_count_as_the_lost_ones_after_a_power_cut() -> None:
+    story = Story("sentinel", "aof")
+    story.add_jobs()
+    story.master.command("SET", "{b}only on the replica", 1)
+    story.world.run(300)
+    story.stop(story.replica)
+    story.master.command("SET", "{b}lost", "x" * 2000)
+    story.stop(story.master)
+    cut_off_aof_at(story.master, b"{b}only")
+    disk = story.master.disk
+    (record,) = [path for path in disk.files(DIR) if path.endswith(".origin")]
+    disk.write(record, disk.read(record))  # It has been on the disk for long.
+    story.master.start()
+    story.world.run(300)
+    story.master.command("SET", "{b}new", "x" * 1000)
+    story.world.run(300)
+    story.stop(story.master, "kill")
+
+    disk.write(record, disk.read(record, is_synced=True))
+    story.master.start()
+    story.replica.start()
+
+    assert story.jobs_in_the_end() == [2, 2]
+    assert any(b"only on the" in content for path, content in story.replica.disk.files(DIR).items() if ".rdb" in path)
 
 
 def test_a_replica_that_cannot_show_its_lead_keeps_a_safety_snapshot() -> None:

@@ -8,8 +8,11 @@ it names the replication history of the file at some size. The cron renews the r
 one. After a crash, the file's further bytes tell about how much further the stream has gone. If the file is shorter
 than recorded, the checkpoints in the record's second line give bounds (aof_checkpoints.py).
 
-The record is fsynced only after a rewrite, which voids the former one. If it is missing, damaged or of other files, the
-replication history is empty.
+    <CRC-32> <fingerprint of the base> <size of all files> <replication history>
+    <CRC-32 of both lines> <size>:<unstreamed bytes>:<offset>:<offset of the last write> ...
+
+The record is fsynced only after a rewrite or a truncation, which void the former one. If it is missing, damaged or of
+other files, the replication history is empty.
 """
 
 from __future__ import annotations
@@ -155,7 +158,7 @@ class HistoryTracker:
 
     def aof_loaded(self) -> None:
         """Take the replication history of the append-only file that the start has loaded."""
-        repl_history = self._read_record()
+        repl_history = self._load_record()
         self._lacks_record = not repl_history.ancestors and self._server.loader.is_replica()
         self._start_from(repl_history)
 
@@ -210,7 +213,8 @@ class HistoryTracker:
     def _is_in_a_command(self) -> bool:
         return self._server.loader.is_loading or self._server.scripting.is_busy
 
-    def _read_record(self) -> ReplicationHistory:
+    def _load_record(self) -> ReplicationHistory:
+        """Return the replication history of the file, and replace a record that names more than the file has."""
         try:
             base, size, *words = sidecars.ORIGIN.read(self._record_base())
             if base != self._base_fingerprint():
@@ -221,7 +225,10 @@ class HistoryTracker:
             if grown_bytes > 0:
                 return _after_growth(recorded, grown_bytes)
             checkpoints = parse_checkpoints(sidecars.ORIGIN.read_appendix(self._record_base()))
-            return _after_truncation(recorded, -grown_bytes, checkpoints)
+            truncated = _after_truncation(recorded, -grown_bytes, checkpoints)
+            # If the old record outlasted a power cut, new writes would count as the lost ones whose place they take.
+            sidecars.ORIGIN.write(self._record_base(), (base, int(size) + grown_bytes, truncated), fsync=True)
+            return truncated
         except (OSError, ValueError):
             return ReplicationHistory()
 
