@@ -484,3 +484,11 @@ def test_a_master_whose_files_lack_a_flush_yields_to_a_restarted_replica_that_ha
 
     assert world.nodes[1].is_master
     assert world.checker.replies.lost["yield"]
+
+
+def test_the_mode_of_an_empty_node_is_no_promise_for_the_shard_that_it_joins() -> None:
+    steps = """
+        set cluster-plain-port 6380; form 3 2; clients log
+        kill node2; erase node2; start node2; until node2 ready; switch node2 on-request; wait 100
+    """
+    tell(Story(0, steps_in(steps)))

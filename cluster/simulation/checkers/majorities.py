@@ -65,10 +65,11 @@ class Majorities(Rule):
     def answered(self, node: Node, mode: str, *, is_ok: bool) -> None:
         """Check the reply to a mode change.
 
-        Before an OK, all replicas that the master knows must have stored the mode.
+        Before an OK, all replicas that the master knows must have stored the mode. An empty node that knows no
+        other one is in no shard and promises nothing, because it inherits the mode of the shard that it joins.
         """
         self._pending_changes.remove((node, mode))
-        if not is_ok or mode == "no":
+        if not is_ok or mode == "no" or (len(node.state.nodes) == 1 and not node.state.myself.slot_count):
             return
         # A concurrent request for another mode may take effect after this one, even if it was sent first.
         shard = self.world.shard_of(node)
