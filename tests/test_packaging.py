@@ -6,6 +6,7 @@ The wheel is built from a copy of the sources, because the build leaves files be
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import sys
 import sysconfig
@@ -28,7 +29,8 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_the_version_is_the_same_everywhere(wheel: Path) -> None:
     assert wheel.name.startswith(f"hashslot-{cluster.__version__}-")
-    assert f"\n## {cluster.__version__}\n" in (REPOSITORY / "CHANGELOG.md").read_text()
+    newest = next(line for line in (REPOSITORY / "CHANGELOG.md").read_text().splitlines() if line.startswith("## "))
+    assert re.fullmatch(rf"## {re.escape(cluster.__version__)} \((\d{{4}}-\d\d-\d\d|unreleased)\)", newest)
 
 
 def test_every_file_but_the_c_is_in_the_wheel(wheel: Path) -> None:
