@@ -128,6 +128,8 @@ class Trials:
         server.conditions.refresh()
         monkeypatch.setattr(server, "migrate_connections", _Target(), raising=False)
         monkeypatch.setattr("cluster.commands.management.migrate.may_block", lambda _client: False)
+        # Each MEMORY PURGE would traverse all of pytest's objects, which takes seconds.
+        monkeypatch.setattr(server.collector, "collect_all", lambda: None)
         self.half_cluster = new_state("a" * 40, 1)
         """The state of a node that serves the even slots."""
         for slot in range(0, SLOT_COUNT, 2):
