@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.servers import REPOSITORY
-from tests.support.wheels import build_wheel, run
+from tests.support.wheels import TIMEOUT_S, build_wheel, run
 
 PAGES = [
     REPOSITORY / "docs" / name
@@ -51,6 +51,7 @@ def test_an_example_passes(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
+@pytest.mark.timeout(TIMEOUT_S)
 def test_the_example_with_redis_om_passes_without_a_compiler(tmp_path: Path) -> None:
     """redis-om needs an older redis-py than the other tests, so it gets an environment of its own."""
     (tmp_path / "source").mkdir()

@@ -54,6 +54,7 @@ def _values(node: Node) -> list[object]:
     return [node.server.keyspace.databases[0].peek(key.encode()) for key in _KEYS]
 
 
+@pytest.mark.timeout(1200)  # A master has hundreds of steps, and restarts after most of them.
 @pytest.mark.parametrize("role", ["master", "replica"])
 @pytest.mark.parametrize("stride", [pytest.param(97, id="sample"), pytest.param(1, marks=pytest.mark.release)])
 def test_an_acknowledged_write_survives_and_none_is_split(
