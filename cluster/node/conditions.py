@@ -26,7 +26,7 @@ class Conditions:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._obeys_master = False
+        self.obeys_master = False
         self.is_ordinary = False
         """True without a pause, a disk error, loading, stale data, a busy script, faults and slot statistics."""
         self.has_faults = False
@@ -104,7 +104,7 @@ class Conditions:
     def _expiry_policy(self) -> ExpiryPolicy:
         server = self._server
         is_replica = server.replication.state.is_replica
-        if server.loader.is_loading or self._obeys_master:
+        if server.loader.is_loading or self.obeys_master:
             return ExpiryPolicy.SHOW
         if (is_replica and server.settings.replica_read_only) or server.pauses.holds_writes():
             return ExpiryPolicy.HIDE
@@ -112,5 +112,5 @@ class Conditions:
 
     def obey_master(self, obeys: bool) -> None:
         """Record whether the running commands come from the master or from a migration's source."""
-        self._obeys_master = obeys
+        self.obeys_master = obeys
         self._server.keyspace.expiry_policy = self._expiry_policy()

@@ -457,10 +457,8 @@ class LuaEngine:
         """Wrap ``function`` so that Lua may call it."""
 
         def guarded(*arguments: Any) -> Any:
-            if self._is_full():
-                return False
             try:
-                return function(*arguments)
+                return False if self._is_full() else function(*arguments)
             except ScriptFailure as failure:
                 self._note_failure(failure)
             except Exception:

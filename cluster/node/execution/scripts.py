@@ -360,9 +360,12 @@ class Scripting:
             cmd.failed_calls += 1
 
     def report_exception(self) -> None:
-        if self.current is not None and self.current.caller.is_master_link:
-            self._server.fail_stop()  # The script has run to its end on the master.
-        self._server.report_exception()
+        server = self._server
+        obeys_master = server.conditions.obeys_master and server.replication.state.is_replica
+        loads_for_master = obeys_master and self.functions.is_loading
+        if loads_for_master or (self.current is not None and self.current.caller.is_master_link):
+            server.fail_stop()  # The script, or the library's body, has run to its end on the master.
+        server.report_exception()
 
     # Interruptions ------------------------------------------------------------------------------------------------
 
