@@ -14,6 +14,9 @@ A story is a text with one step per line, in shell words with Python's escapes:
     a: CLOSE                 close the connection
     let k expire             let the key k expire soon, and wait for that
 
+After each step, another connection sends TIME three times. The first may overtake the step's command, unless the step
+has a ``!``. That matters where those commands are counted, as in the slow log.
+
 A client connects when a step first names it. A regular expression hides parts of the replies that always differ:
 ``a: CLIENT LIST ~ (id|age)=\\d+`` for one step, ``hide (id|age)=\\d+`` for all following steps.
 """
