@@ -28,7 +28,7 @@ Summary: Real Redis servers for tests: Hashslot's pytest plugin and Python inter
 Author: the Hashslot authors
 License-Expression: BSD-3-Clause
 License-File: LICENSE
-Classifier: Development Status :: 3 - Alpha
+Classifier: Development Status :: 4 - Beta
 Classifier: Framework :: Pytest
 Classifier: Typing :: Typed
 Requires-Python: >=3.11
