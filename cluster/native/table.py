@@ -294,8 +294,8 @@ class Table:
     def _all_keys(self) -> list[bytes]:
         """Return all keys in their order."""
         if not self._keys:
-            self._keys = list(self._values)
-            self._positions = {key: position for position, key in enumerate(self._keys)}
+            self._positions = {key: position for position, key in enumerate(self._values)}
+            self._keys = list(self._values)  # Last, so that a MemoryError leaves no keys without positions.
         return self._keys
 
     # Small collections --------------------------------------------------------------------------------------

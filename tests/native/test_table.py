@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -428,3 +429,15 @@ def test_a_long_key_is_kept_once_and_not_after_its_removal(module: Any) -> None:
         assert length < table.memory_bytes and allocated() < 1.5 * length
         table.remove(b"k" * length)
         assert allocated() < length / 2
+
+
+def test_keys_can_be_removed_after_a_random_choice_has_run_out_of_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first random choice numbers all keys, which is the largest allocation of the Python table."""
+    _, table = new(reference)
+    table.put(b"a", b"v")
+    with monkeypatch.context() as patch:
+        patch.setattr(reference, "enumerate", Mock(side_effect=MemoryError), raising=False)
+        with pytest.raises(MemoryError):
+            table.random_key(False)
+    assert table.remove(b"a")
+    assert table.random_key(False) is None
