@@ -134,7 +134,7 @@ SCENARIOS: Final = {
     "expiry in a read": Case("GET old; HGETALL oldfields"),
     "expiry in a write": Case("SET old new; HINCRBY oldfields a 1"),
     "active expiry": Case("expire", "ECHO old"),
-    "eviction": Case("GET new", f"EXISTS str hash\nMULTI; {_FULL}; SET new 1; EXEC"),
+    "eviction": Case("DEL missing", f"EXISTS str hash\nMULTI; {_FULL}; SET new 1; EXEC"),
 }
 """Exceptions are injected in the whole iteration of the event loop, from reading the request to sending the reply."""
 

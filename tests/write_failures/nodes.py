@@ -134,9 +134,7 @@ class Replica(Node):
 def state_of(bench: ServerHarness) -> list[Any]:
     """Return the digest of the data, and what the digest leaves out: expiry times, groups, functions and indexes."""
     client, keyspace = bench.connect(), bench.server.keyspace
-    state: list[Any] = [keyspace.digest().hex(), client.ask("FUNCTION", "LIST", "WITHCODE")]
-    if bench.server.search is not None and bench.server.search.followers:
-        state.append(client.ask("FT._DEFINITIONS"))
+    state: list[Any] = [keyspace.digest().hex()]
     for database in keyspace.databases:
         for key, value in sorted(database.items()):
             state.append((key, database.expire_at(key)))
@@ -144,6 +142,10 @@ def state_of(bench: ServerHarness) -> list[Any]:
                 state += sorted((field, at_ms) for field in value.fields if (at_ms := value.expire_at(field)))
             elif hasattr(value, "groups"):
                 state.append(_without_activity(decode(client.ask("XINFO", "STREAM", key, "FULL"))))
+    # These come last, because a request makes a master that is over maxmemory evict its keys.
+    state.append(client.ask("FUNCTION", "LIST", "WITHCODE"))
+    if bench.server.search is not None and bench.server.search.followers:
+        state.append(client.ask("FT._DEFINITIONS"))
     return state
 
 

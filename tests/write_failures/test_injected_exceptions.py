@@ -52,6 +52,7 @@ class Trial:
         self._state_after_restart = cache(partial(state_after_restart, directory, **self._settings))
         with self._master() as master:
             self._earlier_stream, self._before = master.stream, state_of(master)
+        with self._master() as master:  # Reading the state may have evicted the first master's keys.
             reply = master.perform(case.script)
             assert not re.search(rb"(^|\n)-", reply), reply
             master.note_output()
