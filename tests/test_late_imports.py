@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -310,3 +312,27 @@ def test_ranking_uses_numpy_after_a_transient_failure(monkeypatch, uses_threads:
     for work in threads:
         work()
     assert numpy_import.ranks_with_numpy()
+
+
+_DEEP_THREAD = """
+import threading, trio
+from cluster.machine.loop import Loop
+
+def nest(depth):
+    return depth and 1 + sum(map(nest, [depth - 1]))  # Each level has frames in C, as a nested import has.
+
+async def main():
+    done = trio.Event()
+    Loop().start_thread(lambda: print(nest(300)), done.set)
+    await done.wait()
+
+threading.stack_size(128 << 10)
+Loop().run(main)
+"""
+
+
+def test_an_import_is_not_limited_to_the_small_thread_stacks_of_musl() -> None:
+    ended = subprocess.run(
+        [sys.executable, "-c", _DEEP_THREAD], capture_output=True, text=True, check=False, timeout=60
+    )
+    assert (ended.returncode, ended.stdout) == (0, "300\n"), ended.stderr

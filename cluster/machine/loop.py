@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import mmap
-import resource
 import socket
+import threading
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias, TypeVar
 
@@ -13,7 +13,8 @@ import trio
 
 Waitable: TypeAlias = socket.socket | int
 _Result = TypeVar("_Result")
-_USUAL_STACK_BYTES: Final = 8 << 20
+_STACK_BYTES: Final = 8 << 20
+"""The stack of each thread, as is usual with glibc. musl's default of 128 KiB overflows in nested imports."""
 _BESIDES_STACK_BYTES: Final = 1 << 20
 
 
@@ -22,10 +23,8 @@ def _check_room_for_thread() -> None:
 
     If only the stack fits, the new thread dies before it reports its start, and ``Thread.start`` waits forever.
     """
-    limit = resource.getrlimit(resource.RLIMIT_STACK)[0]
-    stack_bytes = _USUAL_STACK_BYTES if limit == resource.RLIM_INFINITY else limit
     try:
-        mmap.mmap(-1, stack_bytes + _BESIDES_STACK_BYTES, mmap.MAP_PRIVATE).close()
+        mmap.mmap(-1, _STACK_BYTES + _BESIDES_STACK_BYTES, mmap.MAP_PRIVATE).close()
     except OSError:
         raise RuntimeError("can't start new thread") from None
 
@@ -34,6 +33,7 @@ class Loop:
     """The event loop of this process. The methods act like trio's functions with the same names."""
 
     def run(self, main: Callable[[], Awaitable[int]]) -> int:
+        threading.stack_size(_STACK_BYTES)
         return trio.run(main)
 
     def wait_readable(self, descriptor: Waitable) -> Awaitable[None]:
