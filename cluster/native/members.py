@@ -110,8 +110,8 @@ class MemberTable(Generic[V]):
 
     def _all_members(self) -> list[bytes]:
         if self._members is None:
-            self._members = list(self._values)
-            self._positions = {member: position for position, member in enumerate(self._members)}
+            self._positions = {member: position for position, member in enumerate(self._values)}
+            self._members = list(self._values)  # Last, so that a MemoryError leaves no members without positions.
         return self._members
 
     def member_at(self, position: int) -> bytes:

@@ -8,6 +8,7 @@ from collections import Counter
 from itertools import pairwise
 from types import ModuleType
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -280,3 +281,15 @@ def test_loading_stops_before_a_repeated_or_corrupt_member(bad: bytes) -> None:
     table = compiled_kernel().RankedTable()
     assert table.load_rdb(b"\1a" + bytes(8) + bad + bytes(8), 0, 2) == 10
     assert list(table.items()) == [(b"a", 0.0)]
+
+
+def test_members_can_be_removed_after_a_random_choice_has_run_out_of_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    table: reference.MemberTable[None] = reference.MemberTable()
+    table.set(b"a", None)
+    with monkeypatch.context() as patch:
+        patch.setattr(reference, "enumerate", Mock(side_effect=MemoryError), raising=False)
+        with pytest.raises(MemoryError):
+            table.member_at(0)
+    table.set(b"b", None)
+    assert table.discard(b"a")
+    assert table.member_at(0) == b"b"
