@@ -13,7 +13,7 @@ import trio
 
 Waitable: TypeAlias = socket.socket | int
 _Result = TypeVar("_Result")
-_STACK_BYTES: Final = 8 << 20
+STACK_BYTES: Final = 8 << 20
 """The stack of each thread, as is usual with glibc. musl's default of 128 KiB overflows in nested imports."""
 _BESIDES_STACK_BYTES: Final = 1 << 20
 
@@ -24,7 +24,7 @@ def _check_room_for_thread() -> None:
     If only the stack fits, the new thread dies before it reports its start, and ``Thread.start`` waits forever.
     """
     try:
-        mmap.mmap(-1, _STACK_BYTES + _BESIDES_STACK_BYTES, mmap.MAP_PRIVATE).close()
+        mmap.mmap(-1, STACK_BYTES + _BESIDES_STACK_BYTES, mmap.MAP_PRIVATE).close()
     except OSError:
         raise RuntimeError("can't start new thread") from None
 
@@ -33,7 +33,7 @@ class Loop:
     """The event loop of this process. The methods act like trio's functions with the same names."""
 
     def run(self, main: Callable[[], Awaitable[int]]) -> int:
-        threading.stack_size(_STACK_BYTES)
+        threading.stack_size(STACK_BYTES)
         return trio.run(main)
 
     def wait_readable(self, descriptor: Waitable) -> Awaitable[None]:

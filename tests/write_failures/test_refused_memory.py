@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from cluster.machine.loop import _STACK_BYTES
+from cluster.machine.loop import STACK_BYTES
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
@@ -68,7 +68,7 @@ def test_a_node_exits_if_only_its_scripts_are_refused_memory() -> None:
 
 def test_a_node_with_room_for_only_the_stack_of_a_thread_does_not_hang() -> None:
     with OurNode(appendonly="yes") as node, node.raw() as link:
-        _limit(node, _STACK_BYTES + 2 * resource.getpagesize())
+        _limit(node, STACK_BYTES + 2 * resource.getpagesize())
         link.call("SET", "k", 1)
         assert link.call("WAITAOF", 1, 0, 0) == [1, 0]
 

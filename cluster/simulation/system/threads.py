@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster import clock
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
+from cluster.machine.loop import STACK_BYTES
 
 if TYPE_CHECKING:
     from cluster.simulation.system.process import SimulatedProcess
@@ -37,6 +38,15 @@ def swap_machine(parts: tuple[Any, ...]) -> tuple[Any, ...]:
     before = vars(MACHINE), source.monotonic_ns, source.unix_ns, source.thread_s, source.sleep
     MACHINE.__dict__, source.monotonic_ns, source.unix_ns, source.thread_s, source.sleep = parts
     return before
+
+
+def start_with_large_stack(thread: threading.Thread) -> None:
+    """Start a thread that may stand for a process's main thread. The user's own threads keep their stack size."""
+    before = threading.stack_size(STACK_BYTES)
+    try:
+        threading.Thread.start(thread)
+    finally:
+        threading.stack_size(before)
 
 
 class RealThread(threading.Thread):
@@ -87,7 +97,7 @@ class Thread(BaseThread):
         self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
         acquire(self._turn)
         acquire(self._end_of_turn)
-        RealThread(target=self._live, args=(work,), daemon=True).start()
+        start_with_large_stack(RealThread(target=self._live, args=(work,), daemon=True))
         self.wake()
 
     def _live(self, work: Callable[[], object]) -> None:
