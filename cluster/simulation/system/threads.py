@@ -41,9 +41,10 @@ def swap_machine(parts: tuple[Any, ...]) -> tuple[Any, ...]:
 
 
 def start_with_large_stack(thread: threading.Thread) -> None:
-    """Start a thread that may stand for a process's main thread. The user's own threads keep their stack size."""
-    before = threading.stack_size(STACK_BYTES)
+    """Start a thread with the stack of a real server's thread, or with a larger one that the user has set."""
+    before = threading.stack_size()
     try:
+        threading.stack_size(max(before, STACK_BYTES))
         threading.Thread.start(thread)
     finally:
         threading.stack_size(before)

@@ -1,0 +1,58 @@
+"""The stack size of the simulator's threads."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+from cluster.machine.loop import STACK_BYTES
+from cluster.simulation.system.threads import start_with_large_stack
+
+_WITH_STACKS_OF_MUSL = """
+import threading
+import hashslot
+
+def nest(depth):
+    return depth and 1 + sum(map(nest, [depth - 1]))  # Each level has frames in C, as a nested import has.
+
+def application():
+    thread = threading.Thread(target=lambda: print("depth", nest(300)))
+    thread.start()
+    thread.join()
+
+@hashslot.simulate(servers="node", seeds=1, faults=())
+def check(world):
+    world.run(application)
+
+threading.stack_size(128 << 10)
+check()
+"""
+
+
+def test_nodes_and_applications_are_not_limited_to_the_small_thread_stacks_of_musl(tmp_path: Path) -> None:
+    (program := tmp_path / "program.py").write_text(_WITH_STACKS_OF_MUSL)
+    environment = {**os.environ, "PYTHONHASHSEED": "0"}
+    ended = subprocess.run(
+        [sys.executable, program], env=environment, capture_output=True, text=True, check=False, timeout=100
+    )
+    assert ended.returncode == 0, ended.stderr
+    assert "depth 300\n" in ended.stdout
+
+
+@pytest.mark.parametrize(("setting", "used"), [(0, STACK_BYTES), (1 << 20, STACK_BYTES), (64 << 20, 64 << 20)])
+def test_a_larger_size_of_the_user_is_used_and_the_setting_is_restored(
+    monkeypatch: pytest.MonkeyPatch, setting: int, used: int
+) -> None:
+    sizes = []
+    monkeypatch.setattr(threading.Thread, "start", lambda _: sizes.append(threading.stack_size()))
+    before = threading.stack_size(setting)
+    try:
+        start_with_large_stack(threading.Thread())
+    finally:
+        after = threading.stack_size(before)
+    assert (sizes, after) == ([used], setting)
