@@ -15,13 +15,31 @@ from cluster.simulation.system.threads import start_with_large_stack
 
 _WITH_STACKS_OF_MUSL = """
 import threading
-import hashslot
 
 def nest(depth):
     return depth and 1 + sum(map(nest, [depth - 1]))  # Each level has frames in C, as a nested import has.
 
+def work():
+    print("depth", nest(300))
+    return 0
+
+threading.stack_size(128 << 10)
+"""
+
+_PROCESS = """
+from random import Random
+from cluster.simulation.system.host import Host
+from cluster.simulation.system.network import Network
+from cluster.simulation.system.scheduler import Scheduler
+
+Host(Network(Scheduler(), Random(1)), "one", "10.0.0.1").run(work)
+"""
+
+_APPLICATION = """
+import hashslot
+
 def application():
-    thread = threading.Thread(target=lambda: print("depth", nest(300)))
+    thread = threading.Thread(target=work)
     thread.start()
     thread.join()
 
@@ -29,13 +47,13 @@ def application():
 def check(world):
     world.run(application)
 
-threading.stack_size(128 << 10)
 check()
 """
 
 
-def test_nodes_and_applications_are_not_limited_to_the_small_thread_stacks_of_musl(tmp_path: Path) -> None:
-    (program := tmp_path / "program.py").write_text(_WITH_STACKS_OF_MUSL)
+@pytest.mark.parametrize("text", [_PROCESS, _APPLICATION], ids=["process", "application"])
+def test_threads_are_not_limited_to_the_small_stacks_of_musl(tmp_path: Path, text: str) -> None:
+    (program := tmp_path / "program.py").write_text(_WITH_STACKS_OF_MUSL + text)
     environment = {**os.environ, "PYTHONHASHSEED": "0"}
     ended = subprocess.run(
         [sys.executable, program], env=environment, capture_output=True, text=True, check=False, timeout=100
