@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import _thread
 import abc
+import resource
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
@@ -42,9 +43,10 @@ def swap_machine(parts: tuple[Any, ...]) -> tuple[Any, ...]:
 
 def start_with_large_stack(thread: threading.Thread) -> None:
     """Start a thread with the stack of a real server's thread, or with a larger one that the user has set."""
+    limit = resource.getrlimit(resource.RLIMIT_STACK)[0]  # With glibc, `ulimit -s` is the default for threads.
     before = threading.stack_size()
     try:
-        threading.stack_size(max(before, STACK_BYTES))
+        threading.stack_size(max(STACK_BYTES, before or (0 if limit == resource.RLIM_INFINITY else limit)))
         threading.Thread.start(thread)
     finally:
         threading.stack_size(before)

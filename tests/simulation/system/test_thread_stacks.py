@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import resource
 import subprocess
 import sys
 import threading
@@ -62,11 +63,21 @@ def test_threads_are_not_limited_to_the_small_stacks_of_musl(tmp_path: Path, tex
     assert "depth 300\n" in ended.stdout
 
 
-@pytest.mark.parametrize(("setting", "used"), [(0, STACK_BYTES), (1 << 20, STACK_BYTES), (64 << 20, 64 << 20)])
+@pytest.mark.parametrize(
+    ("setting", "ulimit", "used"),
+    [
+        (0, 1 << 20, STACK_BYTES),
+        (0, 64 << 20, 64 << 20),
+        (0, resource.RLIM_INFINITY, STACK_BYTES),
+        (1 << 20, 64 << 20, STACK_BYTES),
+        (64 << 20, 1 << 20, 64 << 20),
+    ],
+)
 def test_a_larger_size_of_the_user_is_used_and_the_setting_is_restored(
-    monkeypatch: pytest.MonkeyPatch, setting: int, used: int
+    monkeypatch: pytest.MonkeyPatch, setting: int, ulimit: int, used: int
 ) -> None:
     sizes = []
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (ulimit, resource.RLIM_INFINITY))
     monkeypatch.setattr(threading.Thread, "start", lambda _: sizes.append(threading.stack_size()))
     before = threading.stack_size(setting)
     try:
