@@ -228,8 +228,9 @@ def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: Module
         before = {key: table.entries(key, kind, 0, -1) for key, kind in keys.items()}
         failures = 0
         for successes in range(100):
-            testing.set_nomemory(successes, 0)
             try:
+                # The failures must end: without memory, CPython 3.13 can loop forever in its exception handling.
+                testing.set_nomemory(successes, successes + 100)
                 change()
             except MemoryError:
                 failures += 1
