@@ -188,7 +188,11 @@ class SpawnedThread(ApplicationThread):
         acquire(self._end_of_turn)
         is_daemon, outer.daemon = outer.daemon, True  # The interpreter must not wait for it at its exit.
         vars(outer)["run"] = self._thread_main
-        start_with_large_stack(outer)
+        try:
+            start_with_large_stack(outer)
+        except RuntimeError:
+            process.threads.remove(self)  # The end of the run would wait for it forever.
+            raise
         vars(outer)["_daemonic"] = is_daemon
         self.ident = outer.ident or 0
         self.run.threads[id(outer)] = self

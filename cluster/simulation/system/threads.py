@@ -100,7 +100,11 @@ class Thread(BaseThread):
         self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
         acquire(self._turn)
         acquire(self._end_of_turn)
-        start_with_large_stack(RealThread(target=self._live, args=(work,), daemon=True))
+        try:
+            start_with_large_stack(RealThread(target=self._live, args=(work,), daemon=True))
+        except RuntimeError:
+            process.threads.remove(self)  # The end of the process would wait for it forever.
+            raise
         self.wake()
 
     def _live(self, work: Callable[[], object]) -> None:

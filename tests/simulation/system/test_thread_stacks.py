@@ -52,15 +52,27 @@ check()
 """
 
 
-@pytest.mark.parametrize("text", [_PROCESS, _APPLICATION], ids=["process", "application"])
-def test_threads_are_not_limited_to_the_small_stacks_of_musl(tmp_path: Path, text: str) -> None:
-    (program := tmp_path / "program.py").write_text(_WITH_STACKS_OF_MUSL + text)
+def run(directory: Path, text: str) -> subprocess.CompletedProcess[str]:
+    (program := directory / "program.py").write_text(_WITH_STACKS_OF_MUSL + text)
     environment = {**os.environ, "PYTHONHASHSEED": "0"}
-    ended = subprocess.run(
+    return subprocess.run(
         [sys.executable, program], env=environment, capture_output=True, text=True, check=False, timeout=100
     )
+
+
+@pytest.mark.parametrize("text", [_PROCESS, _APPLICATION], ids=["process", "application"])
+def test_threads_are_not_limited_to_the_small_stacks_of_musl(tmp_path: Path, text: str) -> None:
+    ended = run(tmp_path, text)
     assert ended.returncode == 0, ended.stderr
     assert "depth 300\n" in ended.stdout
+
+
+@pytest.mark.parametrize("line", ["check()", "    world.run(application)"], ids=["node", "application"])
+def test_a_thread_that_cannot_start_is_an_error_and_no_hang(tmp_path: Path, line: str) -> None:
+    too_large = line.removesuffix(line.lstrip()) + "threading.stack_size(1 << 60)"
+    ended = run(tmp_path, _APPLICATION.replace(f"\n{line}", f"\n{too_large}\n{line}"))
+    assert ended.returncode == 1
+    assert "can't start new thread" in ended.stderr
 
 
 @pytest.mark.parametrize(
