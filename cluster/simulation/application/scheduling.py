@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 from cluster.simulation.application import code_locations, seccomp
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.system.descriptors import Descriptor
-from cluster.simulation.system.threads import NEVER_MS, BaseThread, Killed, acquire, release, start_with_large_stack
+from cluster.simulation.system.threads import NEVER_MS, BaseThread, Killed, acquire, release
 
 if TYPE_CHECKING:
     from cluster.simulation.application.process import ApplicationProcess
@@ -188,11 +188,7 @@ class SpawnedThread(ApplicationThread):
         acquire(self._end_of_turn)
         is_daemon, outer.daemon = outer.daemon, True  # The interpreter must not wait for it at its exit.
         vars(outer)["run"] = self._thread_main
-        try:
-            start_with_large_stack(outer)
-        except RuntimeError:
-            process.threads.remove(self)  # The end of the run would wait for it forever.
-            raise
+        self._start(process, outer)
         vars(outer)["_daemonic"] = is_daemon
         self.ident = outer.ident or 0
         self.run.threads[id(outer)] = self

@@ -79,6 +79,13 @@ class BaseThread(abc.ABC):
         if not self.is_active:
             self._set_alarm(self._scheduler.now_ms)
 
+    def _start(self, process: SimulatedProcess, thread: threading.Thread) -> None:
+        try:
+            start_with_large_stack(thread)
+        except RuntimeError:
+            process.threads.remove(self)  # The end of the process would wait for it forever.
+            raise
+
     def _set_alarm(self, at_ms: int) -> None:
         self._alarm_ms = at_ms
         if at_ms != NEVER_MS and at_ms not in self._planned_ms:
@@ -100,11 +107,7 @@ class Thread(BaseThread):
         self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
         acquire(self._turn)
         acquire(self._end_of_turn)
-        try:
-            start_with_large_stack(RealThread(target=self._live, args=(work,), daemon=True))
-        except RuntimeError:
-            process.threads.remove(self)  # The end of the process would wait for it forever.
-            raise
+        self._start(process, RealThread(target=self._live, args=(work,), daemon=True))
         self.wake()
 
     def _live(self, work: Callable[[], object]) -> None:
