@@ -186,10 +186,16 @@ class SpawnedThread(ApplicationThread):
         self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
         acquire(self._turn)
         acquire(self._end_of_turn)
-        is_daemon, outer.daemon = outer.daemon, True  # The interpreter must not wait for it at its exit.
+        run, is_daemon = outer.run, outer.daemon
+        outer.daemon = True  # The interpreter must not wait for it at its exit.
         vars(outer)["run"] = self._thread_main
-        self._start(process, outer)
-        vars(outer)["_daemonic"] = is_daemon
+        try:
+            self._start(process, outer)
+        except RuntimeError:
+            vars(outer)["run"] = run  # The application may try again, or call it itself.
+            raise
+        finally:
+            vars(outer)["_daemonic"] = is_daemon
         self.ident = outer.ident or 0
         self.run.threads[id(outer)] = self
         self._set_alarm(self._scheduler.now_ms + process.rng.randint(0, self.host.thread_ms))

@@ -246,3 +246,25 @@ def test_a_worker_that_retries_without_awaiting_does_not_hang_the_end(stage: Any
     with stage() as s:
         s.start(worker)
         time.sleep(1)
+
+
+@pytest.mark.parametrize("has_own_run", [False, True])
+def test_a_thread_is_unchanged_by_a_refused_start_and_can_start_later(stage: Any, has_own_run: bool) -> None:
+    def main() -> list[str]:
+        calls: list[str] = []
+        thread = threading.Thread(target=calls.append, args=["target"], daemon=False)
+        if has_own_run:
+            thread.run = lambda: calls.append("own run")
+        run, size = thread.run, threading.stack_size(1 << 60)
+        try:
+            with pytest.raises(RuntimeError, match="can't start new thread"):
+                thread.start()
+        finally:
+            threading.stack_size(size)
+        assert (thread.run, thread.daemon) == (run, False)
+        thread.start()
+        thread.join()
+        return calls
+
+    with stage() as s:
+        assert s.run(main) == [["own run" if has_own_run else "target"]]
