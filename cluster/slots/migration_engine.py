@@ -136,7 +136,8 @@ class MigrationEngine:
                     paused, closed = paused | job.paused, closed & ~job.paused | job.closed
         if leads:
             obsolete = ledger.slots_in(*_OBSOLETE) & ~ctx.deleted
-            unconfirmed = obsolete & ledger.released_by_failures()
+            # A successor that owns slots without their imported keys may have accepted writes to them.
+            unconfirmed = obsolete & (ledger.released_by_failures() | mine & ~self._stale_files.unfilled)
         self._note_migrations()
         restriction = Restrict(
             hidden, paused, closed, obsolete, unconfirmed, closed and closed & self._stale_files.overdue

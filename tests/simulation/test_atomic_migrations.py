@@ -112,6 +112,24 @@ def test_a_target_that_restarts_before_its_save_loses_no_later_write(source_away
     assert target.command("GET", "{b}later") == (None if isinstance(reply, Exception) else b"new")
 
 
+def test_a_successor_without_the_imported_keys_saves_its_own_writes_before_it_returns_the_slots() -> None:
+    world = World(0, appendonly=False, save="3600 1", cluster_require_full_coverage=False)
+    perform(world, "cluster 1 2 1 1")
+    source, target, successor = world.nodes[0], world.nodes[1], world.nodes[4]
+    source.command("SET", "{b}moved", "old")
+    target.command("SET", "{c}own", "old")
+    perform(world, "wait 100; send nodes SAVE; child-time 400; migrate node1 3300; until-move import:confirming")
+    perform(world, "wait 50; freeze node0; kill node1 node4; start node1 node4; child-time 10; wait 2500")
+    perform(world, "send node4 CLUSTER FAILOVER; wait 1000")
+    assert successor.command("SET", "{b}later", "new") == b"OK"
+
+    perform(world, "thaw node0; expect-moved 8000")
+    world.run_until(lambda: [file.state for file in kept_by(successor)] == [State.UNVERIFIED], 15_000)
+
+    assert keys_in(successor, *kept_by(successor)) == {"{b}later"}
+    assert successor.command("GET", "{b}moved") == b"old"
+
+
 def target_restarted_without_source() -> World:
     """Return three masters. node1 has the slot of {b} without its key, and node0, which has the key, is frozen."""
     world = World(0, appendonly=False, save="3600 1", cluster_require_full_coverage=False)

@@ -171,7 +171,7 @@ def test_a_successor_with_some_keys_drops_them_and_the_slots(own: int) -> None:
     bench = Harness(own, Phase.IMPORTING)
     bench.keys = 1
     bench.greet(resumes=True)
-    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=own, obsolete=SLOTS)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=own, obsolete=SLOTS, unconfirmed=own)
     bench.lag()
     bench.delete_keys()
     assert not bench.sent
