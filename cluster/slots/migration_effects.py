@@ -124,8 +124,7 @@ class Restrict(NamedTuple):
     obsolete: int = 0
     """Their keys are deleted incrementally, on the replicas too. Then the adapter calls ``keys_deleted``."""
     unconfirmed: int = 0
-    """The ``obsolete`` slots whose keys no other shard is known to have: after a failed export, or if this shard has
-    been serving them."""
+    """The ``obsolete`` slots whose keys may be the only copy: their export has failed, or this shard owns them."""
     refused: int = 0
     """The closed slots whose requests get an error, and do not wait."""
 

@@ -136,8 +136,8 @@ class MigrationEngine:
                     paused, closed = paused | job.paused, closed & ~job.paused | job.closed
         if leads:
             obsolete = ledger.slots_in(*_OBSOLETE) & ~ctx.deleted
-            # A successor that owns slots without their imported keys may have accepted writes to them.
-            unconfirmed = obsolete & (ledger.released_by_failures() | mine & ~self._stale_files.unfilled)
+            # A shard that owns slots without their imported keys may have accepted writes to them.
+            unconfirmed = obsolete & (ledger.released_by_failures() | mine)
         self._note_migrations()
         restriction = Restrict(
             hidden, paused, closed, obsolete, unconfirmed, closed and closed & self._stale_files.overdue

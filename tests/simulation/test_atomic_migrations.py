@@ -112,7 +112,8 @@ def test_a_target_that_restarts_before_its_save_loses_no_later_write(source_away
     assert target.command("GET", "{b}later") == (None if isinstance(reply, Exception) else b"new")
 
 
-def test_a_successor_without_the_imported_keys_saves_its_own_writes_before_it_returns_the_slots() -> None:
+@pytest.mark.parametrize("fails_back", [False, True])
+def test_a_shard_without_the_imported_keys_saves_its_own_writes_before_it_returns_the_slots(fails_back: bool) -> None:
     world = World(0, appendonly=False, save="3600 1", cluster_require_full_coverage=False)
     perform(world, "cluster 1 2 1 1")
     source, target, successor = world.nodes[0], world.nodes[1], world.nodes[4]
@@ -122,12 +123,16 @@ def test_a_successor_without_the_imported_keys_saves_its_own_writes_before_it_re
     perform(world, "wait 50; freeze node0; kill node1 node4; start node1 node4; child-time 10; wait 2500")
     perform(world, "send node4 CLUSTER FAILOVER; wait 1000")
     assert successor.command("SET", "{b}later", "new") == b"OK"
+    if fails_back:
+        perform(world, "wait 500; send node1 CLUSTER FAILOVER; wait 1000")
+    master = target if fails_back else successor
+    assert master.is_master
 
     perform(world, "thaw node0; expect-moved 8000")
-    world.run_until(lambda: [file.state for file in kept_by(successor)] == [State.UNVERIFIED], 15_000)
+    world.run_until(lambda: any(file.state is State.UNVERIFIED for file in kept_by(master)), 15_000)
 
-    assert keys_in(successor, *kept_by(successor)) == {"{b}later"}
-    assert successor.command("GET", "{b}moved") == b"old"
+    assert [keys_in(master, file) for file in kept_by(master) if file.state is State.UNVERIFIED] == [{"{b}later"}]
+    assert master.command("GET", "{b}moved") == b"old"
 
 
 def target_restarted_without_source() -> World:

@@ -131,16 +131,6 @@ def test_such_a_target_serves_nothing_if_the_link_ends_before_its_answer() -> No
     assert (bench.owners.own, bench.engine.restriction.closed) == (SLOTS, SLOTS)
 
 
-@pytest.mark.parametrize("has_served", [False, True])
-def test_a_target_needs_a_safety_snapshot_only_of_slots_that_it_has_served(has_served: bool) -> None:
-    bench = Harness(SLOTS, Phase.IMPORTING) if has_served else restarted_after_a_claim(Phase.IMPORTING)
-    bench.keys = 5
-    bench.run()
-    bench.greet(resumes=True)
-    restriction = bench.engine.restriction
-    assert (restriction.obsolete, restriction.unconfirmed) == (SLOTS, SLOTS if has_served else 0)
-
-
 @pytest.mark.parametrize(("phases", "count"), [((), 1), ((Phase.SUCCESS,), 0)])
 def test_such_a_target_logs_why_requests_wait(phases: tuple[Phase, ...], count: int) -> None:
     bench = Harness(SLOTS, *phases)
