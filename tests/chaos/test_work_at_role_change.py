@@ -112,6 +112,8 @@ class Shard:
         )[0]
         eventually(lambda: self.new.call("SET", "{b}watched", "changed"), ignore=NOT_YET)
         self.wait_for_same_data()
+        if self.change.is_automatic and self.old.running:  # It can be in sync before it has heard from other shards.
+            eventually(lambda: self.old.cluster_info()["cluster_state"] == "ok")
 
     def expect(self, found: object, *allowed: object) -> None:
         """Check an outcome. Clients of a plain port never get an error, only a closed connection.

@@ -54,6 +54,27 @@ def test_a_durable_source_that_is_replaced_during_the_switch_leaves_the_move_to_
     assert source.state.myself.config_epoch == epoch
 
 
+def test_a_replaced_durable_master_finds_the_owner_of_a_slot_that_its_successor_has_moved() -> None:
+    """As a master, it ignores the target's claim. It must not answer CLUSTERDOWN until the target's next heartbeat."""
+    world = start("3:yes 1")
+    former, target, *members = world.nodes
+    perform(world, "cut node0 node2; cut node0 node3; freeze node0")
+    world.run_until(lambda: any(node.is_master for node in members), 10_000)
+    perform(world, "wait 200; migrate node1 slot0; expect-moved")
+    for node in (target, *members):
+        node.command("CONFIG", "SET", "cluster-node-timeout", 60_000)
+    former.settings.cluster_node_timeout = 60_000
+    perform(world, "thaw node0; wait 100")
+    assert former.claims(0)
+
+    world.network.cut.clear()
+    world.run_until(lambda: not former.is_master, 5000)
+    world.run(30)
+
+    assert former.state.owners[0] is former.state.nodes[target.node_id]
+    assert b"cluster_state:ok" in former.command("CLUSTER", "INFO")
+
+
 def test_the_nodes_of_a_drained_ordinary_shard_do_not_join_a_durable_one() -> None:
     """They would raise its majority, and the shard would stop when the operator turns them off."""
     world = start("2 3:yes", cluster_allow_replica_migration=True)

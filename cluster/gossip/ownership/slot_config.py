@@ -17,7 +17,7 @@ from typing import Final
 from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.nodes import Condition, Extensions, Node
-from cluster.gossip.outgoing import announce_successor, broadcast_pong, has_pong_table, send_update
+from cluster.gossip.outgoing import announce_successor, broadcast_pong, has_pong_table, ping_unless_pending, send_update
 from cluster.gossip.ownership import open_slots, stale_keys
 from cluster.gossip.state import Backup, Todo
 from cluster.gossip.wire.messages import Header
@@ -299,10 +299,15 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
     ctx.log(LogLevel.WARNING, f"Configuration change detected. Reconfiguring myself as a replica of {name}")
     if ctx.state.myself.is_master and is_successor and master.slot_count:
         announce_successor(ctx, master)
+    has_slots_left = ctx.state.myself.slot_count > 0
     set_my_master(ctx, master, is_successor=is_successor)
     ctx.todo(SAVE_UPDATE_FSYNC)
     # Redis announces the new role with the next pings. Until then the new master ignores a CLUSTER FAILOVER here.
     broadcast_pong(ctx)
+    if has_slots_left:  # The successor has migrated them. As a durable master, this node ignored their new owner.
+        for node in ctx.state.nodes.values():
+            if node.is_master and node is not master:
+                ping_unless_pending(ctx, node)
 
 
 def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> None:
