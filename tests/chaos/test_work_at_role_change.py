@@ -113,7 +113,8 @@ class Shard:
         eventually(lambda: self.new.call("SET", "{b}watched", "changed"), ignore=NOT_YET)
         self.wait_for_same_data()
         if self.change.is_automatic and self.old.running:  # It can be in sync before it has heard from other shards.
-            eventually(lambda: self.old.cluster_info()["cluster_state"] == "ok")
+            eventually(lambda: self.old.cluster_info()["cluster_state"] == "ok", ignore=NOT_YET)
+            eventually(lambda: self.cluster.view_of(self.old, on=self.new).connected, ignore=NOT_YET)  # For PUBLISH.
 
     def expect(self, found: object, *allowed: object) -> None:
         """Check an outcome. Clients of a plain port never get an error, only a closed connection.

@@ -131,6 +131,13 @@ def test_such_a_target_serves_nothing_if_the_link_ends_before_its_answer() -> No
     assert (bench.owners.own, bench.engine.restriction.closed) == (SLOTS, SLOTS)
 
 
+def test_such_a_target_needs_a_safety_snapshot_because_its_replica_may_have_served_the_slots() -> None:
+    bench = restarted_after_a_claim(Phase.IMPORTING)
+    bench.keys = 5
+    bench.greet(resumes=True)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=SLOTS, obsolete=SLOTS, unconfirmed=SLOTS)
+
+
 @pytest.mark.parametrize(("phases", "count"), [((), 1), ((Phase.SUCCESS,), 0)])
 def test_such_a_target_logs_why_requests_wait(phases: tuple[Phase, ...], count: int) -> None:
     bench = Harness(SLOTS, *phases)
