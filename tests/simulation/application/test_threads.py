@@ -7,6 +7,7 @@ import gc
 import os
 import queue
 import signal
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
@@ -249,7 +250,7 @@ def test_a_worker_that_retries_without_awaiting_does_not_hang_the_end(stage: Any
 
 
 @pytest.mark.parametrize("has_own_run", [False, True])
-def test_a_thread_is_unchanged_by_a_refused_start_and_can_run_in_place(stage: Any, has_own_run: bool) -> None:
+def test_a_thread_is_unchanged_by_a_refused_start_and_can_run_later(stage: Any, has_own_run: bool) -> None:
     def main() -> list[str]:
         calls: list[str] = []
         thread = threading.Thread(target=calls.append, args=["target"], daemon=False)
@@ -262,7 +263,11 @@ def test_a_thread_is_unchanged_by_a_refused_start_and_can_run_in_place(stage: An
         finally:
             threading.stack_size(size)
         assert (thread.run, thread.daemon) == (run, False)
-        thread.run()  # From Python 3.13 on, it cannot be started again.
+        if sys.version_info < (3, 13):  # Later versions refuse a second start.
+            thread.start()
+            thread.join()
+        else:
+            thread.run()
         return calls
 
     with stage() as s:
