@@ -304,7 +304,7 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
     ctx.todo(SAVE_UPDATE_FSYNC)
     # Redis announces the new role with the next pings. Until then the new master ignores a CLUSTER FAILOVER here.
     broadcast_pong(ctx)
-    if has_slots_left:  # They have migrated. Without their owner, this node would answer CLUSTERDOWN.
+    if has_slots_left:  # These slots have migrated. Until it knows their owner, this node answers CLUSTERDOWN.
         for node in ctx.state.nodes.values():
             if node.is_master and node is not master:
                 ping_unless_pending(ctx, node)
