@@ -304,14 +304,14 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
     ctx.todo(SAVE_UPDATE_FSYNC)
     # Redis announces the new role with the next pings. Until then the new master ignores a CLUSTER FAILOVER here.
     broadcast_pong(ctx)
-    if has_slots_left:  # These slots have migrated. Until it knows their owner, this node answers CLUSTERDOWN.
+    if has_slots_left:  # They may have migrated. Until it knows their owner, this node answers CLUSTERDOWN.
         for node in ctx.state.nodes.values():
             if node.is_master and node is not master:
                 ping_unless_pending(ctx, node)
 
 
 def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> None:
-    """Make this node, which serves no slot, a replica of ``master``.
+    """Make this node a replica of ``master``.
 
     ``is_successor``: the master is of this node's shard, and has the same data.
     """
@@ -324,7 +324,7 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     state.has_foreign_data = ctx.has_foreign_data() or (not is_successor and myself.master is not master)
     state.has_foreign_data |= stale_keys.has_deleted_keys_of(ctx, master)
     stale_keys.forget(ctx)
-    # This node has slots here only if CLUSTER ADDSLOTS was sent to a replica. Redis fails an assertion then.
+    # A replaced master can still have slots. So can a replica after CLUSTER ADDSLOTS, where Redis fails an assertion.
     release_slots(ctx, myself)
     if not myself.is_replica:
         state.turn_into_replica(myself)
