@@ -252,12 +252,17 @@ def uninterrupted() -> Iterator[None]:
     """Let other threads run only while the test blocks, for tests that make allocations fail.
 
     The failures affect all threads. If one hits the thread that talks to pytest-xdist, the worker ends.
+    The garbage collector is off too, because they would hit its callbacks and the finalizers of earlier tests.
     """
+    collects = gc.isenabled()
+    gc.disable()
     interval_s = sys.getswitchinterval()
     sys.setswitchinterval(300)
     time.sleep(0)  # Wakes a thread that already waits with the old interval.
     yield
     sys.setswitchinterval(interval_s)
+    if collects:
+        gc.enable()
 
 
 @pytest.fixture(autouse=True)

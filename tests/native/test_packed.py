@@ -5,6 +5,9 @@ The value classes are the reference.
 
 from __future__ import annotations
 
+import operator
+from collections import deque
+from functools import partial
 from types import ModuleType
 from typing import Any
 
@@ -217,21 +220,21 @@ def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: Module
     keys = {b"h": HASH, b"s": SET, b"z": SORTED_SET, b"l": LIST}
     long = b"x" * 5000  # It makes the entry grow, which needs memory.
     changes = [
-        lambda: table.set_fields(b"h", [b"a", long], SETTINGS),
-        lambda: table.add_members(b"s", [long], SETTINGS),
-        lambda: table.set_score(b"z", b"m", 0.1, SETTINGS),
-        lambda: table.push(b"l", [long], False, -2),
-        lambda: table.insert(b"l", LIST, long[:2000], 1, True, -2),
-        lambda: table.pop(b"l", LIST, 0, 0),
+        partial(table.set_fields, b"h", [b"a", long], SETTINGS),
+        partial(table.add_members, b"s", [long], SETTINGS),
+        partial(table.set_score, b"z", b"m", 0.1, SETTINGS),
+        partial(table.push, b"l", [long], False, -2),
+        partial(table.insert, b"l", LIST, long[:2000], 1, True, -2),
+        partial(table.pop, b"l", LIST, 0, 0),
     ]
     for change in changes:
         before = {key: table.entries(key, kind, 0, -1) for key, kind in keys.items()}
         failures = 0
         for successes in range(100):
+            # One allocation fails, and no bytecode runs before it has, so the failure cannot hit the interpreter.
+            steps = [partial(testing.set_nomemory, successes, successes + 1), change, testing.remove_mem_hooks]
             try:
-                # The failures must end: without memory, CPython 3.13 can loop forever in its exception handling.
-                testing.set_nomemory(successes, successes + 100)
-                change()
+                deque(map(operator.call, steps), maxlen=0)
             except MemoryError:
                 failures += 1
             else:
