@@ -252,7 +252,7 @@ def uninterrupted() -> Iterator[None]:
     """Let other threads run only while the test blocks, for tests that make allocations fail.
 
     The failures affect all threads. If one hits the thread that talks to pytest-xdist, the worker ends.
-    The garbage collector is off too, because they would hit its callbacks and the finalizers of earlier tests.
+    The garbage collector is off too, or a failure could hit its callbacks or the finalizers of earlier tests.
     """
     collects = gc.isenabled()
     gc.disable()

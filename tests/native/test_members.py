@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from cluster.native import members as reference
 from tests.persistence.kernel import compiled_kernel
 from tests.support import c_modules
+from tests.support.allocations import call_with_failure
 from tests.support.costs import traced_memory
 
 MEMBERS = [b"", b"\0", b"x" * 254, b"x" * 255, b"x" * 3000, *(b"%d" % number for number in range(30))]
@@ -218,7 +219,6 @@ def test_wrong_arguments(compiled: ModuleType) -> None:
 
 @pytest.mark.usefixtures("uninterrupted")
 def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
-    hooks = pytest.importorskip("_testcapi", reason="this Python has no _testcapi, which lets allocations fail")
     rng = random.Random(2)
     failures = 0
     for table, values in (
@@ -232,13 +232,8 @@ def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
             if rng.random() < 0.3:
                 assert table.discard(member) == (model.pop(member, values) is not values)
                 continue
-            first, last = rng.randrange(4), rng.randrange(5, 9)
             try:
-                try:
-                    hooks.set_nomemory(first, last)
-                    table.set(member, value)
-                finally:
-                    hooks.remove_mem_hooks()
+                call_with_failure(rng.randrange(4), table.set, member, value)
                 model[member] = value
             except MemoryError:
                 failures += 1

@@ -5,8 +5,6 @@ The value classes are the reference.
 
 from __future__ import annotations
 
-import operator
-from collections import deque
 from functools import partial
 from types import ModuleType
 from typing import Any
@@ -23,6 +21,7 @@ from cluster.native.members import in_order
 from cluster.native.table import HASH, LIST, SET, SORTED_SET
 from cluster.settings import Settings
 from tests.persistence.kernel import compiled_kernel
+from tests.support.allocations import call_with_failure
 
 SETTINGS = Settings(
     hash_max_listpack_entries=8,
@@ -211,7 +210,6 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
 
 @pytest.mark.usefixtures("uninterrupted")
 def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: ModuleType) -> None:
-    testing = pytest.importorskip("_testcapi", reason="this Python cannot make allocations fail")
     table = new_table(compiled)
     table.set_fields(b"h", [b"a", b"1", b"b", b"2"], SETTINGS)
     table.add_members(b"s", [b"1", b"2"], SETTINGS)
@@ -231,15 +229,11 @@ def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: Module
         before = {key: table.entries(key, kind, 0, -1) for key, kind in keys.items()}
         failures = 0
         for successes in range(100):
-            # One allocation fails, and no bytecode runs before it has, so the failure cannot hit the interpreter.
-            steps = [partial(testing.set_nomemory, successes, successes + 1), change, testing.remove_mem_hooks]
             try:
-                deque(map(operator.call, steps), maxlen=0)
+                call_with_failure(successes, change)
             except MemoryError:
                 failures += 1
             else:
                 break
-            finally:
-                testing.remove_mem_hooks()
             assert {key: table.entries(key, kind, 0, -1) for key, kind in keys.items()} == before
         assert 0 < failures < 100

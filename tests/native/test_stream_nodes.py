@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -12,21 +13,16 @@ from cluster.keyspace.stream_ids import MAX_ID, make_id
 from cluster.native.stream_nodes import StreamNode
 from cluster.persistence.stream_layout import node_listpack
 from tests.persistence.kernel import compiled_kernel
+from tests.support.allocations import call_with_failure
 
 TEXTS = [b"", b"f", b"7", b"-70000", b"9223372036854775807", b"007", b"x" * 70, b"y" * 5000]
 
 
 def despite_failures(function: Callable[..., Any], *arguments: Any) -> Any:
     """Let the first allocation of a call fail, then the second, and so on. Return the result of the last call."""
-    hooks = pytest.importorskip("_testcapi", reason="this Python has no _testcapi, which lets allocations fail")
     for successes in range(1000):
-        try:
-            hooks.set_nomemory(successes, successes + 1)
-            return function(*arguments)
-        except MemoryError:
-            pass
-        finally:
-            hooks.remove_mem_hooks()
+        with suppress(MemoryError):
+            return call_with_failure(successes, function, *arguments)
     raise AssertionError("the call never succeeds")
 
 

@@ -18,6 +18,7 @@ from cluster.keyspace.lists import ListValue
 from cluster.native import table as reference
 from cluster.slots.hashing import key_slot
 from tests.support import c_modules
+from tests.support.allocations import call_with_failure
 from tests.support.costs import traced_memory
 from tests.support.examples import examples
 
@@ -389,7 +390,6 @@ def test_looking_ahead_returns_where_to_look_again(compiled: ModuleType) -> None
 
 @pytest.mark.usefixtures("uninterrupted")
 def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
-    hooks = pytest.importorskip("_testcapi", reason="this Python has no _testcapi, which lets allocations fail")
     rng = random.Random(7)
     (_, table), (_, model) = new(compiled, has_slots=True), new(reference)
     failures = 0
@@ -401,11 +401,7 @@ def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
         )
         method, first = getattr(table, name), rng.randrange(3)
         try:
-            try:
-                hooks.set_nomemory(first, first + 1)
-                method(*arguments)
-            finally:
-                hooks.remove_mem_hooks()
+            call_with_failure(first, method, *arguments)
             getattr(model, name)(*arguments)
         except MemoryError:
             failures += 1
