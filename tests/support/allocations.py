@@ -13,8 +13,8 @@ import pytest
 def call_with_failure(successes: int, function: Callable[..., Any], *arguments: Any) -> Any:
     """Call ``function``, and refuse the one allocation that follows the first ``successes``, if there is one.
 
-    No bytecode runs while the failure is pending. In CPython 3.13, bytecode can allocate once any thread has been
-    traced, and a failure there raises outside the ``try`` block or loops forever.
+    ``function`` must not call Python code or raise for another reason. Then no bytecode runs while the failure is
+    pending. In CPython 3.13, once another thread has been traced, a failure in bytecode can escape ``try`` or hang.
     """
     hooks = pytest.importorskip("_testcapi", reason="this Python has no _testcapi, which lets allocations fail")
     start = partial(hooks.set_nomemory, successes, successes + 1)
