@@ -28,8 +28,8 @@ from tests.support.waiting import eventually
 from tests.support.wire import Argument
 from tests.support.writers import ContinuousWriter, RedirectingClient
 
-LAST_RELEASE: Final = "09f5eb4c"
-"""The commit of version 0.4."""
+LAST_RELEASE: Final = "98b6db52"
+"""The commit of version 0.5."""
 SHARDS: Final = 3
 MOVED_SLOTS: Final = 500
 WRITES_MAX: Final = 400_000
