@@ -48,7 +48,7 @@ from cluster.settings import Settings
 
 WRITE_ERROR_LOG_INTERVAL_S: Final = 30
 POSTPONE_S: Final = 2
-"""The longest time for which a write waits for a running fsync (everysec)."""
+"""The longest time for which a write waits for the periodic fsync of ``appendfsync everysec``."""
 REPAIR_INTERVAL_S_MAX: Final = 60
 """The longest pause between attempts to repair the file by a rewrite. The pauses are 1, 2, 4 … seconds."""
 SYNC_AHEAD_BYTES: Final = 4 << 20
@@ -89,6 +89,8 @@ class AppendOnlyFile:
         self._synced_size = 0
         """The part of this file that is on the disk, or will be when the running fsync ends."""
         self.sync_in_progress = False
+        self._is_sync_periodic = False
+        """True while an fsync runs that nobody has requested. Only such an fsync postpones writes."""
         self.position = 0
         """The number of additions to the buffer since the process started."""
         self.fed_bytes = 0
@@ -177,7 +179,8 @@ class AppendOnlyFile:
     def request_sync(self, position: int) -> None:
         """Let a flush sync the effects up to this position as soon as no fsync runs, whatever the settings say.
 
-        All requests that arrive during one fsync share the next.
+        All requests that arrive during one fsync share the next. Writes continue during such an fsync: one client can
+        keep the disk syncing at all times, and a process crash would then lose the acknowledged writes of the others.
         """
         self._requested_position = max(self._requested_position, position)
 
@@ -227,13 +230,13 @@ class AppendOnlyFile:
     def flush(self, *, force: bool = False) -> None:
         """Write the fed effects and sync them as appendfsync requires. Call this before replies are sent.
 
-        With ``force`` the write does not wait for a running fsync.
+        With ``force`` the write does not wait for the periodic fsync.
         """
         if not self._buffer:
             if self._synced_size != self.incr_size:
                 self._sync()
             return
-        if self._settings.appendfsync == "everysec" and self.sync_in_progress and not force:
+        if self._settings.appendfsync == "everysec" and self._is_sync_periodic and not force:
             if self._may_postpone():
                 return
             self.delayed_syncs += 1
@@ -246,7 +249,7 @@ class AppendOnlyFile:
             self._sync()
 
     def _may_postpone(self) -> bool:
-        """Return True if the write should wait. The kernel would block it while the fsync runs."""
+        """Return True if the write should wait. The kernel may block it while the fsync runs."""
         unix_s = clock.system_unix_ms() // 1000
         if not self._postponed_since_unix_s:
             self._postponed_since_unix_s = unix_s
@@ -359,8 +362,9 @@ class AppendOnlyFile:
         elif not self.sync_in_progress:
             unix_s = clock.system_unix_ms() // 1000
             is_due = policy == "everysec" and unix_s != self._last_sync_unix_s  # The clock can be set back.
-            if is_due or self._requested_position > self._syncing_position:
-                self.sync_in_progress = True
+            is_requested = self._requested_position > self._syncing_position
+            if is_due or is_requested:
+                self.sync_in_progress, self._is_sync_periodic = True, not is_requested
                 self._synced_size, self._last_sync_unix_s = self.incr_size, unix_s
                 # Duplicate the descriptor: the original may be closed meanwhile, and its number may then belong to
                 # another file.
@@ -387,7 +391,7 @@ class AppendOnlyFile:
 
     def _synced(self, file_number: int, problem: int) -> None:
         """Record the end of a background fsync."""
-        self.sync_in_progress = False
+        self.sync_in_progress = self._is_sync_periodic = False
         self._note_sync(file_number, problem)
 
     def _note_sync(self, file_number: int, problem: int) -> None:

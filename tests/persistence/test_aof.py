@@ -127,6 +127,23 @@ def test_everysec_postpones_writes_while_the_disk_is_busy(tmp_path: Path, now: l
     assert bench.host.said("Asynchronous AOF fsync is taking too long")
 
 
+@pytest.mark.parametrize("elapsed_s", [0, 1], ids=["alone", "with-the-periodic-one"])
+def test_a_requested_fsync_postpones_no_write(tmp_path: Path, now: list[int], elapsed_s: int) -> None:
+    bench = opened(tmp_path)
+    now[0] += elapsed_s
+    bench.feed(("INCR", "a"))
+    bench.aof.request_sync(bench.aof.position)
+    bench.aof.flush()
+    assert bench.aof.sync_in_progress
+
+    bench.feed(("INCR", "b"))
+    bench.aof.flush()
+
+    assert bench.text().endswith(encode("INCR", "b"))
+    bench.host.syncs.pop()(0)
+    assert bench.aof.has_synced(1) and not bench.aof.has_synced(2)
+
+
 def test_no_sync_while_a_child_writes_if_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = opened(tmp_path, appendfsync="always", no_appendfsync_on_rewrite=True)
     syncs: list[int] = []

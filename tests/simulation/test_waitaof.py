@@ -73,12 +73,30 @@ def test_the_estimated_end_of_a_crashed_file_allows_for_the_requests_in_the_stre
     assert span is not None and span.offset < offset <= span.reach
 
 
-def _files_with(world: World, value: bytes) -> list[bool]:
-    """Return for each node whether a power failure leaves this value in its append-only file."""
+def _files_with(world: World, value: bytes, *, is_synced: bool = True) -> list[bool]:
+    """Return for each node whether a power failure, or else a process crash, leaves this value in its AOF."""
     return [
-        any(value in (node.disk.read(path, is_synced=True) or b"") for path in log_paths(node, is_synced=True))
+        any(value in (node.disk.read(path, is_synced=is_synced) or b"") for path in log_paths(node, is_synced=True))
         for node in world.nodes
     ]
+
+
+@pytest.mark.parametrize("durable", ["no", pytest.param("yes", marks=pytest.mark.slow)])
+def test_the_writes_of_other_clients_reach_the_files_during_the_fsync(durable: str) -> None:
+    world = _shard(appendfsync="everysec", durable_writes=durable)
+    _lock(world)
+    for node in world.nodes:
+        node.disk.sync_ms = 400
+    Connection(world.nodes[0], PORT).send([["SET", "lock", "v"], ["WAITAOF", 1, 2, 0]], lambda _replies: None)
+    world.run_until(lambda: all(node.server.aof.sync_in_progress for node in world.nodes))
+
+    replies: list[Reply] = []
+    Connection(world.nodes[0], PORT).send([["SET", "other", "<value>"], ["WAIT", 2, 0]], replies.extend)
+    world.run_until(lambda: len(replies) == 2)
+
+    assert replies == [b"OK", 2]
+    assert all(node.server.aof.sync_in_progress for node in world.nodes)
+    assert _files_with(world, b"<value>", is_synced=False) == [True] * 3
 
 
 @pytest.mark.slow
