@@ -1,4 +1,4 @@
-# Each target installs what it needs. `make` alone lists the targets.
+# Each target installs what it needs. `make` alone lists the everyday targets, and the others are described here.
 
 PYTHON ?= $(shell .ci/find-python)
 VENV := .venv
@@ -11,8 +11,6 @@ JOBS ?= auto
 # Extra arguments for pytest, e.g.  make test PYTEST_ARGS="-k failover -x"
 PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
-RELEASE_TESTS := test-lowest test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-kubernetes test-python-build
-RELEASE_COMPUTING := mutations fuzz-wheel simulate fault-matrix
 # A make without this one's flags. `make -n` runs each line that names $(MAKE) itself, and this make would lack the -n.
 FRESH_MAKE = env MAKEFLAGS= $(MAKE)
 # Tests start Python hundreds of times. Without cached bytecode, each start would compile all that it imports.
@@ -22,7 +20,7 @@ unexport PYTHONDONTWRITEBYTECODE
 MINUTES ?= 5
 SEED ?= 0
 SEEDS ?= 3000
-# The mutations to try, e.g.  make mutations ONLY="vote-before-disk second-vote"
+# The steps, mutations or benchmarks to run, e.g.  make release ONLY="routines chaos"
 ONLY ?=
 mutations chaos: MINUTES = 10
 # Other Pythons that get a wheel for this machine's system, e.g.  make release MORE_PYTHONS="python3.12 python3.13"
@@ -37,8 +35,6 @@ BENCH_BUILD := $(VENV)/optimised
 # The build that pip compiles, which `make bench` measures beside it.
 BENCH_PIP_BUILD := $(VENV)/compiled
 SOURCES := setup.py pyproject.toml $(PINS) $(shell find cluster -name '*.py' -o -name '*.[ch]')
-install-wheel = $(PIP) install --quiet --disable-pip-version-check --no-deps --target $(1) \
-	--no-index --find-links dist hashslot && touch $(1)/.done
 
 # The first port of an example, e.g.  make six-node PORT=8000. A PORT in the environment is meant for other programs.
 FIRST_PORT = $(if $(filter command line,$(origin PORT)),$(PORT))
@@ -77,29 +73,34 @@ six-node-status: $(VENV)/.runtime  ## show each node's role and slots
 six-node-stop:  ## stop the nodes, keeping their data
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/six-node/six_node.py stop; fi
 
-sentinel: $(VENV)/.runtime  ## start a master, two replicas and three Sentinels
+sentinel: $(VENV)/.runtime  ## start a master, two replicas and three Sentinels; also -status and -stop
 	@$(call start-example,sentinel/sentinel.py)
 
-sentinel-status: $(VENV)/.runtime  ## show each server's role
+# Show each server's role.
+sentinel-status: $(VENV)/.runtime
 	@$(BIN)/python examples/sentinel/sentinel.py status
 
-sentinel-stop:  ## stop the servers, keeping their data
+# Stop the servers, keeping their data.
+sentinel-stop:
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/sentinel/sentinel.py stop; fi
 
-plain-port: $(VENV)/.runtime  ## start a durable shard for clients without cluster support
+plain-port: $(VENV)/.runtime  ## start a durable shard for standalone clients; also -status and -stop
 	@$(call start-example,plain-port/plain_port.py)
 
-plain-port-status: $(VENV)/.runtime  ## show each node's role
+# Show each node's role.
+plain-port-status: $(VENV)/.runtime
 	@$(BIN)/python examples/plain-port/plain_port.py status
 
-plain-port-stop:  ## stop the nodes, keeping their data
+# Stop the nodes, keeping their data.
+plain-port-stop:
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/plain-port/plain_port.py stop; fi
 
 ##@ Build
 
 compiled: $(COMPILED)/.done  ## compile the faster build into build/compiled, as pip does
 
-wheels: | $(BIN)/python  ## build wheels into dist/ for each CPython and cross compiler on this machine
+# Build wheels into dist/ for each CPython and cross compiler on this machine.
+wheels: | $(BIN)/python
 	@.ci/make-wheels
 
 docs: $(VENV)/.docs  ## build the searchable manual into build/site; needs npm once
@@ -112,14 +113,17 @@ clean:  ## remove caches, build results and the examples' data
 	rm -rf build dist *.egg-info tools/*.egg-info .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis .cache
 	find . -path ./$(VENV) -prune -o -name __pycache__ -type d -print | xargs rm -rf
 
-distclean: clean  ## also remove .venv
+# Also remove .venv.
+distclean: clean
 	rm -rf $(VENV) .venvs venv.nosync
 
 ##@ Develop
 
-setup: $(VENV)/.development  ## create .venv with all development dependencies
+# Create .venv with all development dependencies.
+setup: $(VENV)/.development
 
-redis: $(VENV)/.development  ## unpack Redis, Valkey, HAProxy and Prometheus's tools into ~/.cache/hashslot
+# Unpack Redis, Valkey, HAProxy and Prometheus's tools into ~/.cache/hashslot.
+redis: $(VENV)/.development
 	@$(BIN)/python -m tests.support.fetch_servers
 
 check: $(VENV)/.development  ## check lint, formatting, types and import directions
@@ -133,7 +137,8 @@ format: $(VENV)/.development  ## format all files and apply ruff's fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-quick: $(VENV)/.testing  ## run the tests of `make test` that start no server
+# Run the tests of `make test` that start no server.
+quick: $(VENV)/.testing
 	$(PYTEST) --quick $(addprefix --ignore=tests/,interop chaos hashslot laptop tools) $(PYTEST_ARGS)
 
 test: $(VENV)/.testing  ## run the main tests, in a few minutes; needs neither root nor Redis
@@ -142,15 +147,20 @@ test: $(VENV)/.testing  ## run the main tests, in a few minutes; needs neither r
 test-all: $(VENV)/.development redis $(TEST_BUILD)/.done  ## run the remaining tests: real servers, chaos, compiled nodes
 	HASHSLOT_PACKAGE=$(TEST_BUILD) $(PYTEST) --tier test-all $(PYTEST_ARGS)
 
+release: $(VENV)/.development redis  ## run the long checks that have not yet passed on this source; ONLY="routines chaos"
+	@$(BIN)/python -m checks.release --minutes $(MINUTES) --seed $(SEED) --more-pythons "$(MORE_PYTHONS)" $(ONLY)
+
 test-build: $(TEST_BUILD)/.done
 
 reference: $(VENV)/.testing  ## regenerate docs/reference/ from commands, directives, options and docstrings
 	$(BIN)/python -m tests.docs.generate
 
-picture: $(VENV)/.development  ## redraw the README's picture of `watch`
+# Redraw the README's picture of `watch`.
+picture: $(VENV)/.development
 	$(BIN)/python tools/draw_picture.py docs/pictures/watch.svg
 
-pins: | $(BIN)/python  ## update the pinned versions in constraints.txt; ONLY="trio ruff"
+# Update the pinned versions in constraints.txt; ONLY="trio ruff"
+pins: | $(BIN)/python
 	@.ci/renew-pins $(ONLY)
 
 # .venv may use a slower Python than the machine's best, so each Python gets its own environment and build.
@@ -163,15 +173,17 @@ bench-in-venv: $(VENV)/.development redis
 		echo "Measuring the compiled build, optimised as for the wheels."; fi; \
 	$(BIN)/python -m benchmarks $(ONLY)
 
-##@ Search for bugs
+# Search for bugs.
 
 simulate: $(VENV)/.development  ## simulate clusters with random faults; MINUTES=5 SEED=0
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
 
-fault-matrix: $(VENV)/.development  ## simulate lasting faults, restarts and restores, and compare with the tables
+# Simulate lasting faults, restarts and restores, and compare with the tables.
+fault-matrix: $(VENV)/.development
 	$(BIN)/python -m checks.fault_matrix
 
-chaos: $(VENV)/.development redis  ## kill, pause and partition real clusters; MINUTES=10 for each kind
+# Kill, pause and partition real clusters; MINUTES=10 for each kind
+chaos: $(VENV)/.development redis
 	$(BIN)/python -m checks.chaos --minutes $(MINUTES)
 	$(BIN)/python -m checks.durable_chaos $(addprefix --increments ,$(INCREMENTS))
 	$(BIN)/python -m checks.durable_histories --minutes $(MINUTES) --seed $(SEED)
@@ -181,97 +193,99 @@ chaos: $(VENV)/.development redis  ## kill, pause and partition real clusters; M
 	$(BIN)/python -m checks.forming --seed $(SEED)
 	$(BIN)/python -m checks.busy_moments
 
-fuzz: $(VENV)/.development  ## fuzz the parsers; MINUTES=5 or INPUTS=1000000, ONLY="rdb acl"
+# Fuzz the parsers; MINUTES=5 or INPUTS=1000000, ONLY="rdb acl"
+fuzz: $(VENV)/.development
 	$(if $(wildcard $(COMPILED)/.done),PYTHONPATH=$(COMPILED):. $(BIN)/python -P,$(BIN)/python) -m tests.fuzz \
 		--minutes $(MINUTES) $(addprefix --inputs ,$(INPUTS)) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(filter undefined,$(origin INPUT)),,--input "$(INPUT)")
 
-explore: $(VENV)/.development redis  ## run the tests with new random examples
+# Run the tests with new random examples.
+explore: $(VENV)/.development redis
 	$(PYTEST) --tier test --tier test-all --hypothesis-profile=explore $(PYTEST_ARGS)
 
-compat: $(VENV)/.development redis  ## compare thousands of random request sequences with redis-server
+# Compare thousands of random request sequences with redis-server.
+compat: $(VENV)/.development redis
 	$(BIN)/python -m pytest --hypothesis-profile=compat --timeout=3600 \
 		tests/interop/test_differential*.py tests/interop/test_long_double_interop.py $(PYTEST_ARGS)
 
-redis-suites: $(VENV)/.development redis $(COMPILED)/.done  ## run Redis's Tcl tests; needs tclsh; ONLY="cluster unit/type/set" SOURCE=checkout
+# Run Redis's Tcl tests; needs tclsh; ONLY="cluster unit/type/set" SOURCE=checkout
+redis-suites: $(VENV)/.development redis $(COMPILED)/.done
 	HASHSLOT_PACKAGE=$(COMPILED) $(BIN)/python -m checks.redis_suites $(if $(SOURCE),--source "$(SOURCE)") $(ONLY)
 
-##@ Measure what the tests find
+# Measure what the tests find.
 
-mutations: $(VENV)/.development  ## check that the simulator finds each known bug; MINUTES=10
+# Check that the simulator finds each known bug; MINUTES=10
+mutations: $(VENV)/.development
 	nice $(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY)) \
 		$(addprefix --jobs ,$(filter-out auto,$(JOBS)))
 
-conditions: $(VENV)/.testing  ## mutate the data-safety conditions and list the survivors; ONLY=bootstrap
+# Mutate the data-safety conditions and list the survivors; ONLY=bootstrap
+conditions: $(VENV)/.testing
 	nice $(BIN)/python -m tests.conditions $(ONLY)
 
-branches: $(VENV)/.development  ## list the data-safety branches that no simulator seed takes; SEEDS=3000
+# List the data-safety branches that no simulator seed takes; SEEDS=3000
+branches: $(VENV)/.development
 	$(BIN)/python -m checks.branches $(SEED) $$(($(SEED) + $(SEEDS))) $(addprefix --jobs ,$(filter-out auto,$(JOBS)))
 
-known-bugs: $(VENV)/.testing  ## count the known bugs of client libraries that simulated tests find
+# Count the known bugs of client libraries that simulated tests find.
+known-bugs: $(VENV)/.testing
 	$(BIN)/python -m checks.known_bugs
 
 simulated-examples: SEEDS = 1000
-simulated-examples: $(VENV)/.testing  ## find the bugs in examples/simulated and verify their fixes; SEEDS=1000
+# Find the bugs in examples/simulated and verify their fixes; SEEDS=1000
+simulated-examples: $(VENV)/.testing
 	PYTHONHASHSEED=0 $(BIN)/python -m pytest -n $(JOBS) --durations=5 --hashslot-seeds=$(SEEDS) examples/simulated $(PYTEST_ARGS)
 
-##@ Release
-
-# Only the last two steps run tests with the wheels that are published. fuzz-wheel has installed that of .venv.
-release: $(VENV)/.development redis  ## run all that a release needs beyond .ci/run; a skipped test is an error
-	CI=true $(MAKE) --keep-going --jobs=2 release-tests release-computing; status=$$?; \
-	CI=true $(MAKE) --keep-going test-wheels test-compiled COMPILED=build/wheel && exit $$status
-
-release-tests:
-	$(FRESH_MAKE) --keep-going $(RELEASE_TESTS)
-
-# These steps have no timeouts, so they can run on the CPU time that the tests leave.
-release-computing:
-	nice -n 5 $(FRESH_MAKE) --keep-going --jobs=2 --output-sync=target MINUTES=$(MINUTES) $(RELEASE_COMPUTING)
+# Single steps of a release. checks/release/steps.py lists all of them.
 
 release-wheels: | $(BIN)/python
 	@.ci/make-wheels --release $(BIN)/python $(MORE_PYTHONS)
 
-# Only the compiled build has the parsers in C.
-fuzz-wheel: release-wheels
-	rm -rf build/wheel
-	$(call install-wheel,build/wheel)
-	$(MAKE) fuzz COMPILED=build/wheel
-
-test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## run tests/interop and tests/chaos against the optimised compiled build
+# Run tests/interop and tests/chaos against the optimised compiled build.
+test-compiled: $(VENV)/.development redis $(COMPILED)/.done
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) --only-servers tests/interop tests/chaos $(PYTEST_ARGS)
 
-test-python-build: $(VENV)/.development redis  ## run the server tests of `make test-all` at full size against the Python build
+# Run the server tests of `make test-all` at full size against the Python build.
+test-python-build: $(VENV)/.development redis
 	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all --only-servers --hypothesis-profile=default $(PYTEST_ARGS)
 
 test-plain: test-python-build # Its name in version 0.1.
 
-test-upgrade: $(VENV)/.development  ## test rolling upgrades from the last release under load
+# Test rolling upgrades from the last release under load.
+test-upgrade: $(VENV)/.development
 	$(BIN)/python -m checks.upgrade
 
-test-kubernetes: $(VENV)/.development  ## test the Kubernetes example through updates and faults; ONLY="update lost-zone"
+# Test the Kubernetes example through updates and faults; ONLY="update lost-zone"
+test-kubernetes: $(VENV)/.development
 	$(BIN)/python -m checks.kubernetes $(ONLY)
 
-test-packaging: $(VENV)/.development redis  ## run the tier `release`: installation, more seeds, the trace viewer in Chromium
+# Run the tier `release`: installation, more seeds, the trace viewer in Chromium.
+test-packaging: $(VENV)/.development redis
 	@.ci/install-browser
 	$(PYTEST) --tier release $(PYTEST_ARGS)
 
-test-clients: $(VENV)/.development  ## test other client libraries, and job queues in the simulator
+# Test other client libraries, and job queues in the simulator.
+test-clients: $(VENV)/.development
 	@.ci/test-clients $(PYTEST_ARGS)
 
-test-pythons: $(VENV)/.development redis  ## run a subset of the tests with this machine's other Pythons
+# Run a subset of the tests with this machine's other Pythons.
+test-pythons: $(VENV)/.development redis
 	@JOBS=$(JOBS) .ci/test-pythons
 
-test-lowest:  ## smoke-test the lowest declared version of every dependency; needs Python 3.11
+# Smoke-test the lowest declared version of every dependency; needs Python 3.11
+test-lowest:
 	@.ci/test-lowest $(PYTEST_ARGS)
 
-test-platforms: $(VENV)/.development  ## test the C code and a node on 64-bit ARM and 32-bit x86, with qemu
+# Test the C code and a node on 64-bit ARM and 32-bit x86, with qemu.
+test-platforms: $(VENV)/.development
 	@.ci/test-platforms
 
-test-wheels: | $(BIN)/python  ## install and check each wheel in dist/ on its platform, without a compiler
+# Install and check each wheel in dist/ on its platform, without a compiler.
+test-wheels: | $(BIN)/python
 	@MORE_PYTHONS="$(MORE_PYTHONS)" .ci/test-wheels
 
-test-sanitizer: $(VENV)/.development  ## test the C code with gcc's address sanitizer
+# Test the C code with gcc's address sanitizer.
+test-sanitizer: $(VENV)/.development
 	CC="gcc -g -fsanitize=address" LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so)" \
 		ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc $(BIN)/python -m pytest --capture=sys --hypothesis-profile=quick \
 		tests/native tests/keyspace/test_packed.py tests/persistence/test_kernel.py tests/persistence/test_lzf.py \
@@ -311,6 +325,13 @@ $(VENV)/.development: pyproject.toml $(PINS) | $(BIN)/python
 $(COMPILED)/.done $(BENCH_PIP_BUILD)/.done: $(SOURCES) | $(BIN)/python
 	@rm -rf $(@D)
 	@.ci/install-build $(BIN)/python $(@D)
+	@touch $@
+
+# The wheel that a release publishes for this machine, installed for the steps that test it.
+build/wheel/.done: $(SOURCES) README.md $(wildcard hashslot/*.py tools/*.py kit/*.*) | $(BIN)/python
+	@rm -rf $(@D)
+	@.ci/make-wheels $(BIN)/python
+	$(PIP) install --quiet --disable-pip-version-check --no-deps --target $(@D) --no-index --find-links dist hashslot
 	@touch $@
 
 $(TEST_BUILD)/.done: $(SOURCES) | $(BIN)/python

@@ -1,4 +1,4 @@
-"""Long checks on real processes: clusters under faults, an operator's routines, backups and job queues.
+"""Long checks on real processes: clusters under faults, operators' routines, backups and upgrades.
 
-``make chaos`` runs most of them, and CHECKS.md holds their results.
+``make release`` runs them, and CHECKS.md holds their results.
 """

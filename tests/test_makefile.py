@@ -12,7 +12,7 @@ from tests.support.servers import REPOSITORY
 pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
 
 
-@pytest.mark.parametrize("target", ["release-tests", "release-computing", "bench", "six-node"])
+@pytest.mark.parametrize("target", ["release", "bench", "six-node"])
 def test_a_dry_run_starts_nothing(tmp_path: Path, target: str) -> None:
     """A script stands in for Python and for the inner make. It leaves a file unless it has inherited the -n."""
     program = tmp_path / "python"

@@ -1,0 +1,102 @@
+"""The steps that a release needs beyond ``.ci/run``.
+
+Each step builds what it needs, so it can run alone and in any order. Split a step that takes longer than `BUDGET_S`.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from cluster import __version__
+
+BUDGET_S: Final = 20 * 60
+
+
+class Step(NamedTuple):
+    name: str
+    command: str
+    """A shell command, which runs in the checkout."""
+    reads: tuple[str, ...] = ()
+    """Path prefixes of the tests, checks and pages on which the result depends. Every step depends on the product."""
+    has_timeouts: bool = True
+    """A step without timeouts runs at low priority beside the others, on the CPU time that they leave."""
+
+
+_CHECKS: Final = ("checks/",)
+_READ_BY_TESTS: Final = ("docs/", "README.md", "benchmarks/", "checks/")
+_ALL_TESTS: Final = ("tests/", *_READ_BY_TESTS)
+_PYTHON: Final = ".venv/bin/python"
+_WITH_WHEEL: Final = "make build/wheel/.done && "
+_PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
+_RELEASE_TIER: Final = f".ci/install-browser && {_PYTEST} --tier release"
+_PYTHON_BUILD_GROUPS: Final = ("simulation", "hashslot", "admin", "node")
+"""The directories whose tests of the tier `release` have a step of their own."""
+_WHEEL_GROUPS: Final = ("interop", "chaos")
+"""The directories whose tests of all tiers run against the wheel that will be published."""
+_MUTATION_PARTS: Final = 3
+_SLOW_CLUSTER_FILES: Final = {"04": "cluster/04*", "12": "cluster/12-*", "12.1": "cluster/12.1*"}
+_OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
+
+
+def _tests(group: str, command: str) -> Step:
+    return Step(f"tests-{group}", f"{command} tests/{group}", (f"tests/{group}/", *_READ_BY_TESTS))
+
+
+def _check(name: str, arguments: str) -> Step:
+    return Step(name, f"{_PYTHON} -m checks.{arguments}", _CHECKS)
+
+
+def _cross_wheel(name: str, target: str, tag: str) -> Step:
+    command = f"TARGETS={target} .ci/make-wheels {_PYTHON} && .ci/test-wheels dist/hashslot-{__version__}-*{tag}.whl"
+    return Step(name, command, ("README.md",), has_timeouts=False)
+
+
+def _mutations(part: int) -> Step:
+    names = f"{_PYTHON} -m tests.simulation.mutations --list | awk 'NR % {_MUTATION_PARTS} == {part} {{ print $1 }}'"
+    return Step(f"mutations-{part + 1}", f'make mutations ONLY="$({names} | xargs)"', _ALL_TESTS, has_timeouts=False)
+
+
+def _redis_suites(name: str, files: str) -> Step:
+    suites = f"HASHSLOT_PACKAGE=build/wheel {_PYTHON} -m checks.redis_suites {files}"
+    command = f".ci/install-packages tcl && {_WITH_WHEEL}{suites}"
+    return Step(f"redis-{name}", command, ("checks/redis_suites/",))
+
+
+def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
+    """Return the steps in the order in which they start. ``minutes`` is the length of each random search."""
+    search = f"--minutes {minutes:g} --seed {seed}"
+    wheels = f"dist/hashslot-{__version__}-*manylinux*_x86_64.whl dist/hashslot_kit-{__version__}-*.whl"
+    more_wheels = f".ci/make-wheels {more_pythons} && MORE_PYTHONS='{more_pythons}' " if more_pythons else ""
+    without_groups = " ".join(f"--ignore=tests/{group}" for group in (*_PYTHON_BUILD_GROUPS, *_WHEEL_GROUPS))
+    fuzz = f"PYTHONPATH=build/wheel:. {_PYTHON} -P -m tests.fuzz --minutes {minutes:g}"
+    return [
+        Step("wheel", f"{_WITH_WHEEL}{more_wheels}.ci/test-wheels {wheels}", ("README.md",)),
+        _check("routines", f"routines {search}"),
+        _check("chaos", f"chaos {search}"),
+        _check("backups", "backups"),
+        _check("cli-faults", f"tool_faults --seed {seed}"),
+        _check("bootstrap", f"forming --seed {seed}"),
+        Step("spurious-elections", f".ci/install-packages nftables && {_PYTHON} -m checks.busy_moments", _CHECKS),
+        _check("upgrade", "upgrade"),
+        Step("kubernetes", "make test-kubernetes", ("checks/", "docs/how-to/run-in-containers.md")),
+        *(_tests(group, _RELEASE_TIER) for group in _PYTHON_BUILD_GROUPS),
+        *(_tests(group, f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST}") for group in _WHEEL_GROUPS),
+        Step("tests-other", f"{_RELEASE_TIER} {without_groups}", _ALL_TESTS),
+        Step("python-build", "make test-python-build", _ALL_TESTS),
+        Step("lowest", "make test-lowest", _ALL_TESTS),
+        Step("pythons", "make test-pythons", _ALL_TESTS),
+        Step("platforms", "make test-platforms", _ALL_TESTS),
+        Step("sanitizer", "make test-sanitizer", _ALL_TESTS),
+        Step("clients", "make test-clients", ("tests/clients/", *_READ_BY_TESTS)),
+        Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),
+        _redis_suites("unit", "type unit"),
+        _redis_suites("integration", "integration"),
+        _redis_suites("sentinel", "sentinel"),
+        _redis_suites("cluster", _OTHER_CLUSTER_FILES),
+        *(_redis_suites(f"cluster-{number}", f"'{file}'") for number, file in _SLOW_CLUSTER_FILES.items()),
+        *(_mutations(part) for part in range(_MUTATION_PARTS)),
+        Step("simulate", f"make simulate MINUTES={minutes:g} SEED={seed}", has_timeouts=False),
+        Step("fault-matrix", "make fault-matrix", ("checks/fault_matrix/",), has_timeouts=False),
+        _cross_wheel("wheel-musl", "x86_64-linux-musl", "musllinux*_x86_64"),
+        _cross_wheel("wheel-arm", "aarch64-linux-gnu", "manylinux*_aarch64"),
+    ]

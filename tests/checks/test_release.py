@@ -1,0 +1,134 @@
+"""The runner of `make release`, with shell commands as steps in a small repository."""
+
+import subprocess
+import threading
+from fnmatch import fnmatch
+
+import pytest
+
+from checks.release import results
+from checks.release.results import PASSED, Result
+from checks.release.runner import Runner
+from checks.release.steps import BUDGET_S, Step, all_steps
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
+
+FILES = {
+    ".gitignore": "build/\n",
+    "CHANGELOG.md": "",
+    "checks/CHECKS.md": "",
+    "checks/chaos.py": "",
+    "cluster/server.py": "",
+    "docs/index.md": "",
+    "tests/support/servers.py": "",
+    "tests/a/test_own.py": "from tests.b import (\n    test_imported,\n)\n",
+    "tests/b/test_imported.py": "",
+    "tests/b/test_other.py": "",
+}
+
+
+@pytest.fixture
+def root(tmp_path):
+    for name, text in FILES.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    git = "git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
+    subprocess.run(f"git init -q && git add . && {git} commit -qm first", shell=True, cwd=tmp_path, check=True)
+    return tmp_path
+
+
+def step(name, command="true", **options):
+    return Step(name, f"echo {name} >> build/calls; {command}", **options)
+
+
+def run(root, *steps, **options):
+    """Return the names of the steps that ran, and the outcomes that are recorded afterwards."""
+    runner = Runner(root, **options)
+    (root / "build/calls").write_text("")
+    runner.run(steps)
+    outcomes = [result and result.outcome for result in runner.results(steps).values()]
+    return sorted((root / "build/calls").read_text().split()), outcomes
+
+
+def test_a_second_run_repeats_only_the_failed_step(root):
+    steps = step("a"), step("b", "test -e build/fixed"), step("c"), step("d", has_timeouts=False)
+    assert run(root, *steps) == (["a", "b", "c", "d"], [PASSED, "failed", PASSED, PASSED])
+    (root / "build/fixed").touch()
+    assert run(root, *steps) == (["b"], [PASSED] * 4)
+
+
+@pytest.mark.parametrize(
+    ("changed", "repeated"),
+    [
+        ("cluster/server.py", ["chaos", "tests"]),
+        ("cluster/uncommitted.py", ["chaos", "tests"]),
+        ("tests/support/servers.py", ["chaos", "tests"]),
+        ("tests/b/test_imported.py", ["chaos", "tests"]),
+        ("tests/a/test_own.py", ["tests"]),
+        ("docs/index.md", ["tests"]),
+        ("checks/chaos.py", ["chaos"]),
+        ("tests/b/test_other.py", []),
+        ("checks/CHECKS.md", []),
+        ("CHANGELOG.md", []),
+    ],
+)
+def test_a_change_repeats_the_steps_that_it_can_affect(root, changed, repeated):
+    steps = step("chaos", reads=("checks/",)), step("tests", reads=("tests/a/", "docs/"))
+    run(root, *steps)
+    (root / changed).write_text(FILES.get(changed, "") + "# changed\n")
+    assert run(root, *steps) == (repeated, [PASSED, PASSED])
+
+
+def test_another_command_has_its_own_result(root):
+    run(root, step("a", "true --minutes 1"))
+    assert run(root, step("a", "true --minutes 5")) == (["a"], [PASSED])
+    assert run(root, step("a", "true --minutes 1")) == ([], [PASSED])
+
+
+def test_a_step_whose_source_changes_meanwhile_has_no_result(root):
+    editing = step("a", "echo changed > cluster/server.py")
+    assert run(root, editing) == (["a"], [None])
+    (root / "cluster/server.py").write_text("")
+    assert Runner(root).results([editing]) == {"a": None}
+
+
+def test_a_run_resumes_with_the_interrupted_step(root):
+    steps = step("a"), step("b", "test -e build/started || { touch build/started; exec sleep 600; }"), step("c")
+    runner = Runner(root)
+    thread = threading.Thread(target=runner.run, args=(steps,))
+    thread.start()
+    try:
+        eventually((root / "build/started").exists)
+    finally:
+        runner.stopping.set()
+        thread.join()
+    assert run(root, *steps) == (["b", "c"], [PASSED] * 3)
+
+
+def test_a_step_that_hangs_fails(root):
+    assert run(root, step("a", "exec sleep 600"), timeout_s=0)[1] == ["timed out"]
+
+
+def test_the_callers_variables_cannot_narrow_a_step(root, monkeypatch):
+    monkeypatch.setenv("PYTEST_ARGS", "-k one")
+    monkeypatch.setenv("MAKEFLAGS", "ONLY=a")
+    (root / "Makefile").write_text('all:\n\ttest "$(ONLY)$(PYTEST_ARGS)$(CI)" = true\n')
+    assert run(root, step("a", "make"))[1] == [PASSED]
+
+
+def test_the_table_replaces_only_the_generated_part(tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text(f"before\n{results.BEGIN}old\n{results.END}after\n")
+    results.publish(page, results.table({"a": Result(PASSED, BUDGET_S + 6, "abc", "== 3 passed ==="), "b": None}))
+    lines = page.read_text().splitlines()
+    assert (lines[0], lines[-1], "old" in lines) == ("before", "after", False)
+    assert "| a | passed | 20.1, over budget | abc | `3 passed` |" in lines
+    assert "| b | not run on this source | | | |" in lines
+
+
+def test_each_file_of_the_cluster_suite_is_in_one_step():
+    commands = [step.command for step in all_steps(5, 0, "") if step.name.startswith("redis-cluster")]
+    patterns = [word.strip("'") for command in commands for word in command.split() if word.startswith("'cluster/")]
+    for number in ("12.1", *(f"{number:02}" for number in range(30))):
+        assert sum(fnmatch(f"cluster/{number}-name", pattern) for pattern in patterns) == 1, number
