@@ -175,28 +175,30 @@ def test_who_may_log_in(bench: ServerHarness, admin: HarnessClient) -> None:
     assert client.ask("AUTH", "bob", "two") == OK
     assert client.ask("ACL", "WHOAMI") == b"$3\r\nbob\r\n"
     assert b" user=bob " in client.ask("CLIENT", "INFO")
-    client.ask("ACL", "SETUSER", "bob", "off")
-    assert client.ask("PING") == b"+PONG\r\n", "the client that disables its user stays"
+    admin.ask("ACL", "SETUSER", "bob", "off")
+    assert client.ask("PING") == b"+PONG\r\n", "a disabled user's clients stay"
     assert client.ask("AUTH", "bob", "one") == WRONGPASS
     assert client.ask("ACL", "WHOAMI") == b"$3\r\nbob\r\n"
     assert client.ask("RESET") == b"+RESET\r\n"
     assert client.ask("ACL", "WHOAMI") == b"$7\r\ndefault\r\n"
 
 
-@pytest.mark.parametrize("change", ["SETUSER bob off", "SETUSER bob reset", "DELUSER bob"])
-def test_a_disabled_or_deleted_user_loses_its_connections(
-    bench: ServerHarness, admin: HarnessClient, change: str
+@pytest.mark.parametrize(
+    ("change", "closes"), [("ACL SETUSER bob off", False), ("ACL DELUSER bob", True), ("CLIENT KILL USER bob", True)]
+)
+def test_a_user_loses_its_connections_when_it_is_deleted_but_not_when_it_is_disabled(
+    bench: ServerHarness, admin: HarnessClient, change: str, closes: bool
 ) -> None:
     admin.ask("ACL", "SETUSER", "bob", "on", ">one", "+@all", "~*", "&*")
     clients = {request: bench.connect() for request in ("PING", "MULTI", "BLPOP list 0", "SUBSCRIBE news", "MONITOR")}
     for request, client in clients.items():
         client.pipeline(("AUTH", "bob", "one"), tuple(request.split()))
 
-    admin.ask("ACL", *change.split())
+    admin.ask(*change.split())
 
     for request, client in clients.items():
         client.read()
-        assert client.closed, request
+        assert client.closed == closes, request
 
 
 def test_disabling_default_spares_the_clients_that_have_yet_to_log_in(
@@ -208,38 +210,18 @@ def test_disabling_default_spares_the_clients_that_have_yet_to_log_in(
     assert client.ask("AUTH", "bob", "one") == OK
 
 
-def test_disabling_default_closes_a_subscriber_that_never_had_to_log_in(
-    bench: ServerHarness, admin: HarnessClient
-) -> None:
-    admin.ask("ACL", "SETUSER", "default", ">secret")
-    client = bench.connect()
-    admin.ask("ACL", "SETUSER", "default", "nopass")
-    assert b"subscribe" in client.ask("SUBSCRIBE", "news")
-    admin.ask("ACL", "SETUSER", "default", "off")
-    client.read()
-    assert client.closed
-
-
-def test_a_client_that_disabled_its_user_stays_until_another_one_repeats_that(
-    bench: ServerHarness, admin: HarnessClient
-) -> None:
-    admin.ask("ACL", "SETUSER", "bob", "on", ">one", "+@all")
-    client = bench.connect()
-    own = ("ACL", "SETUSER", "bob", "off"), ("ACL", "SETUSER", "bob", "resetpass")
-    assert client.pipeline(("AUTH", "bob", "one"), *own, ("PING",)) == OK * 3 + b"+PONG\r\n"
-    admin.ask("ACL", "SETUSER", "bob", "off")
-    client.read()
-    assert client.closed
-
-
-@pytest.mark.parametrize("rule", ["+acl|load", "+acl"])
-def test_loading_the_file_that_disables_it_keeps_only_a_user_that_may_set_users(tmp_path: Path, rule: str) -> None:
+@pytest.mark.parametrize("change", ["SETUSER default off", "LOAD"])
+def test_disabling_default_refuses_only_new_connections(tmp_path: Path, change: str) -> None:
     path = tmp_path / "users.acl"
-    with ServerHarness(compatible_with="valkey-9.1", aclfile=str(path)) as bench:
-        bench.connect().ask("ACL", "SETUSER", "bob", "on", ">one", "+ping", rule)
-        path.write_text(f"user bob off +ping {rule}\n")
-        replies = bench.connect().pipeline(("AUTH", "bob", "one"), ("ACL", "LOAD"), ("PING",))
-        assert replies == OK * 2 + b"+PONG\r\n" * (rule == "+acl")
+    with ServerHarness(aclfile=str(path)) as bench:
+        path.write_text("user default off nopass ~* &* +@all\n")
+        client = bench.connect()
+
+        assert bench.connect().ask("ACL", *change.split()) == OK
+
+        assert client.ask("INCR", "count") == b":1\r\n"
+        assert bench.connect().ask("INCR", "count").startswith(b"-NOAUTH")
+        assert bench.connect().ask("AUTH", "default", "any") == WRONGPASS
 
 
 def test_the_transaction_of_a_deleted_user_does_not_go_on_as_default(

@@ -20,6 +20,7 @@ from cluster.admin.inspection import one_sided
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_notices import (
+    disabled_users,
     ignored_passwords,
     index_builds,
     lost_shards,
@@ -405,6 +406,7 @@ _EXAMINATIONS = (
     _unexamined,
     differences,
     unconfigured_users,
+    disabled_users,
     ignored_passwords,
     _bus,
     _resources,

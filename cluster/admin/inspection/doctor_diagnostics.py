@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import enum
 import re
+from collections import Counter
 from collections.abc import Callable, Mapping
 
 import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Connection, Link, call_text, info_field, info_fields
+from cluster.admin.connection import Connection, Link, call, call_text, info_field, info_fields
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.nodes.indexes import HiddenIndexes, Indexes, read_indexes
 from cluster.admin.nodes.node_config import read_categories, read_libraries, read_setting, read_settings, read_users
@@ -63,6 +64,7 @@ class Diagnostics:
     wanted_replicas: int = 0  # Its cluster-replicas, if it has cluster-members.
     certificate_left_s: int | None = None  # The time until its first certificate expires; None if it reports none.
     shares_users: bool = False  # Only nodes with requirepass are asked.
+    disabled_connections: Mapping[str, int] = attrs.field(factory=dict)  # Disabled user → its open connections.
 
     def text(self, field: str) -> str:
         """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
@@ -117,6 +119,7 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         moving = frozenset()
         if node.is_master:  # A replica only repeats those of its master.
             refusals["atomic slot migrations"] = refusal.reason
+    users = ask("users", read_users, (6, 0))
     return Diagnostics(
         node,
         info=info,
@@ -125,14 +128,27 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         has_open_bus=_has_open_bus(settings) and not demands_token(cluster_info),
         moving=moving,
         settings=settings,
-        users=ask("users", read_users, (6, 0)),
+        users=users,
         libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,
         indexes=indexes,
         refusals=refusals,
         wanted_replicas=_wanted_replicas(node.link),
         certificate_left_s=_certificate_left_s(node.link, info),
         shares_users=bool(settings.get("requirepass")) and _shares_users(node.link),
+        disabled_connections=_disabled_connections(node.link, users or {}, refusals),
     )
+
+
+def _disabled_connections(link: Link, users: Mapping[str, str], refusals: dict[str, str]) -> dict[str, int]:
+    """Count the open connections of each disabled user. CLIENT LIST is long, so most nodes are not asked for it."""
+    disabled = {name for name, rules in users.items() if "off" in rules.split(" ")}
+    try:
+        clients = call(link, "CLIENT", "LIST") if disabled else b""
+    except ReplyError as refusal:
+        refusals["connections"] = refusal.reason
+        return {}
+    text = clients.decode("utf-8", "surrogateescape") if isinstance(clients, bytes) else ""
+    return Counter(name for name in re.findall(r" user=([^ \n]+)", text) if name in disabled)
 
 
 def _shares_users(link: Link) -> bool:

@@ -10,6 +10,7 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
 from cluster.admin.nodes.indexes import build_percent
+from cluster.admin.nodes.node_config import redis_cli
 
 _LOSS_SHOWN_S: Final = 86_400
 
@@ -46,6 +47,25 @@ def unconfigured_users(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             Severity.WARNING,
             f"the shared user {name} is still in effect as it was configured, but no node has that line",
             "send one node ACL DELUSER to delete the user, or ACL SETUSER to change or keep it",
+        )
+
+
+def disabled_users(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    """Find the disabled users that still have connections."""
+    for name in sorted({name for report in reports for name in report.disabled_connections}):
+        counts = {
+            report.node.address: report.disabled_connections[name]
+            for report in reports
+            if name in report.disabled_connections
+        }
+        places = ", ".join(f"{count} on {address}" for address, count in counts.items())
+        note = " (including clients that have not logged in yet)" if name == "default" else ""
+        yield Finding(
+            Severity.WARNING,
+            f"the user {name} is disabled, but still has open connections{note}: {places}",
+            "they keep working, but cannot reconnect; give replicas and applications another login, then close them",
+            tuple(redis_cli(address, "CLIENT", "KILL", "USER", name) for address in counts),
+            tuple(counts),
         )
 
 

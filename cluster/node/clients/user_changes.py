@@ -61,7 +61,6 @@ class UserChanges:
         self._acl.catalog.warn = server.log.warning
         self.are_shared = False
         """True while ``server.sharing`` has the users."""
-        self._sender: Session | None = None  # The client whose command is changing users.
         self._saved: frozenset[bytes] = frozenset()  # The lines of the users that the next start creates.
         self.password_changed()
         self._acl.on_change = self._rules_changed
@@ -77,20 +76,13 @@ class UserChanges:
     def change(self, client: Session, users: list[User], removed: list[bytes], reply: bytes) -> bytes | None:
         """Define and remove users for a client. Return ``reply``, or None if it waits for other nodes."""
         sharing = self._server.sharing
-        self._sender = client
-        try:
-            if sharing is not None and sharing.shares_any([user.name for user in users] + removed):
-                return sharing.change_users(client, users, removed, reply)
-            for user in users:
-                self._acl.add(user)
-            for name in removed:
-                self._acl.remove(name)
-            return reply
-        finally:
-            self._end_change()
-
-    def _end_change(self) -> None:
-        self._sender = None
+        if sharing is not None and sharing.shares_any([user.name for user in users] + removed):
+            return sharing.change_users(client, users, removed, reply)
+        for user in users:
+            self._acl.add(user)
+        for name in removed:
+            self._acl.remove(name)
+        return reply
 
     def login_at(self, host: str, port: int) -> tuple[bytes, bytes]:
         """Return the user and the password with which this server logs in at another. Both can be empty."""
@@ -110,29 +102,17 @@ class UserChanges:
     def _rules_changed(self, user: User, before: User) -> None:
         """Re-check sessions after a user's rules changed.
 
-        Logged-in clients stay logged in, unless their user was disabled. Others may run commands only while the default
-        user has no password.
+        Logged-in clients stay logged in, even if their user was disabled: they may be replicas and Sentinels, whose
+        disconnection causes a failover while the master still accepts writes. Other clients may run commands only while
+        the default user has no password.
         """
         server = self._server
         is_default = user is server.acl.default
-        is_disabling = not user.enabled and (before.enabled or self._sender is not None)
         for client in list(server.sessions.by_id.values()):
-            had_access = client.user is user and (client.authenticated or before.needs_no_password)
-            if is_disabling and had_access and not self._keeps_login(client, before):
-                self._revoke(client)
-            elif client.user is user or is_default:
+            if client.user is user or is_default:
                 server.sessions.set_authenticated(client, authenticated=client.authenticated)
         if _lost_channels(user, before):
             self._disconnect_subscribers(user)
-
-    def _keeps_login(self, client: Client, before: User) -> bool:
-        """Return whether a client has disabled its own user, and could as well have kept it enabled.
-
-        It stays until another client changes that user, so that ``ACL SAVE`` can follow ``ACL SETUSER default off``.
-        """
-        words = [b"acl", b"setuser", before.name]
-        setuser = self._server.commands.resolve(words)  # None after rename-command.
-        return client is self._sender and (setuser is None or self._acl.check(before, setuser, words) is None)
 
     def _disconnect_subscribers(self, user: User) -> None:
         """Disconnect a user's clients that are subscribed to a channel which the user may not use."""
@@ -155,7 +135,7 @@ class UserChanges:
                 self._revoke(client)
 
     def _revoke(self, client: Client) -> None:
-        """Disconnect a client of a deleted or disabled user.
+        """Disconnect a client of a deleted user.
 
         If its transaction is running, the rest has no permission. Redis runs it as ``default``.
         """
@@ -246,11 +226,7 @@ class UserChanges:
             # A file without ``default`` must not take the password from all nodes.
             kept = {self._acl.default.name, *[user.name for user in users]}
             return self.change(client, users, [user.name for user in self._acl.users() if user.name not in kept], OK)
-        self._sender = client
-        try:
-            self._acl.replace_all(users)
-        finally:
-            self._end_change()
+        self._acl.replace_all(users)
         self._saved = self._lines()
         return OK
 

@@ -65,6 +65,8 @@ class Sharing:
         self.kinds: dict[int, SharedKind] = {kind.number: kind for kind in (self.users, self.libraries) if kind}
         self.is_behind = False
         """True while this node catches up, and requests wait."""
+        self.behind_since_ms = 0
+        """While it does: the time from which it has accepted connections with users that may be outdated."""
         self._inbox: list[tuple[Node, Link, int, SharingMessage]] = []
         self._waiting: dict[Session, Callable[[int], bytes | None]] = {}
         """The blocked clients. Each function gets the time, and returns the reply when the wait is over."""
@@ -348,7 +350,7 @@ class Sharing:
 
     def _hold_requests(self) -> None:
         if not self.is_behind:
-            self.is_behind = True
+            self.is_behind, self.behind_since_ms = True, self._alive_ms
             self._server.conditions.refresh()
 
     def _step_soon(self) -> None:

@@ -133,20 +133,25 @@ class SharedUsers(SharedKind):
         """Also re-check the logins that were decided with outdated users.
 
         AUTH waits while a node catches up, so only a node that joins can have accepted an outdated password. A login by
-        certificate never waits, because it is part of accepting the connection.
+        certificate, or as a default user without a password, never waits, because it is part of accepting the
+        connection. Logins from before a stall or the end of a network partition stay valid, as on the other nodes.
         """
         server, is_first = self._server, not self.engine.has_caught_up
+        assert server.sharing is not None
         was_behind = is_first or self.engine.away_ms
+        since_ms = 0 if is_first else server.sharing.behind_since_ms
         names = super().receive(node, link, message)
         for client in list(server.sessions.by_id.values()) if was_behind and names else ():
             user, certified = client.user, named_user(server, client.certificate_names)
             if not client.authenticated:
                 if certified is not None:
                     log_in(server, client, client.certificate_names)
+            elif client.created_ms < since_ms:
+                continue
             elif certified is not None or user.name in client.certificate_names:
                 if certified is not user:
                     server.sessions.close(client)
-            elif is_first and user.name in names and not user.accepts_hash(client.password_hash):
+            elif user.name in names and not user.accepts_hash(client.password_hash):
                 server.sessions.close(client)
         return names
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import importlib
+import json
+import shlex
 import sys
 from collections.abc import Callable, Sequence
 
@@ -18,6 +20,8 @@ from cluster.admin.nodes.view import load_view
 from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at
+from tests.support.servers import OurNode
+from tools.redis_cluster_cli import main
 
 
 def healthy() -> ModelCluster:
@@ -511,3 +515,21 @@ def test_an_ignored_requirepass_is_found(rules: str, shares_users: bool, severit
     found = [finding for finding in examine(facts) if "ignores requirepass" in finding.text]
     assert [finding.severity for finding in found] == ([severity] * len(facts) if severity else [])
     assert "sesame" not in repr(found)
+
+
+@pytest.mark.slow
+def test_the_connections_of_a_disabled_user_are_found_and_can_be_closed(capsys: pytest.CaptureFixture[str]) -> None:
+    def findings() -> list[dict[str, list[str]]]:
+        main(["doctor", node.address, "--json"])
+        found = json.loads(capsys.readouterr().out)["findings"]
+        return [finding for finding in found if "is disabled" in finding["text"]]
+
+    with OurNode(cluster=True, user=["app on nopass +@all", "unused off"]) as node, node.raw() as client:
+        client.call("AUTH", "app", "any")
+        node.call("ACL", "SETUSER", "app", "off")
+
+        (finding,) = findings()
+
+        (command,) = finding["commands"]
+        assert node.call(*shlex.split(command)[5:]) == 1
+        assert findings() == []

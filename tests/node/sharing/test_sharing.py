@@ -237,6 +237,26 @@ def test_a_login_by_certificate_survives_joining_unless_the_client_has_replaced_
     assert [ask(new, ["ACL", "WHOAMI"], link=link) for link in (kept, reset)] == [b"former", b"default"]
 
 
+def test_a_stalled_node_keeps_old_logins_of_disabled_users_and_refuses_new_ones() -> None:
+    world = start()
+    master, _, away = world.nodes
+    by_password, as_default = Connection(away, PORT), Connection(away, PORT)
+    assert ask(away, FORMER, link=by_password) == b"OK"
+    old = [by_password, as_default, connect_with_certificate(away, b"former")]
+    world.run(600)
+    come_back = _pause(away)
+    assert ask(master, ["ACL", "SETUSER", "former", "off"], ["ACL", "SETUSER", "default", "off"]) == b"OK"
+
+    come_back()
+    for login in ([], [FORMER]):
+        send(away, *login, ["CONFIG", "SET", "maxclients", 77])
+    until_equal(world)
+    world.run(1000)
+
+    assert away.server.settings.maxclients != 77
+    assert [ask(away, ["ACL", "WHOAMI"], link=link) for link in old] == [b"former", b"default", b"former"]
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_logins_by_certificate_follow_the_changes_that_a_node_has_missed(restarts: bool) -> None:
     world = start(requirepass="secret")
@@ -248,12 +268,13 @@ def test_logins_by_certificate_follow_the_changes_that_a_node_has_missed(restart
         away.kill()
         until_started(away)
     disabled, created = connect_with_certificate(away, b"former"), connect_with_certificate(away, b"new")
+    world.run(600)
 
     come_back()
     until_equal(world)
 
     assert ask(away, ["ACL", "WHOAMI"], link=created) == b"new"
-    assert not disabled.is_open
+    assert disabled.is_open != restarts  # A partitioned node had accepted that login, as it would a password.
 
 
 @pytest.mark.parametrize("change", ["DELUSER former", "SETUSER former off"])
@@ -441,7 +462,8 @@ def test_replication_and_migration_outlast_the_default_user() -> None:
 
     world.run_until(lambda: target.serves(0), 5000)
     assert ask(source, ["SET", "b", 1], ["WAIT", 1, 0], link=sender) == 1
-    assert not other.is_open
+    assert ask(target, ["PING"], link=other) == b"PONG"
+    assert do(target, "PING") == "NOAUTH"
 
 
 @pytest.mark.parametrize("token", ["", "0123456789abcdef"])

@@ -188,13 +188,9 @@ _session_rules = st.lists(
     max_size=6,
 )
 
-
-def _set_user(name: bytes, rules: list[bytes]) -> Request:
-    """Disable no user, because only Redis keeps the connections of such a user. A new user is still off at first."""
-    return (b"ACL", b"SETUSER", name, *rules, *[b"on"] * (b"off" in rules or b"reset" in rules))
-
-
-_set_users = st.builds(_set_user, st.sampled_from(SESSION_USERS), _session_rules)
+_set_users = st.builds(
+    lambda name, rules: (b"ACL", b"SETUSER", name, *rules), st.sampled_from(SESSION_USERS), _session_rules
+)
 changes_of_users: Requests = weighted(
     (8, _set_users),
     (1, st.builds(lambda name: (b"ACL", b"DELUSER", name), st.sampled_from(SESSION_USERS[:2]))),
