@@ -9,9 +9,10 @@ when A is marked as FAIL or returns without a backup. If B does not support fail
 shutdown decides. After a crash, B reports Condition.WAS_ELECTED_EARLY for a node timeout. A declared restore needs no
 window.
 
-Files count as a backup if they are deliberate (replication/data_files.py), or if A has handed over but its nodes.conf
-still shows it as a master, and so was restored too. An empty data set never counts. A node with a backup does not
-replicate, and needs a majority of votes to become master.
+Files count as a backup if an operator has put them in place (replication/data_files.py), or if A has handed over but
+its nodes.conf still shows it as a master, and so was restored too. An empty data set never counts, nor does the
+snapshot that SHUTDOWN NOSAVE has left. A node with a backup does not replicate, and needs a majority of votes to become
+master.
 """
 
 from __future__ import annotations
@@ -116,7 +117,7 @@ class Failback:
         if state.restart.failback_master_id != state.myself.node_id or BY_CONTENT not in digests:
             return False
         self._was_down_briefly = state.to_unix_ms(state.health_clock.started_ms) - int(stopped) <= ctx.node_timeout_ms
-        return self._loaded.is_deliberate or self._loaded.content not in digests
+        return self._loaded.is_restored or self._loaded.content not in digests
 
     def _forget_stop(self) -> None:
         state = self._ctx.state
@@ -178,7 +179,7 @@ class Failback:
 
     def _is_in_time(self, master: Node) -> bool:
         """Return whether Redis would not have replaced this node yet, or whether that does not matter."""
-        if self._is_declared or (self._loaded.is_deliberate and Condition.WAS_ELECTED_EARLY in master.condition):
+        if self._is_declared or (self._loaded.is_restored and Condition.WAS_ELECTED_EARLY in master.condition):
             return True
         if master.persistence_level == persistence_levels.UNKNOWN:
             return self._was_down_briefly
@@ -206,7 +207,7 @@ class Failback:
         if not self._next_election_ms:
             ctx.log(
                 LogLevel.WARNING,
-                f"My data files were restored or rolled back. Taking the role back from {master.node_id}: "
+                f"My data files were restored. Taking the role back from {master.node_id}: "
                 "the other nodes of this shard will replace their data with mine.",
             )
         self._next_election_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(2 * RETRY_MS)
@@ -218,7 +219,7 @@ class Failback:
         if had_backup:
             ctx.log(
                 LogLevel.WARNING,
-                f"My data files were restored or rolled back, but {master.node_id} has replaced me permanently, or "
+                f"My data files were restored, but {master.node_id} has replaced me permanently, or "
                 "they belong to another shard. I keep a safety snapshot if its data replaces them.",
             )
             manual.reset(ctx)

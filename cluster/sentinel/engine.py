@@ -16,7 +16,18 @@ import random
 from typing import Final
 
 from cluster.errors import YIELDING_MASTER
-from cluster.sentinel import election, failover, health, hello, identities, info, instances, links, operations
+from cluster.sentinel import (
+    election,
+    failover,
+    health,
+    hello,
+    hello_message,
+    identities,
+    info,
+    instances,
+    links,
+    operations,
+)
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Effect, Event, KillScript, Level, Request, RequestKind, StartScript
 from cluster.sentinel.state import (
@@ -158,6 +169,8 @@ class SentinelEngine:
         if connection is connection.link.pubsub:
             connection.link.pubsub_activity_ms = now_ms
             match message:
+                case [b"message", bytes(), hello_message.ROLLBACK_NOTICE]:
+                    links.close(self.ctx, connection)  # Its end must not count as the sign of a crash.
                 case [b"message", bytes(), bytes(payload)]:
                     hello.receive(self.ctx, decode_text(payload), is_direct=False)
         return self.ctx.take()

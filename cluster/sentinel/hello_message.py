@@ -16,6 +16,9 @@ if TYPE_CHECKING:  # Every node parses these messages, and needs nothing else of
     from cluster.sentinel.state import Master
 
 CHANNEL: Final = "__sentinel__:hello"
+ROLLBACK_NOTICE: Final = b"hashslot-rollback"
+"""A master's last message on the channel after a SHUTDOWN NOSAVE that can roll data back. It has not crashed, so
+``crash-timeout`` does not apply. Other Sentinels ignore it, like any invalid hello message."""
 EPOCH_LIMIT: Final = 1 << 63
 """The lowest epoch that is refused. Sentinels could not raise such an epoch any further."""
 _CONTROL_CHARACTER: Final = regex(r"[\x00-\x1f\x7f]")

@@ -132,7 +132,7 @@ def test_waiting_clients_are_redirected(cluster: ClusterFixture) -> None:
         operator.call("CLIENT", "PAUSE", 600_000, "WRITE")
         paused.send("SET", key_of(0), "value")
         eventually(lambda: master.info("clients")["blocked_clients"] == "2")
-        operator.send("SHUTDOWN", "NOSAVE")
+        operator.send("SHUTDOWN")
 
         assert str(blocked.reply()) == str(paused.reply()) == moved
         assert operator.recv_until_closed() == b""

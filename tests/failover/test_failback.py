@@ -15,6 +15,7 @@ from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, logged, of_k
 
 ALL_SLOTS = range(SLOT_COUNT)
 LEFT, BACKUP = DataFiles("aa", is_current=True), DataFiles("bb")
+RESTORED = (Provenance.REPLACED, Provenance.DECLARED)
 
 
 def stopped(left: DataFiles = LEFT, *, forgets_stop: bool = False) -> EngineHarness:
@@ -67,7 +68,7 @@ def test_a_backup_may_include_nodes_conf() -> None:
 
 @pytest.mark.parametrize("provenance", Provenance)
 def test_the_files_of_the_stop_are_a_backup_only_if_an_operator_has_chosen_them(provenance: Provenance) -> None:
-    assert takes_role_back(stopped(), DataFiles("aa", provenance)) is DataFiles("", provenance).is_deliberate
+    assert takes_role_back(stopped(), DataFiles("aa", provenance)) is (provenance in RESTORED)
 
 
 @pytest.mark.parametrize("provenance", Provenance)
@@ -103,7 +104,7 @@ def test_after_a_crash_chosen_files_win_within_the_node_timeout_and_declared_one
     provenance: Provenance, is_early: bool
 ) -> None:
     loaded, condition = DataFiles("bb", provenance), Condition.WAS_ELECTED_EARLY if is_early else Condition(0)
-    wins = provenance is Provenance.DECLARED or (is_early and loaded.is_deliberate)
+    wins = provenance is Provenance.DECLARED or (is_early and provenance in RESTORED)
 
     assert takes_role_back(stopped(forgets_stop=True), loaded, failback_master=0, condition=condition) is wins
 

@@ -129,6 +129,28 @@ def test_copied_files_that_the_replica_has_synced_raise_no_alarm_at_a_later_fail
     assert len(values(world)) == 1 and "reason=backup" not in str(world.nodes[0].command("INFO", "persistence"))
 
 
+@pytest.mark.parametrize(("down_ms", "value"), [(2500, SAVED), (7000, NEWEST)], ids=["rollback", "drill"])
+def test_crash_timeout_does_not_apply_to_a_nosave_that_can_roll_back(down_ms: int, value: bytes) -> None:
+    world = ahead(servers(down_after_milliseconds=5000, crash_timeout=500))
+
+    perform(world, f"wait 1500; stop node0 NOSAVE; wait {down_ms}")
+    assert is_master(world.nodes[1]) is (value == NEWEST)
+    perform(world, "start node0")
+    world.run_until(lambda: any(node.is_ready and node.replication.state.link_up for node in world.nodes), 40_000)
+
+    assert values(world) == {value}
+
+
+def test_nosave_takes_no_role_back_from_sentinels_that_have_missed_the_notice(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.node.process.shutdown.Stopping._keeps_role", lambda _stopping: False)
+    world = ahead(servers(down_after_milliseconds=5000, crash_timeout=500))
+
+    perform(world, "wait 1500; stop node0 NOSAVE; expect node1 master 2500; start node0")
+    world.run_until(lambda: any(node.is_ready and node.replication.state.link_up for node in world.nodes), 40_000)
+
+    assert values(world) == {NEWEST}
+
+
 def test_a_master_that_returns_too_late_after_nosave_raises_no_alarm() -> None:
     world = ahead(servers(down_after_milliseconds=2000))
 

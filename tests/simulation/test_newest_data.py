@@ -52,7 +52,7 @@ def outcome(world: World, steps: str = "") -> tuple[str, bytes | None]:
         (f"{NEW}; stop node0 NOSAVE; start node0", "node0", b"old"),
         (f"{NEW}; send node0 SAVE; stop node0 NOSAVE; send node1 SET k later; start node0", "node1", b"later"),
         (f"{NEW}; stop node0 NOSAVE; stop node1 NOSAVE; wait 20000; start nodes", "node0", b"old"),
-        (f"{NEW}; stop node0 NOSAVE NOW; start node0", "node0", b"old"),
+        (f"{NEW}; stop node0 NOSAVE FAILOVER; start node0", "node1", b"new"),
         (f"{NEW}; stop node1; stop node0 NOSAVE NOW; start node0; wait 200; {CRASH} node1", "node0", b"old"),
         (f"stop node0 NOSAVE NOW; start node0; wait 2500; {NEW}; {CRASH}", "node1", b"new"),
     ],
@@ -87,6 +87,35 @@ def test_a_shutdown_leaves_a_finished_snapshot_alone(options: str) -> None:
     perform(world, f"stop node0 {options}")
 
     assert world.nodes[0].disk.read(DUMP) == snapshot
+
+
+@pytest.mark.parametrize(
+    ("settings", "steps", "hands_over"),
+    [
+        (SNAPSHOTS, "send node0 SAVE", False),
+        (CACHE, "send node0 SAVE", False),
+        (SNAPSHOTS, "send node0 SAVE; send node0 CONFIG SET dbfilename other.rdb", False),
+        (CACHE, "wait 1", True),
+        (AOF, "send node0 SAVE", True),
+        (SNAPSHOTS, "send node0 SAVE; send nodes CONFIG SET appendonly yes; wait 500", True),
+        ({**AOF, "durable_writes": True}, "send node0 SAVE", True),
+    ],
+    ids=["save points", "old snapshot", "renamed snapshot", "no file", "aof", "aof until the restart", "durable"],
+)
+def test_a_failover_drill_with_nosave_loses_nothing(settings: Configuration, steps: str, hands_over: bool) -> None:
+    world, key = World(1, cluster_node_timeout=3000, **settings), tag_of(0).decode()
+    shards = "3" if "durable_writes" in settings else "2 1 1"
+    perform(world, f"cluster {shards}; send node0 SET {key} old; {steps}; send node0 SET {key} new; wait 1500")
+    former = world.nodes[0]
+    replicas = [node for node in world.nodes if not node.is_master]
+
+    perform(world, "stop node0 NOSAVE; wait 2000")
+    assert any(node.is_master for node in replicas) is hands_over
+    world.run_until(lambda: any(node.is_master and node.serves(0) for node in replicas), 6000)
+    (successor,) = [node for node in replicas if node.is_master]
+    perform(world, f"send {successor} APPEND {key} er; start node0; wait 3000")
+
+    assert not former.is_master and successor.command("GET", key, wait_ms=500) == b"newer"
 
 
 def test_nosave_on_all_nodes_does_not_roll_back_to_the_snapshot_of_the_successor() -> None:

@@ -44,22 +44,6 @@ def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
     assert windows_of(story) == {"failover"}
 
 
-def test_nosave_may_roll_back_only_if_the_master_returns_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    story = f"set appendonly no; cluster 2; {WRITES}; send node0 SAVE; {UNSAVED}; stop node0 NOSAVE"
-    assert windows_of(f"{story}; start node0") == {"backup"}
-    monkeypatch.setattr(Failback, "_has_other_files_since_handover", lambda _failback: True)
-    monkeypatch.setattr(Failback, "_is_in_time", lambda *_: True)
-
-    with pytest.raises(AssertionError, match=r"node0 shows .* but it must be in"):
-        windows_of(f"{story}; wait 1800; start node0")
-
-
-def test_nosave_may_roll_back_later_if_no_majority_could_flag_the_master() -> None:
-    story = f"set appendonly no; {PAIR}; send nodes SAVE; {UNSAVED}; stop node0 NOSAVE"
-
-    assert "backup" in windows_of(f"{story}; kill node1 node2; wait 3000; start nodes")
-
-
 def test_a_late_failback_after_a_crash_is_found_even_without_a_fail_flag(monkeypatch: pytest.MonkeyPatch) -> None:
     story = f"""
         set appendonly no; {PAIR}; send node0 SAVE; copy-folder node0; {UNSAVED}; send node0 SAVE

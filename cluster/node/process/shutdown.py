@@ -30,6 +30,7 @@ from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import remove_temp_file
 from cluster.replication.replica import ReplicaState
 from cluster.resp.encode import error
+from cluster.sentinel import hello_message
 from cluster.sessions.session import Session
 
 if TYPE_CHECKING:
@@ -142,7 +143,7 @@ class Stopping:
             server.bus.before_sleep()
             if options.failover:
                 wait_ms = wait_ms or self._server.settings.cluster_manual_failover_timeout
-            hands_over = options.failover or not server.settings.fails_over_like_redis
+            hands_over = options.failover or not (server.settings.fails_over_like_redis or self._keeps_role())
             if hands_over and wait_ms and (self._wait is None or not self._wait.is_cluster_shutdown):
                 self._handover = Handover(server)
         self._deadline_ms = clock.monotonic_ms() + wait_ms
@@ -154,6 +155,16 @@ class Stopping:
         if not self._finish():
             raise CommandError(FAILED)
         return True
+
+    def _keeps_role(self) -> bool:
+        """Return whether this shutdown can roll the shard back, so that no replica may take over sooner than in Redis.
+
+        An operator sends SHUTDOWN NOSAVE to master A either to return to its snapshot, and restarts it at once, or to
+        test a failover, and waits until replica B is promoted. Only the time of the restart tells the two apart. If B
+        took over early, the second operator would start A in time for a rollback, and lose all writes since the save.
+        """
+        server = self._server
+        return self.rolls_back and not server.settings.appendonly and server.own_files.can_roll_back()
 
     def begin_for(
         self, client: Session, *, save: bool | None, now: bool, force: bool, failover: bool, safe: bool
@@ -372,6 +383,8 @@ class Stopping:
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if self.has_saved and self._options.with_cluster:
             server.shutdown_snapshot.write_note()
+        if server.cluster is None and self._keeps_role():
+            server.channels.publish(hello_message.CHANNEL.encode(), hello_message.ROLLBACK_NOTICE)
         server.shutdown_snapshot.check()
         server.discarded_files.process_ends()
         server.erase_guard.process_ends()

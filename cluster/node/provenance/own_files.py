@@ -48,7 +48,7 @@ class Ending(enum.StrEnum):
     FINAL = "final"
     """It has saved it."""
     ROLLBACK = "rollback"
-    """It was a master's SHUTDOWN NOSAVE, and the snapshot lacks writes."""
+    """It was SHUTDOWN NOSAVE, the node was a master to the end, and the snapshot lacks writes."""
 
 
 class FileRecord(NamedTuple):
@@ -77,8 +77,6 @@ class OwnFiles:
         self._is_on_disk = False
         self._is_adopted = False
         self._has_lost_aof = False
-        self._had_unsaved_writes = False
-        """True if the snapshot lacked writes when this master handed its role over."""
         self._synced_end = self._pending_end = (0, 0, 0)
         self._pending_position = 0
         """The position of the append-only file that must be fsynced before ``_pending_end`` counts."""
@@ -223,21 +221,20 @@ class OwnFiles:
 
     # Shutdown -----------------------------------------------------------------------------------------------
 
-    def before_following(self) -> None:
-        """Note what a stopping master has not saved. Later changes are its successor's, which NOSAVE leaves alone."""
-        self._had_unsaved_writes = self._server.stopping.in_progress and self._has_unsaved_writes()
-
-    def _has_unsaved_writes(self) -> bool:
-        server = self._server
-        if server.replication.state.is_replica:
-            return self._had_unsaved_writes
-        return server.keyspace.dirty > 0 or server.settings.appendonly
+    def can_roll_back(self) -> bool:
+        """Return whether this is a master whose shard would go back in time if it restarted from its snapshot."""
+        server, state = self._server, self._server.replication.state
+        if state.is_replica or not state.rules.can_lose_data or self._stands_in():
+            return False
+        is_renamed = server.saving.path() != self._snapshot_path
+        is_outdated = server.keyspace.dirty > 0 or server.settings.appendonly or is_renamed
+        return is_outdated and MACHINE.files.exists(self._snapshot_path)
 
     def _stands_in(self) -> bool:
         """Return whether this node is the master only because of a handover, and would be a replica in Redis.
 
-        An operator sends SAVE to master A, and then NOSAVE to all nodes. A's successor B must not roll the shard back
-        to its own, older snapshot.
+        An operator sends SAVE to master A, and then SHUTDOWN NOSAVE to all nodes. A's successor B must not roll the
+        shard back to its own, older snapshot.
         """
         cluster = self._server.cluster
         return cluster is not None and cluster.restart.failback_master_id not in ("", cluster.myself.node_id)
@@ -252,7 +249,7 @@ class OwnFiles:
             record = record._replace(ending=Ending.FINAL)
         elif not MACHINE.files.exists(self._snapshot_path):
             record = record._replace(snapshot=NO_CONTENT)
-        elif server.stopping.rolls_back and self._has_unsaved_writes() and not self._stands_in():
+        elif server.stopping.rolls_back and self.can_roll_back():
             record = record._replace(ending=Ending.ROLLBACK)
         if server.settings.appendonly:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)

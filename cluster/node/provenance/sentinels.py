@@ -53,12 +53,12 @@ class SentinelFailover:
     def before_replicaof(self, client_name: bytes) -> None:
         """Begin a failback if a Sentinel demotes this master, and its files must win."""
         server, loaded = self._server, self._server.own_files.loaded
-        is_in_time = loaded.is_deliberate and client_name.endswith(EARLY_SUFFIX.encode())
+        is_in_time = loaded.is_restored and client_name.endswith(EARLY_SUFFIX.encode())
         must_win = (is_in_time or loaded.provenance is Provenance.DECLARED) and server.discarded_files.are_undecided
         state = server.replication.state
         state.holds_backup = must_win and client_name.startswith(b"sentinel-") and not state.is_replica
         if state.holds_backup:
-            server.log.warning("My data files were restored or rolled back. Asking the Sentinels for my role back.")
+            server.log.warning("My data files were restored. Asking the Sentinels for my role back.")
 
     def tick(self) -> None:
         """Begin the requests when they become due."""

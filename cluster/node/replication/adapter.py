@@ -223,7 +223,6 @@ class ReplicationAdapter:
         if not self.state.holds_backup:
             self._server.history_tracker.leave_branch()
         self._server.erase_guard.former_master.note_leaving()
-        self._server.own_files.before_following()
         self._server.discarded_files.before_following()
         self.perform(self.engine.set_master(host, port, clock.monotonic_ms()))
         self._note_master()  # RoleChanged waits for a snapshot that is being loaded.

@@ -56,7 +56,7 @@ MUTATIONS = [
     Mutation(
         "backup-dropped",
         "cluster/failover/failback.py",
-        "return self._loaded.is_deliberate or self._loaded.content not in digests",
+        "return self._loaded.is_restored or self._loaded.content not in digests",
         "return False",
         "a master that starts with a backup stays a replica",
         "restart-backup",
@@ -64,7 +64,7 @@ MUTATIONS = [
     Mutation(
         "any-file-is-backup",
         "cluster/failover/failback.py",
-        "return self._loaded.is_deliberate or self._loaded.content not in digests",
+        "return self._loaded.is_restored or self._loaded.content not in digests",
         "return True",
         "a master takes its role back with the files of its stop",
         "restart-planned",
@@ -110,17 +110,17 @@ MUTATIONS = [
         "restart-at-once",
     ),
     Mutation(
-        "nosave-undoes-the-successors-writes",
-        "cluster/node/provenance/own_files.py",
-        "elif server.stopping.rolls_back and self._has_unsaved_writes() and",
-        "elif server.stopping.rolls_back and",
-        "a master whose snapshot has all its writes takes its role back after SHUTDOWN NOSAVE",
+        "nosave-hands-over",
+        "cluster/node/process/shutdown.py",
+        "server.settings.fails_over_like_redis or self._keeps_role()",
+        "server.settings.fails_over_like_redis",
+        "a replica takes over at once after a SHUTDOWN NOSAVE that is meant to roll the shard back",
         test="tests/simulation/test_newest_data.py::test_a_restart_from_a_snapshot",
     ),
     Mutation(
         "crash-is-a-restore",
         "cluster/failover/failback.py",
-        "(self._loaded.is_deliberate and Condition.WAS_ELECTED_EARLY in master.condition)",
+        "(self._loaded.is_restored and Condition.WAS_ELECTED_EARLY in master.condition)",
         "Condition.WAS_ELECTED_EARLY in master.condition",
         "a master that has crashed takes its role back with its own files",
         test="tests/failover/test_failback.py::"
