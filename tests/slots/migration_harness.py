@@ -103,7 +103,7 @@ class Harness:
     def __init__(self, own: int = 0, *phases: Phase, is_export: bool = False) -> None:
         """``phases``: the entry that the master finds in its ledger, if any."""
         self.owners, self.now_ms = Owners(own), 1000
-        settings = Settings()
+        settings = self.settings = Settings()
         settings.cluster_node_timeout = TIMEOUT_MS
         self.engine = MigrationEngine(settings, cast(SlotOwners, self.owners), self, self, random.Random(1))
         self.engine.data_replaced([Entry(NAME, is_export, phase, SLOTS, PEER, 0, NAME) for phase in phases])

@@ -196,6 +196,16 @@ def test_a_successor_that_has_missed_the_move_drops_later_keys_with_the_slots() 
     assert (bench.owners.own, bench.sent) == (0, [wire.UNKNOWN])
 
 
+@pytest.mark.parametrize(("keys", "own", "answer"), [(1, SLOTS, wire.DONE), (0, 0, wire.UNKNOWN)])
+def test_with_the_failover_behavior_of_redis_a_restarted_target_keeps_slots_with_new_writes(
+    keys: int, own: int, answer: bytes
+) -> None:
+    bench = Harness(SLOTS)
+    bench.settings.failover_behavior, bench.keys = "redis", keys
+    bench.greet(resumes=True)
+    assert (bench.owners.own, bench.sent, bench.engine.restriction.obsolete) == (own, [answer], 0)
+
+
 def test_an_old_attempt_is_done_if_a_later_one_has_brought_slots_that_have_partly_moved_on() -> None:
     bench = Harness(0b0100, Phase.SUCCESS)
     bench.greet(resumes=True, name="f" * 40)
