@@ -1,231 +1,413 @@
-"""Real processes that take the steps of a routine: a cluster, or servers with Sentinels. Units: seconds."""
+"""Real processes that take the steps of a routine: a cluster, or servers with or without Sentinels. Units: seconds."""
 
 from __future__ import annotations
 
 import contextlib
-import functools
 import math
 import shutil
 import signal
+import subprocess
 import time
-from collections.abc import Callable, Sequence
-from typing import Final, Self
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
 
-from checks.chaos import keys_in
+from checks.routine_clients import LOGIN, Clients
 from checks.routine_steps import Routine, Step
-from cluster.replication.empty_master_guard import YOUNG_MS
-from tests.support.clusters import NOT_YET, ClusterFixture, slot_ranges
+from checks.routine_verdict import Outcome
+from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.sentinels import NAME, SentinelGroup
-from tests.support.servers import Kind, Server
-from tests.support.waiting import eventually
-from tests.support.wire import ReplyError
+from tests.support.servers import Kind, Server, parse_info
+from tests.support.waiting import Timeout, eventually
+from tests.support.wire import Argument, ReplyError
 
-DIRECTIVES: Final = {
+PERSISTENCE: Final = {
     "none": {"save": '""'},
     "rdb": {"save": "3600 1"},
     "aof": {"save": "3600 1", "appendonly": "yes"},
 }
 """The directives for each kind of persistence."""
-REPLY_SECONDS: Final = 0.5
-"""The longest wait of a client for an answer."""
-STOP_SECONDS: Final = 60.0
+OPERATOR: Final = ("operator", "secret")
+PEER: Final = ("peer", "secret")
+"""The named user for replicas and Sentinels, which begin as the default user."""
+HEALTH_SECONDS: Final = 120.0
+HEALTHY_SECONDS: Final = 3.0
+"""At the end, a set must stay healthy for this long, because a failback or a yield can follow the first sync."""
+ELECTION_SECONDS: Final = 45.0
+"""An operator waits this much longer than the timeout for a promotion, and then continues without it."""
+CRASH_SECONDS: Final = 0.3
+"""The time for which clients write without pauses before a crash."""
 REPEAT_SECONDS: Final = 1.0
-CALL_SECONDS: Final = 1.5
-"""A replica calls its master within this time after all processes run and all links work."""
-BACKUP: Final = "backup"
+LOOK_SECONDS: Final = 0.2
+LOG_LINES: Final = 40
+
+
+def perform(kind: Kind, routine: Routine, durations: Sequence[float] = ()) -> Outcome:
+    """Perform a routine on a new set. With the ``durations`` of another set, no action takes less time than there."""
+    with contextlib.ExitStack() as stack:
+        return OperatedSet(stack, kind, routine).perform(durations)
 
 
 class OperatedSet:
-    """The servers of one kind for a routine, in this order: masters, replicas, Sentinels."""
+    """The processes of a routine, in this order: masters, replicas, Sentinels. ``stack`` ends them."""
 
-    def __init__(self, kind: Kind, routine: Routine) -> None:
-        shape, self._timeout_ms = routine.shape, routine.scenario.timeout_ms
-        self._group: ClusterFixture | SentinelGroup
-        if routine.scenario.sentinels:
-            self._group = SentinelGroup(
-                sentinels=[kind] * routine.scenario.sentinels,
-                nodes=[kind] * shape.nodes,
-                sentinel_lines=[f"down-after-milliseconds {NAME} {self._timeout_ms}"],
-            )
-            self._processes: list[Server] = [*self._group.nodes, *self._group.sentinels]
+    def __init__(self, stack: contextlib.ExitStack, kind: Kind, routine: Routine) -> None:
+        shape, scenario, self._routine = routine.shape, routine.scenario, routine
+        group: ClusterFixture | SentinelGroup
+        if scenario.is_cluster:
+            group = ClusterFixture(shape.masters, shape.replicas_each, kind, cluster_allow_replica_migration="no")
         else:
-            self._group = ClusterFixture(shape.masters, shape.replicas_each, kind, cluster_allow_replica_migration="no")
-            self._processes = list(self._group.nodes)
-        for server, persistence in zip(self._group.nodes, routine.persistence, strict=True):
-            server.directives |= DIRECTIVES[persistence]
-            server.keeps_conf = True
-        self._shards = [self._group.nodes[index :: shape.masters] for index in range(shape.masters)]
-        self._tags = [keys_in(first, last)[0] for first, last in slot_ranges(shape.masters)]
+            group = SentinelGroup(
+                sentinels=[kind] * scenario.sentinels,
+                nodes=[kind] * shape.nodes,
+                sentinel_lines=[f"down-after-milliseconds {NAME} {scenario.timeout_ms}"],
+            )
+        self._servers = group.nodes
+        self._sentinels = group.sentinels if isinstance(group, SentinelGroup) else []
+        self._processes: list[Server] = [*self._servers, *self._sentinels]
+        self._shards = [self._servers[index :: shape.masters] for index in range(shape.masters)]
+        self._directories = {server: server.directory / "data" for server in self._servers}
+        for server, persistence in zip(self._servers, routine.persistence, strict=True):
+            self._configure(server, persistence)
+        stack.enter_context(group)
+        stack.callback(lambda: self._kill([process for process in self._processes if process.running]))
+        if scenario.is_cluster:  # With a long timeout, Redis needs long to form a cluster.
+            self._send(self._servers, ("CONFIG", "SET", "cluster-node-timeout", scenario.timeout_ms), REWRITE)
+        self._peer_password = ""
+        self._deleted: set[bytes] = set()
+        """The keys that the operator has deleted, and has not restored."""
+        self._backed_up: set[bytes] = set()
         self._ended: dict[Server, float] = {}
-        self._written: dict[bytes, float] = {}
-        """The time of each acknowledged key."""
-        self._empty_since = math.inf
-        """The time at which the first master under Sentinels came back empty."""
-        self._repaired = 0.0
-        """The last time at which a process was started, or a link was repaired."""
-        self.absences: list[float] = []
-        """The times for which the first masters were away."""
+        self._absences: list[float] = []
+        self._starts: list[tuple[int, float, float]] = []
+        self._clients = Clients(routine, self._candidates)
+        stack.callback(self._clients.stop)
 
-    def __enter__(self) -> Self:
-        self._group.__enter__()
-        if isinstance(self._group, ClusterFixture):  # With a long timeout, Redis needs long to form a cluster.
-            _send(f"CONFIG SET cluster-node-timeout {self._timeout_ms}", "CONFIG REWRITE")(self._processes)
-        return self
+    def _configure(self, server: Server, persistence: str) -> None:
+        self._directories[server].mkdir()
+        server.keeps_conf = True
+        server.directives |= PERSISTENCE[persistence]
+        server.directives |= {
+            "dir": str(self._directories[server]),
+            "enable-protected-configs": "local",
+            "user": [f"{name} on >{password} ~* &* +@all" for name, password in (OPERATOR, PEER, LOGIN)],
+        }
+        if server.kind == "ours":
+            server.directives["failover-behavior"] = self._routine.failover_behavior
 
-    def __exit__(self, *_exception: object) -> None:
-        for process in self._processes:
-            if process.running:
-                process.kill9()
-        self._group.__exit__(None, None, None)
-
-    def write(self, number: int) -> None:
-        """Write a key to each shard, as through a proxy: to the first server that takes itself for a master."""
-        for tag, shard in zip(self._tags, self._shards, strict=True):
-            key = f"{{{tag}}}{number}".encode()
-            for server in shard:
-                with contextlib.suppress(OSError, ReplyError), server.raw(timeout=REPLY_SECONDS) as connection:
-                    connection.call("SET", key, "")
-                    self._written[key] = time.monotonic()
-                    break
-
-    def perform(self, step: Step) -> None:
-        """Take a step, and return when it is done."""
-        processes, began = [self._processes[index] for index in step.nodes], time.monotonic()
-        STEPS[step.kind](processes)
-        if step.kind in ("start", "link-up"):
-            self._repaired = time.monotonic()
-        for process in processes:
-            if not process.running:
-                self._ended.setdefault(process, time.monotonic())
-            elif process in self._ended and any(process is shard[0] for shard in self._shards):
-                self.absences.append(time.monotonic() - self._ended.pop(process))
-                if isinstance(self._group, SentinelGroup) and "db0" not in process.info("keyspace"):
-                    self._empty_since = began
-
-    def acknowledged(self) -> set[bytes]:
-        """Return the acknowledged keys, except those that an empty master has accepted before a replica called it."""
-        until = min(self._repaired + CALL_SECONDS, self._empty_since + YOUNG_MS / 1000)
-        return {key for key, written in self._written.items() if not self._empty_since <= written <= until}
-
-    def settle(self, seconds: float) -> bool:
-        """Wait until each shard has one master that serves, with all replicas connected. Return False if it has not."""
+    def perform(self, durations: Sequence[float]) -> Outcome:
+        """Take all steps, wait until the set is healthy, and read its keys."""
+        taken: list[float] = []
+        problem, found = "", None
         try:
-            eventually(self._is_settled, seconds, ignore=NOT_YET)
-        except AssertionError:
-            return False
-        return True
+            for number, step in enumerate(self._routine.steps):
+                self._clients.step = number
+                taken.append(self._take(step, durations[number] if number < len(durations) else 0))
+            self._await_health((), HEALTHY_SECONDS)
+            self._clients.stop()
+            found = eventually(self._read_keys, HEALTH_SECONDS, ignore=NOT_YET)[0]
+        except (*NOT_YET, subprocess.TimeoutExpired) as error:
+            place = f"step {len(taken)} has failed" if len(taken) < len(self._routine.steps) else "at the end"
+            problem = f"{place}: {str(error).splitlines()[0]}"
+        writes = list(self._clients.writes)
+        lost = [] if found is None else [each for each in writes if (each.key in found) == (each.key in self._deleted)]
+        return Outcome(writes, lost, problem, self._starts, self._absences, taken, self._logs())
 
-    def _is_settled(self) -> bool:
-        for shard in self._shards:
-            states = sorted(server.info("replication").get("master_link_status", "master") for server in shard)
-            if states != ["master"] + ["up"] * (len(shard) - 1):
-                return False
-        group = self._group
-        if isinstance(group, SentinelGroup):
-            is_healthy = all(sentinel.masters()[NAME]["flags"] == "master" for sentinel in group.sentinels)
-            return is_healthy and group.role(group.current_master()) == "master"
-        return all(server.cluster_info()["cluster_state"] == "ok" for server in group.nodes)
+    def _take(self, step: Step, least_seconds: float) -> float:
+        """Take a step, and return its duration. It ends with a write, so that clients have seen the step's effect."""
+        began = time.monotonic()
+        if step.kind == "start":  # A slower server is away for longer.
+            time.sleep(least_seconds)
+        if step.kind == "wait":
+            time.sleep(step.duration_ms / 1000)
+        else:
+            STEPS[step.kind](self, [self._processes[index] for index in step.nodes])
+        seconds = time.monotonic() - began
+        if not step.kind.startswith("await"):
+            time.sleep(max(0, least_seconds - seconds))
+        self._clients.finish_round()
+        return seconds
 
-    def keys(self) -> set[bytes]:
-        """Return the keys of all masters."""
-        found: set[bytes] = set()
-        for server in self._group.nodes:
+    # What clients and the operator see --------------------------------------------------------------------------------
+
+    def _call(self, process: Server, *command: Argument) -> Any:
+        with process.raw() as connection:
+            if process in self._servers:
+                connection.call("AUTH", *OPERATOR)
+            return connection.call(*command)
+
+    def _info(self, server: Server) -> dict[str, str]:
+        return parse_info(self._call(server, "INFO", "replication", "persistence"))
+
+    def _named_masters(self) -> Counter[int]:
+        """Count the ports that the running Sentinels name."""
+        ports = Counter[int]()
+        for sentinel in self._sentinels:
             with contextlib.suppress(OSError, ReplyError):
-                if server.call("ROLE")[0] == b"master":
-                    found.update(server.call("KEYS", "*"))
-        return found
+                ports[sentinel.master_port()] += 1
+        return ports
 
-    def logs(self, lines: int = 25) -> str:
-        """Return the end of each log."""
+    def _candidates(self, shard: int) -> list[tuple[int, int]]:
+        servers = [(self._servers.index(server), server.port) for server in self._shards[shard]]
+        if not self._sentinels:
+            return servers
+        named = [port for port, _ in self._named_masters().most_common(1)]
+        return [(index, port) for index, port in servers if port in named]
+
+    def _masters(self) -> list[Server]:
+        """Return the master of each shard. Raises AssertionError unless the set is healthy."""
+        masters = []
+        for shard in self._shards:
+            states = [self._info(server).get("master_link_status", "master") for server in shard]
+            assert sorted(states) == ["master"] + ["up"] * (len(shard) - 1), f"the links of a shard are {states}"
+            masters.append(shard[states.index("master")])
+        for sentinel in self._sentinels:
+            seen = sentinel.masters()[NAME]
+            assert (seen["flags"], int(seen["port"])) == ("master", masters[0].port), f"{sentinel} sees {seen['flags']}"
+        for server in self._servers if self._routine.scenario.is_cluster else ():
+            assert b"cluster_state:ok" in self._call(server, "CLUSTER", "INFO"), f"{server} is down"
+        return masters
+
+    def _read_keys(self) -> tuple[set[bytes]]:
+        return ({key for master in self._masters() for key in self._call(master, "KEYS", "*")},)
+
+    def _logs(self) -> str:
         return "\n".join(
-            "\n".join([f"----- {number}: {process}", *process.log_text().splitlines()[-lines:]])
+            "\n".join([f"----- {number}: {process}", *process.log_text().splitlines()[-LOG_LINES:]])
             for number, process in enumerate(self._processes)
         )
 
+    # Steps that wait --------------------------------------------------------------------------------------------------
 
-# Steps ---------------------------------------------------------------------------------------------------------------
+    def _await_health(self, _servers: Sequence[Server], seconds: float = 0) -> None:
+        """Wait until each shard has had one master for some time, with all replicas connected."""
+        since = math.inf
 
+        def has_stayed_healthy() -> bool:
+            nonlocal since
+            began, since = min(since, time.monotonic()), math.inf
+            self._masters()
+            since = began
+            return time.monotonic() >= since + seconds
 
-def _start(processes: Sequence[Server]) -> None:
-    for process in processes:
-        process.start(wait=False)
-    for process in processes:
-        process.wait_ready()
+        eventually(has_stayed_healthy, HEALTH_SECONDS, interval=LOOK_SECONDS, ignore=NOT_YET, message="a healthy set")
 
+    def _await_promotion(self, masters: Sequence[Server]) -> None:
+        """Wait until another server of the shard is its master, and the Sentinels name it."""
+        (old,) = masters
+        others = [server for shard in self._shards if old in shard for server in shard if server is not old]
 
-def _kill(processes: Sequence[Server]) -> None:
-    for process in processes:
-        process.signal(signal.SIGKILL)
-    for process in processes:
-        process.wait_exit()
+        def is_promoted(server: Server) -> bool:
+            return self._info(server)["role"] == "master" and set(self._named_masters()) <= {server.port}
 
+        seconds = self._routine.scenario.timeout_ms / 1000 + ELECTION_SECONDS
+        with contextlib.suppress(Timeout):
+            eventually(lambda: any(map(is_promoted, others)), seconds, interval=LOOK_SECONDS, ignore=NOT_YET)
+        self._ended.pop(old, None)
 
-def _stop(options: Sequence[str] | None, processes: Sequence[Server]) -> None:
-    """Send SHUTDOWN with these options, or SIGTERM. Repeat it for a server that refuses, as during its first AOF."""
+    def _await_files(self, servers: Sequence[Server]) -> None:
+        def is_done(server: Server) -> bool:
+            info = self._info(server)
+            return info["aof_rewrite_in_progress"] == info["aof_rewrite_scheduled"] == "0"
 
-    told: dict[Server, float] = {}
+        eventually(lambda: all(map(is_done, servers)), ignore=NOT_YET, message="the end of the AOF rewrite")
 
-    def have_ended() -> bool:
-        running = [process for process in processes if process.running]
-        for process in running:
-            if time.monotonic() < told.get(process, 0) + REPEAT_SECONDS:
-                continue
-            told[process] = time.monotonic()
-            if options is None:
-                process.signal(signal.SIGTERM)
+    def _await_propagation(self, processes: Sequence[Server]) -> None:
+        """Wait until the writes of these processes' shards have reached the connected replicas and the AOFs."""
+        servers = [server for shard in self._shards if set(shard) & set(processes) for server in shard]
+        infos = {server.port: self._info(server) for server in servers if server.running}
+        offsets = {str(port): int(info["master_repl_offset"]) for port, info in infos.items()}
+
+        def has_all(server: Server) -> bool:
+            info = self._info(server)
+            is_behind = int(info["master_repl_offset"]) < offsets.get(info.get("master_port", ""), 0)
+            return info.get("aof_buffer_length", "0") == "0" and not (is_behind and info["master_link_status"] == "up")
+
+        eventually(lambda: all(has_all(server) for server in servers if server.running), ignore=NOT_YET)
+
+    # Stops and starts -------------------------------------------------------------------------------------------------
+
+    def _start(self, processes: Sequence[Server]) -> None:
+        launched = time.monotonic()
+        for process in processes:
+            process.start(wait=False)
+        for process in processes:
+            process.wait_ready()
+            if process in self._servers:
+                eventually(lambda: self._info(process)["loading"] == "0", ignore=NOT_YET)  # noqa: B023
+            self._starts.append((self._processes.index(process), launched, time.monotonic()))
+            if process in self._ended and any(process is shard[0] for shard in self._shards):
+                self._absences.append(time.monotonic() - self._ended.pop(process))
+
+    def _kill(self, processes: Sequence[Server]) -> None:
+        for process in processes:
+            process.signal(signal.SIGKILL)
+        for process in processes:
+            process.wait_exit()
+
+    def _stop(self, processes: Sequence[Server], options: Sequence[str] | None) -> None:
+        """Send SHUTDOWN with these options, or SIGTERM. Repeat it if a server refuses, as during its first AOF."""
+        told: dict[Server, float] = {}
+
+        def have_ended() -> bool:
+            for process in processes:
+                if not process.running:
+                    self._ended.setdefault(process, time.monotonic())
+                elif time.monotonic() >= told.get(process, 0) + REPEAT_SECONDS:
+                    told[process] = time.monotonic()
+                    self._tell_to_stop(process, options)
+            return not any(process.running for process in processes)
+
+        for process in processes:
+            self._ended.pop(process, None)
+        eventually(have_ended, message=f"{processes} to end")
+
+    def _tell_to_stop(self, process: Server, options: Sequence[str] | None) -> None:
+        if options is None:
+            process.signal(signal.SIGTERM)
+            return
+        with contextlib.suppress(OSError), process.raw() as connection:
+            connection.ask("AUTH", *OPERATOR)
+            connection.send("SHUTDOWN", *options)
+
+    def _stop_abruptly(self, processes: Sequence[Server], options: Sequence[str] | None) -> None:
+        """Send SHUTDOWN with these options, or SIGKILL, at a moment when chance cannot lose the last writes."""
+        with self._clients.paused():
+            self._await_propagation(processes)
+            if options:
+                self._stop(processes, options)
             else:
-                with contextlib.suppress(OSError), process.raw() as connection:
-                    connection.send("SHUTDOWN", *options)
-        return not running
+                self._kill(processes)
+                self._ended |= dict.fromkeys(processes, time.monotonic())
 
-    eventually(have_ended, STOP_SECONDS, message=f"{processes} to end")
+    def _crash(self, servers: Sequence[Server]) -> None:
+        """Kill servers amid writes. Only the writes of this step can be lost by chance."""
+        with self._clients.paused():
+            self._await_propagation(servers)
+        self._clients.are_hurried = True
+        self._clients.finish_round()
+        time.sleep(CRASH_SECONDS)
+        self._kill(servers)
+        self._clients.are_hurried = False
+        self._ended |= dict.fromkeys(servers, time.monotonic())
 
+    # Logins and settings ----------------------------------------------------------------------------------------------
 
-def _send(*commands: str) -> Callable[[Sequence[Server]], None]:
-    def send(servers: Sequence[Server]) -> None:
-        for server in servers:
+    def _send(self, processes: Sequence[Server], *commands: Sequence[Argument]) -> None:
+        """Send commands. Repeat one that is refused, for example while the server loads a snapshot."""
+        for process in processes:
             for command in commands:
-                eventually(functools.partial(_accepts, server, command), ignore=(ReplyError,))
+                eventually(lambda: [self._call(process, *command)], ignore=(ReplyError,), message=str(command))  # noqa: B023
 
-    return send
+    def _use_login(self, processes: Sequence[Server], user: str, password: str) -> None:
+        """Give replicas and Sentinels the login for their masters. An empty user is the default user."""
+        self._peer_password = password
+        servers = [process for process in processes if process in self._servers]
+        self._send(servers, ("CONFIG", "SET", "masteruser", user, "masterauth", password), REWRITE)
+        sentinels = [process for process in processes if process not in self._servers]
+        self._send(sentinels, ("SENTINEL", "SET", NAME, "auth-user", user, "auth-pass", password))
 
+    def _rotate_password(self, processes: Sequence[Server]) -> None:
+        user, password = PEER
+        self._send(self._servers, ("ACL", "SETUSER", user, ">rotated"))
+        self._use_login(processes, user, "rotated")
+        self._send(self._servers, ("ACL", "SETUSER", user, f"<{password}"), REWRITE)
 
-def _accepts(server: Server, command: str) -> bool:
-    """Send a command. Raises ReplyError, for example while the server loads a snapshot."""
-    server.call(*command.split(" "))
-    return True
+    def _repair_links(self, replicas: Sequence[Server]) -> None:
+        self._send(replicas, ("CONFIG", "SET", "masterauth", self._peer_password), REWRITE)
 
+    # Files ------------------------------------------------------------------------------------------------------------
 
-def _copy_data(servers: Sequence[Server]) -> None:
-    _send("SAVE")(servers)
-    for server in servers:
-        shutil.copy(server.directory / "dump.rdb", server.directory / BACKUP)
-
-
-def _put_data_back(servers: Sequence[Server]) -> None:
-    """Make the backup the snapshot, and the whole append-only file."""
-    for server in servers:
-        shutil.copy(server.directory / BACKUP, server.directory / "dump.rdb")
-        directory = server.directory / "appendonlydir"
-        if directory.exists():
-            shutil.rmtree(directory)
+    def _move_directory(self, servers: Sequence[Server]) -> None:
+        """Let running servers continue in another directory, as on a new disk."""
+        for server in servers:
+            directory = self._directories[server] = server.directory / "moved"
             directory.mkdir()
-            shutil.copy(server.directory / BACKUP, directory / "appendonly.aof.1.base.rdb")
-            (directory / "appendonly.aof.manifest").write_text("file appendonly.aof.1.base.rdb seq 1 type b\n")
+            self._send([server], ("CONFIG", "SET", "dir", str(directory)), ("SAVE",))
+            if self._info(server)["aof_enabled"] == "1":
+                self._send([server], ("BGREWRITEAOF",))
+                self._await_files([server])
+            self._send([server], *[("CLUSTER", "SAVECONFIG")] * self._routine.scenario.is_cluster, REWRITE)
+
+    def _keys_written(self) -> set[bytes]:
+        return {write.key for write in self._clients.writes if write.shard == self._routine.shard}
+
+    def _flush(self, masters: Sequence[Server]) -> None:
+        with self._clients.paused():
+            self._send(masters, ("FLUSHALL",))
+            self._deleted = self._keys_written()
+
+    def _back_up(self, masters: Sequence[Server]) -> None:
+        (master,) = masters
+        with self._clients.paused():
+            self._await_propagation(masters)
+            self._send(masters, ("SAVE",))
+            shutil.copytree(self._directories[master], _archive_of(master))
+            self._backed_up = self._keys_written()
+
+    def _put_directory_back(self, masters: Sequence[Server]) -> None:
+        (master,) = masters
+        shutil.rmtree(self._directories[master])
+        shutil.copytree(_archive_of(master), self._directories[master])
+        self._deleted -= self._backed_up
+
+    def _put_snapshot_back(self, masters: Sequence[Server]) -> None:
+        """Make the backup the snapshot, and the whole append-only file."""
+        (master,) = masters
+        snapshot, aof = _archive_of(master) / "dump.rdb", self._directories[master] / "appendonlydir"
+        shutil.copy(snapshot, self._directories[master])
+        if aof.exists():
+            shutil.rmtree(aof)
+            aof.mkdir()
+            shutil.copy(snapshot, aof / "appendonly.aof.1.base.rdb")
+            (aof / "appendonly.aof.manifest").write_text("file appendonly.aof.1.base.rdb seq 1 type b\n")
+        self._deleted -= self._backed_up
 
 
-STEPS: Final[dict[str, Callable[[Sequence[Server]], None]]] = {
-    "start": _start,
-    "kill-all": _kill,
-    "sigterm": functools.partial(_stop, None),
-    "shutdown": functools.partial(_stop, ()),
-    "shutdown-save": functools.partial(_stop, ("SAVE",)),
-    "shutdown-nosave": functools.partial(_stop, ("NOSAVE",)),
-    "shutdown-now": functools.partial(_stop, ("NOW",)),
-    "save": _send("SAVE"),
-    "flush": _send("FLUSHALL"),
-    "copy-data": _copy_data,
-    "put-data-back": _put_data_back,
-    "link-down": _send("CONFIG SET masterauth wrong", "CONFIG REWRITE", "CLIENT KILL TYPE master"),
-    "link-up": _send("CONFIG SET masterauth ", "CONFIG REWRITE"),
+def _archive_of(server: Server) -> Path:
+    return server.directory / "archive"
+
+
+def _sending(*commands: Sequence[Argument]) -> Action:
+    return lambda operated, processes: operated._send(processes, *commands)
+
+
+Action = Callable[[OperatedSet, Sequence[Server]], None]
+REWRITE: Final = ("CONFIG", "REWRITE")
+STEPS: Final[Mapping[str, Action]] = {
+    "await-health": OperatedSet._await_health,
+    "await-promotion": OperatedSet._await_promotion,
+    "await-files": OperatedSet._await_files,
+    "start": OperatedSet._start,
+    "crash": OperatedSet._crash,
+    "kill": partial(OperatedSet._stop_abruptly, options=None),
+    "shutdown-now": partial(OperatedSet._stop_abruptly, options=("NOW",)),
+    "shutdown-nosave-now": partial(OperatedSet._stop_abruptly, options=("NOSAVE", "NOW")),
+    "sigterm": partial(OperatedSet._stop, options=None),
+    "shutdown": partial(OperatedSet._stop, options=()),
+    "shutdown-save": partial(OperatedSet._stop, options=("SAVE",)),
+    "shutdown-nosave": partial(OperatedSet._stop, options=("NOSAVE",)),
+    "cluster-failover": _sending(("CLUSTER", "FAILOVER")),
+    "link-down": _sending(("CONFIG", "SET", "masterauth", "wrong"), REWRITE, ("CLIENT", "KILL", "TYPE", "master")),
+    "link-up": OperatedSet._repair_links,
+    "disable-default": _sending(("ACL", "SETUSER", "default", "off"), REWRITE),
+    "use-named-user": partial(OperatedSet._use_login, user=PEER[0], password=PEER[1]),
+    "rotate-password": OperatedSet._rotate_password,
+    "set-password": _sending(("CONFIG", "SET", "requirepass", "required"), REWRITE),
+    "use-password": partial(OperatedSet._use_login, user="", password="required"),
+    "aof-on": _sending(("CONFIG", "SET", "appendonly", "yes")),
+    "aof-off": _sending(("CONFIG", "SET", "appendonly", "no")),
+    "snapshots-on": _sending(("CONFIG", "SET", "save", "3600 1")),
+    "persistence-off": _sending(("CONFIG", "SET", "appendonly", "no", "save", "")),
+    "fsync-always": _sending(("CONFIG", "SET", "appendfsync", "always")),
+    "rewrite-config": _sending(REWRITE),
+    "move-directory": OperatedSet._move_directory,
+    "save": _sending(("SAVE",)),
+    "flush": OperatedSet._flush,
+    "back-up": OperatedSet._back_up,
+    "put-snapshot-back": OperatedSet._put_snapshot_back,
+    "swap-snapshot": OperatedSet._put_snapshot_back,  # The same while the server runs.
+    "put-directory-back": OperatedSet._put_directory_back,
 }

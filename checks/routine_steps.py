@@ -1,9 +1,7 @@
-"""Routines of an operator, made from a seed: stops and starts in any order, restores, and links that are down.
-
-operated_set.py performs the steps of a routine on real processes, each after the one before.
+"""Routines of an operator, made from a seed: a change to a running set, followed by stops, starts or a restore.
 
 A routine begins with a healthy set, whose processes are the masters, their replicas in turn, and the Sentinels. It ends
-with all processes started and all links repaired.
+with all processes started and all links repaired. operated_set.py performs the steps on real processes.
 """
 
 from __future__ import annotations
@@ -13,29 +11,23 @@ from random import Random
 from typing import Final, NamedTuple
 
 PERSISTENCE: Final = ("none", "rdb", "aof")
-STOPS: Final = {"sigterm": 4, "shutdown": 3, "kill-all": 4, "shutdown-save": 1, "shutdown-nosave": 1, "shutdown-now": 1}
+PERSISTENCE_CHANGES: Final = ("aof-on", "aof-off", "snapshots-on", "persistence-off", "fsync-always")
+STOPS: Final = {
+    "sigterm": 4,
+    "shutdown": 3,
+    "kill": 4,
+    "shutdown-save": 1,
+    "shutdown-nosave": 2,
+    "shutdown-now": 1,
+    "shutdown-nosave-now": 1,
+}
 """The ways to end a process, with their weights."""
 SHORT_PAUSES_MS: Final = (0, 0, 200, 700, 1500)
 """Pauses on both sides of the crash timeout, and below the node timeout."""
 PATIENCE_MS: Final = 800
 """Of the pauses that can outlast the timeout, a fifth do so with a timeout of four seconds."""
-
-
-class Scenario(NamedTuple):
-    """A kind of routines."""
-
-    timeout_ms: int
-    """The node timeout, or the down-after time of the Sentinels."""
-    sentinels: int = 0
-    """The number of Sentinels. 0: the servers are a cluster."""
-
-
-SCENARIOS: Final = {
-    "operator": Scenario(15_000),
-    "operator-short-timeout": Scenario(4000),
-    "operator-sentinels": Scenario(30_000, sentinels=3),
-    "operator-sentinels-short-timeout": Scenario(4000, sentinels=3),
-}
+CRASHES: Final = 12
+"""The length of a series of crashes, which is long enough to compare how often a crash loses the last writes."""
 
 
 class Shape(NamedTuple):
@@ -49,8 +41,28 @@ class Shape(NamedTuple):
         return self.masters * (1 + self.replicas_each)
 
 
+class Scenario(NamedTuple):
+    """A kind of set."""
+
+    shapes: tuple[Shape, ...]
+    timeout_ms: int
+    """The node timeout, or the down-after time of the Sentinels."""
+    is_cluster: bool = False
+    sentinels: int = 0
+
+
+_CLUSTERS: Final = (Shape(3, 1), Shape(3, 1), Shape(3, 2))
+SCENARIOS: Final = {
+    "operator": Scenario(_CLUSTERS, 15_000, is_cluster=True),
+    "operator-short-timeout": Scenario(_CLUSTERS, 4000, is_cluster=True),
+    "operator-sentinels": Scenario((Shape(1, 2),), 30_000, sentinels=3),
+    "operator-sentinels-short-timeout": Scenario((Shape(1, 2),), 4000, sentinels=3),
+    "operator-standalone": Scenario((Shape(1, 0), Shape(1, 1)), 0),
+}
+
+
 class Step(NamedTuple):
-    """An action on the processes with these indexes, or a pause."""
+    """An action on the processes with these indexes, a wait for their state, or a pause."""
 
     kind: str
     nodes: tuple[int, ...] = ()
@@ -58,13 +70,22 @@ class Step(NamedTuple):
 
 
 class Routine(NamedTuple):
-    """A set of processes, and what an operator does with them."""
+    """A set of processes, its clients, and what an operator does with them."""
 
     scenario: Scenario
     shape: Shape
     persistence: tuple[str, ...]
     """The persistence of each server."""
     steps: tuple[Step, ...]
+    shard: int = 0
+    """The shard that the routine is mostly about."""
+    waits: tuple[str, ...] = ()
+    """WAIT or WAITAOF for each additional client of that shard, which sends the command after every write."""
+    failover_behavior: str = "hashslot"
+
+    def has(self, kind: str) -> bool:
+        """Return whether there is a step of this kind."""
+        return any(each.kind == kind for each in self.steps)
 
 
 def step(kind: str, *nodes: int) -> Step:
@@ -79,75 +100,169 @@ def wait(duration_ms: int) -> Step:
 
 def draw_routine(name: str, seed: int) -> Routine:
     """Return the routine of a seed in one of the SCENARIOS."""
-    scenario, rng = SCENARIOS[name], Random(f"{name} {seed}")
-    shape = Shape(1, 2) if scenario.sentinels else Shape(3, rng.choice((1, 1, 2)))
-    steps = tuple(each for each in _Operator(rng, shape, scenario).routine() if each != wait(0))
-    return Routine(scenario, shape, _persistence(rng, shape), steps)
+    return _Author(Random(f"{name} {seed}"), SCENARIOS[name]).routine()
 
 
-def _persistence(rng: Random, shape: Shape) -> tuple[str, ...]:
-    """Return one kind of persistence for all servers, one for each role, or one for each server."""
-    of_masters, of_replicas = rng.choices(PERSISTENCE, k=2)
-    by_role = (of_masters,) * shape.masters + (of_replicas,) * (shape.nodes - shape.masters)
-    return rng.choice(((of_masters,) * shape.nodes, by_role, by_role, tuple(rng.choices(PERSISTENCE, k=shape.nodes))))
+class _Author:
+    """The generator of one routine."""
 
-
-class _Operator:
-    """The author of one routine, which is mostly about one shard."""
-
-    def __init__(self, rng: Random, shape: Shape, scenario: Scenario) -> None:
-        self._rng = rng
-        self._timeout_ms = scenario.timeout_ms
+    def __init__(self, rng: Random, scenario: Scenario) -> None:
+        self._rng, self._scenario = rng, scenario
+        self._shape = shape = rng.choice(scenario.shapes)
         self._master = rng.randrange(shape.masters)
         self._replicas = list(range(shape.masters + self._master, shape.nodes, shape.masters))
+        self._shard = [self._master, *self._replicas]
+        self._servers = list(range(shape.nodes))
         self._everything = list(range(shape.nodes + scenario.sentinels))
+        self._fails_over = scenario.is_cluster or scenario.sentinels > 0
         self._usual_stop = self._any_stop()
 
-    def routine(self) -> list[Step]:
-        """Return the steps."""
-        rng, shard = self._rng, [self._master, *self._replicas]
-        steps = [wait(600)]
-        if rng.random() < 0.3:
-            steps += [step("save", *shard), wait(500)]
-        cut = rng.sample(self._replicas, rng.randint(1, len(self._replicas))) if rng.random() < 0.3 else []
-        if cut:
-            steps += [step("link-down", *cut), wait(2 * self._timeout_ms if self._is_patient() else 1500)]
-        tasks: list[Callable[[], list[Step]]] = [
-            lambda: self._restart([self._master]),
-            lambda: self._restart(shard),
-            lambda: self._restart(self._everything),
-            lambda: self._restart(rng.sample(self._everything, rng.randint(2, 4))),
-            lambda: self._roll(rng.choice((shard, self._everything))),
-            self._restore,
-        ]
-        steps += [*rng.choice(tasks)(), wait(2000)]
-        return [*steps, step("link-up", *cut)] if cut else steps
+    def routine(self) -> Routine:
+        """Return the routine. It has one task that stops servers, because the roles may differ from Redis's then."""
+        rng, is_cluster = self._rng, self._scenario.is_cluster
+        changes: dict[Callable[[], list[Step]], int] = {
+            list: 4,
+            self._change_logins: 5 if self._scenario.sentinels else 2,
+            self._change_persistence: 2,
+            self._move_directory: 1,
+        }
+        tasks: dict[Callable[[], list[Step]], int] = {
+            self._restart_some: 6,
+            self._roll: 2,
+            self._drill: (6 if is_cluster else 3) * self._fails_over,
+            self._switch_over: is_cluster,
+            self._crash_repeatedly: 0 if self._fails_over else 12,
+            self._restore: 2,
+            self._restore_directory: 1,
+            self._restore_in_two_restarts: 1,
+            self._flush_without_replicas: bool(self._replicas),
+        }
+        change, task = (rng.choices(list(table), list(table.values()))[0] for table in (changes, tasks))
+        persistence, waits = self._persistence(), rng.choice(((), ("WAIT",), ("WAITAOF",), ("WAIT", "WAITAOF")))
+        if task == self._crash_repeatedly:
+            persistence, waits = ("aof",) * self._shape.nodes, rng.choice((waits, ("WAITAOF",)))
+        steps = [wait(600), *change(), *task(), wait(2000)]
+        return Routine(
+            self._scenario,
+            self._shape,
+            persistence,
+            tuple(each for each in steps if each != wait(0)),
+            self._master,
+            waits,
+            rng.choice(("hashslot", "hashslot", "redis")),
+        )
 
-    def _restart(self, nodes: Sequence[int]) -> list[Step]:
-        """Stop all these nodes, then start them."""
-        steps = []
+    def _persistence(self) -> tuple[str, ...]:
+        """Return the default persistence, one kind for all servers, one for each role, or one for each server."""
+        rng, shape = self._rng, self._shape
+        of_masters, of_replicas = rng.choices(PERSISTENCE, k=2)
+        by_role = (of_masters,) * shape.masters + (of_replicas,) * (shape.nodes - shape.masters)
+        by_server = tuple(rng.choices(PERSISTENCE, k=shape.nodes))
+        return rng.choice((("rdb",) * shape.nodes, (of_masters,) * shape.nodes, by_role, by_role, by_server))
+
+    # Changes to a running set -----------------------------------------------------------------------------------------
+
+    def _change_logins(self) -> list[Step]:
+        """End the login that replicas and Sentinels use, and give them a new one before or after that."""
+        rng = self._rng
+        end, renew = rng.choice((("disable-default", "use-named-user"),) * 2 + (("set-password", "use-password"),))
+        pause = rng.choice((wait(1500), self._long_pause(), self._long_pause()))
+        first = rng.choice(([self._master], [self._master], self._servers))
+        steps = [step(end, *first), pause, step(end, *self._servers), step(renew, *self._everything)]
+        if renew == "use-named-user" and rng.random() < 0.4:
+            steps = rng.choice(([steps[3], pause, steps[2]], [*steps, step("rotate-password", *self._everything)]))
+        return [*steps, step("await-health"), wait(500)]
+
+    def _change_persistence(self) -> list[Step]:
+        """Change the persistence of some servers. A forgetful operator leaves the configuration file as it is."""
+        nodes = self._some_of_the_shard()
+        steps = [step(self._rng.choice(PERSISTENCE_CHANGES), *nodes), step("await-files", *nodes)]
+        return [*steps, *[step("rewrite-config", *nodes)] * (self._rng.random() < 0.7), wait(500)]
+
+    def _move_directory(self) -> list[Step]:
+        return [step("move-directory", *self._some_of_the_shard()), wait(500)]
+
+    # Tasks that stop servers ------------------------------------------------------------------------------------------
+
+    def _restart_some(self) -> list[Step]:
+        """Stop some processes and then start them, perhaps while replicas cannot log in to their master."""
+        rng, everything = self._rng, self._everything
+        some = rng.sample(everything, min(rng.randint(2, 4), len(everything)))
+        nodes = rng.choice(([self._master], self._shard, everything, some))
+        steps = self._perhaps_save(0.3)
+        unlinked = [node for node in self._replicas if rng.random() < 0.2]
+        if unlinked:
+            steps += [step("link-down", *unlinked), self._long_pause() if self._is_patient() else wait(1500)]
         for group in self._in_any_order(nodes):
             steps += [self._stop(*group), self._short_pause()]
         steps[-1] = self._any_pause()
         for number, group in enumerate(self._in_any_order(nodes)):
             steps += [step("start", *group), self._short_pause() if number else self._any_pause()]
+        return [*steps, wait(2000), step("link-up", *unlinked)] if unlinked else steps
+
+    def _roll(self) -> list[Step]:
+        """Restart one process after the other. An impatient operator does not wait until a replica has its data."""
+        rng = self._rng
+        nodes, pause = rng.choice((self._shard, self._everything)), rng.choice((step("await-health"), wait(200)))
+        steps = self._perhaps_save(0.3)
+        for node in rng.sample(nodes, len(nodes)):
+            steps += [self._stop(node), self._short_pause(), step("start", node), pause]
         return steps
 
-    def _roll(self, nodes: Sequence[int]) -> list[Step]:
-        """Restart one node after the other. An impatient operator does not wait until a replica has its data."""
-        steps = []
-        for node in self._rng.sample(nodes, len(nodes)):
-            steps += [self._stop(node), self._short_pause(), step("start", node), wait(self._rng.choice((200, 2000)))]
-        return steps
+    def _drill(self) -> list[Step]:
+        """Stop the master, wait until a replica is promoted, and start the old master again."""
+        master, stop = self._master, self._rng.choice(("shutdown-nosave", "shutdown-nosave", "crash", self._any_stop()))
+        steps = [*self._perhaps_save(0.8), step(stop, master), step("await-promotion", master)]
+        return [*steps, wait(self._rng.choice((200, 1500))), step("start", master)]
+
+    def _switch_over(self) -> list[Step]:
+        """Promote a replica by a manual failover, and restart the old master."""
+        master = self._master
+        steps = [step("cluster-failover", self._rng.choice(self._replicas)), step("await-promotion", master)]
+        return [*self._perhaps_save(0.5), *steps, self._stop(master), self._short_pause(), step("start", master)]
+
+    def _crash_repeatedly(self) -> list[Step]:
+        return [step("crash", self._master), step("start", self._master), step("await-health")] * CRASHES
 
     def _restore(self) -> list[Step]:
-        """Make a backup, lose all keys by accident, and start the master from the backup."""
+        """Start the master from a snapshot that it has saved before an accident."""
         master = self._master
-        accident = [step("copy-data", master), wait(500), step("flush", master), wait(500)]
         stopped = self._rng.choice(([master], [*self._replicas, master]))
-        steps = [*accident, *(step(self._rng.choice(("sigterm", "shutdown")), node) for node in stopped)]
-        steps += [step("put-data-back", master), self._any_pause()]
+        pause = self._any_pause()
+        if stopped == [master] and self._fails_over and self._rng.random() < 0.3:
+            pause = step("await-promotion", master)
+        steps = [*self._accident(), *map(self._graceful_stop, stopped), step("put-snapshot-back", master), pause]
         return steps + [step("start", node) for node in reversed(stopped)]
+
+    def _restore_directory(self) -> list[Step]:
+        """Stop the shard, and start the master from an archive of its whole directory."""
+        stopped = self._shard[::-1]
+        steps = [*self._accident(), *map(self._graceful_stop, stopped), step("put-directory-back", self._master)]
+        return steps + [step("start", node) for node in self._shard]
+
+    def _restore_in_two_restarts(self) -> list[Step]:
+        """Restart the master without persistence, replace its files while it runs, and restart it again."""
+        master = self._master
+        restart = [self._graceful_stop(master), step("start", master), step("await-health")]
+        steps = [*self._accident(), step("persistence-off", master), step("rewrite-config", master), *restart]
+        return [*steps, step("swap-snapshot", master), *restart]
+
+    def _flush_without_replicas(self) -> list[Step]:
+        """Delete all keys on purpose while the replicas are down, and restart the master before they return."""
+        master, replicas = self._master, self._replicas
+        steps = [self._graceful_stop(*replicas), step("flush", master), self._graceful_stop(master)]
+        return [*steps, step("start", master), self._short_pause(), step("start", *replicas)]
+
+    def _accident(self) -> list[Step]:
+        return [step("back-up", self._master), wait(500), step("flush", self._master), wait(500)]
+
+    # Choices ----------------------------------------------------------------------------------------------------------
+
+    def _perhaps_save(self, probability: float) -> list[Step]:
+        return [step("save", *self._shard), wait(500)] if self._rng.random() < probability else []
+
+    def _some_of_the_shard(self) -> list[int]:
+        return self._rng.choice(([self._master], self._replicas or self._shard, self._shard))
 
     def _in_any_order(self, nodes: Sequence[int]) -> list[list[int]]:
         """Return groups of nodes: all at once, or each alone with masters first, with replicas first, or at random."""
@@ -160,12 +275,19 @@ class _Operator:
     def _stop(self, *nodes: int) -> Step:
         return step(self._usual_stop if self._rng.random() < 0.7 else self._any_stop(), *nodes)
 
+    def _graceful_stop(self, *nodes: int) -> Step:
+        return step(self._rng.choice(("sigterm", "shutdown")), *nodes)
+
     def _short_pause(self) -> Step:
         return wait(self._rng.choice(SHORT_PAUSES_MS))
 
+    def _long_pause(self) -> Step:
+        """Return a pause after which an unresponsive master has been replaced."""
+        return wait(self._scenario.timeout_ms + 8000 * self._fails_over)
+
     def _any_pause(self) -> Step:
-        return wait(self._timeout_ms + 4000) if self._is_patient() else self._short_pause()
+        return self._long_pause() if self._is_patient() else self._short_pause()
 
     def _is_patient(self) -> bool:
         """Return whether a pause outlasts the timeout. The longer the timeout, the rarer is that."""
-        return self._rng.randrange(self._timeout_ms) < PATIENCE_MS
+        return self._fails_over and self._rng.randrange(self._scenario.timeout_ms) < PATIENCE_MS

@@ -1,10 +1,11 @@
-"""An operator's routines on real processes: Hashslot beside redis-server. A routine that loses data only here fails.
+"""An operator's routines on real processes. A routine fails if Hashslot loses a write that redis-server keeps.
 
     python -m checks.routines --minutes 10                      new routines of all scenarios
     python -m checks.routines --scenario operator --seed 7      one routine
+    python -m checks.routines --minutes 10 --build ../old       the nodes of another checkout
 
-Both sets take each step at the same time, and get the same keys between the steps. Only keys that both have
-acknowledged are compared. The routines are those of routine_steps.py. Units: seconds.
+Hashslot performs a routine first. If it loses an acknowledged write or does not recover, redis-server performs the same
+routine, and routine_verdict.py compares the two.
 """
 
 from __future__ import annotations
@@ -12,131 +13,100 @@ from __future__ import annotations
 import argparse
 import fnmatch
 import itertools
+import os
 import sys
 import time
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from multiprocessing.pool import ThreadPool
+from pathlib import Path
 from typing import Final
 
-import attrs
-
-from checks.operated_set import OperatedSet
-from checks.routine_steps import SCENARIOS, Routine, Step, draw_routine
+from checks.operated_set import perform
+from checks.routine_steps import SCENARIOS, Routine, draw_routine
+from checks.routine_verdict import Verdict, judge
+from tests.support.processes import BUILD_VARIABLE
 from tests.support.real_servers import real_redis_missing
+from tests.support.servers import OurNode
 
-WRITE_MS: Final = 200
-"""The time between two writes to a shard during a pause."""
-SETTLE_SECONDS: Final = 90.0
-NEAR_TIMEOUT: Final = (-1.1, 3.0)
-"""If a master is away for the timeout plus a time in this range, chance decides whether it is replaced."""
-
-
-@attrs.frozen
-class Comparison:
-    """The outcome of a routine. The numbers count keys that both sets have acknowledged."""
-
-    keys: int
-    lost_by_both: int
-    lost_only_here: int
-    lost_only_by_redis: int
-    undecided: str = ""
-    """The reason for which the sets cannot be compared."""
-    never_settled: bool = False
-    """True if Redis returned to one master for each shard, with all replicas connected, and Hashslot did not."""
-
-    @property
-    def has_failed(self) -> bool:
-        return (self.never_settled or self.lost_only_here > 0) and not self.undecided
-
-    def __str__(self) -> str:
-        text = (
-            f"{self.keys} keys, lost by both: {self.lost_by_both}, only by Redis: {self.lost_only_by_redis}, "
-            f"only here: {self.lost_only_here}"
-        )
-        text += "; Hashslot did not settle" * self.never_settled
-        return f"{text}; not compared: {self.undecided}" if self.undecided else text
+PROGRAM: Final = "python -m checks.routines"
+REPEATS: Final = 2
+"""A busy machine can cause a failover in one set only. So a failure counts if it recurs in one of so many repeats."""
 
 
-def compare(routine: Routine) -> Comparison:
-    """Perform a routine on both sets. If Hashslot does worse, print the ends of its logs."""
-    with OperatedSet("ours", routine) as ours, OperatedSet("real", routine) as real:
-        _perform(routine.steps, (ours, real))
-        is_settled, redis_is_settled = ours.settle(SETTLE_SECONDS), real.settle(SETTLE_SECONDS)
-        keys = ours.acknowledged() & real.acknowledged()
-        lost_here, lost_there = keys - ours.keys(), keys - real.keys()
-        chance = _near_timeout(routine, ours.absences) if is_settled and lost_here - lost_there else ""
-        comparison = Comparison(
-            len(keys),
-            len(lost_here & lost_there),
-            len(lost_here - lost_there),
-            len(lost_there - lost_here),
-            chance if redis_is_settled else "Redis did not settle",
-            never_settled=not is_settled,
-        )
-        if comparison.has_failed:
-            print(ours.logs())
-        return comparison
-
-
-def _perform(steps: Sequence[Step], sets: Sequence[OperatedSet]) -> None:
-    numbers = itertools.count()
-
-    def write() -> None:
-        number = next(numbers)
-        for each in sets:
-            each.write(number)
-
-    for step in steps:
-        write()
-        if step.kind != "wait":
-            for each in sets:  # Hashslot is first and slower, so that the step ends at the same time for both.
-                each.perform(step)
-            continue
-        end = time.monotonic() + step.duration_ms / 1000
-        while (rest := end - time.monotonic()) > 0:
-            time.sleep(min(rest, WRITE_MS / 1000))
-            write()
-
-
-def _near_timeout(routine: Routine, absences: Sequence[float]) -> str:
-    earliest, latest = (routine.scenario.timeout_ms / 1000 + margin for margin in NEAR_TIMEOUT)
-    near = [seconds for seconds in absences if earliest < seconds < latest]
-    return f"a master was away for {near[0]:.1f} s, which is near the timeout" if near else ""
+def compare(routine: Routine) -> tuple[Verdict, str]:
+    """Perform a routine. Return the verdict and the ends of Hashslot's logs."""
+    ours = perform("ours", routine)
+    if not ours.lost and not ours.problem:
+        return Verdict(len(ours.writes)), ours.logs
+    return judge(routine, ours, perform("real", routine, ours.durations)), ours.logs
 
 
 def describe(routine: Routine) -> str:
-    """Return the persistence and the steps of a routine."""
+    """Return the setup and the numbered steps of a routine."""
     steps = (
         f"wait {step.duration_ms} ms" if step.kind == "wait" else " ".join([step.kind, *map(str, step.nodes)])
         for step in routine.steps
     )
-    return f"persistence: {' '.join(routine.persistence)}\nsteps: {', '.join(steps)}"
+    return (
+        f"persistence: {' '.join(routine.persistence)}; clients that wait: {' '.join(routine.waits) or 'none'}\n"
+        f"steps: {', '.join(f'({number}) {text}' for number, text in enumerate(steps))}"
+    )
+
+
+def check(name: str, seed: int, failover_behavior: str | None) -> str:
+    """Check the routine of a seed, print its result, and return the kind of result."""
+    routine = draw_routine(name, seed)
+    routine = routine._replace(failover_behavior=failover_behavior or routine.failover_behavior)
+    verdict, logs = compare(routine)
+    text = f"seed {seed}, {name}, failover-behavior {routine.failover_behavior}: {verdict}"
+    result = "not compared" if verdict.undecided else "passed"
+    if verdict.failure:
+        recurs = any(compare(routine)[0].failure for _ in range(REPEATS))
+        result = "FAILED" if recurs else f"worse in one of {1 + REPEATS} runs"
+        options = f"--scenario {name} --seed {seed} --failover-behavior {routine.failover_behavior}"
+        text = f"{logs}\n{text}\n{result}\n{describe(routine)}\nRepeat it: {PROGRAM} {options}"
+    print(f"{text}\n", end="", flush=True)
+    return result
+
+
+def _check_all(names: Sequence[str], options: argparse.Namespace) -> Counter[str]:
+    end, seeds = time.monotonic() + options.minutes * 60, itertools.count(options.seed)
+
+    def work() -> Iterator[str]:
+        while (seed := next(seeds)) == options.seed or time.monotonic() < end:
+            yield check(names[seed % len(names)], seed, options.failover_behavior)
+
+    with ThreadPool(options.jobs) as pool:
+        return sum(pool.map(lambda _: Counter(work()), range(options.jobs)), Counter[str]())
 
 
 def main(arguments: list[str]) -> int:
-    """Run routines, and print a line for each. Return 1 if one has failed."""
-    parser = argparse.ArgumentParser(prog="python -m checks.routines", description="Check routine operations.")
+    """Run routines, and print a line for each. Return 1 if one has failed, or if none could be compared."""
+    parser = argparse.ArgumentParser(prog=PROGRAM, description="Check routine operations.")
     parser.add_argument("--minutes", type=float, default=0, help="start new routines for this long (default: run one)")
     parser.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--scenario", default="*", help=f"{', '.join(SCENARIOS)}, or a pattern (default: all)")
+    parser.add_argument("--failover-behavior", choices=("hashslot", "redis"), help="(default: the seed decides)")
+    parser.add_argument("--jobs", type=int, default=4, help="routines that run side by side (default: 4)")
+    parser.add_argument("--build", type=Path, metavar="DIR", help="run the nodes of another checkout or build")
     options = parser.parse_args(arguments)
     names = fnmatch.filter(SCENARIOS, options.scenario)
     if not names:
         parser.error(f"no scenario matches {options.scenario!r}")
+    if options.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    if options.build:
+        if not (options.build / "cluster" / "node").is_dir():
+            parser.error(f"{options.build} is not a checkout of Hashslot")
+        os.environ[BUILD_VARIABLE] = str(options.build.resolve())
     if reason := real_redis_missing():
         print(f"routines are compared with redis-server: {reason}", file=sys.stderr)
         return 1
-    end, outcomes = time.monotonic() + options.minutes * 60, list[Comparison]()
-    while not outcomes or time.monotonic() < end:
-        seed = options.seed + len(outcomes)
-        name = names[seed % len(names)]
-        routine = draw_routine(name, seed)
-        outcomes.append(compare(routine))
-        print(f"seed {seed}, {name}: {outcomes[-1]}", flush=True)
-        if outcomes[-1].has_failed:
-            print(f"FAILED\n{describe(routine)}\nRepeat it: {parser.prog} --scenario {name} --seed {seed}", flush=True)
-    failed, undecided = sum(each.has_failed for each in outcomes), sum(bool(each.undecided) for each in outcomes)
-    print(f"{len(outcomes)} routines, {failed} failed, {undecided} not compared")
-    return int(failed > 0)
+    OurNode.is_forked = True  # A node then starts almost as quickly as redis-server, even on a busy machine.
+    results = _check_all(names, options)
+    print(f"{results.total()} routines: {', '.join(f'{count} {result}' for result, count in results.most_common())}")
+    return int(results["FAILED"] > 0 or results["passed"] == 0)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,125 @@
+"""The clients that write during a routine, and their record of acknowledged writes. Units: seconds."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import threading
+import time
+from collections.abc import Callable, Generator, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from checks.routine_steps import Routine
+from tests.support.clusters import key_slot, slot_ranges
+from tests.support.waiting import eventually
+from tests.support.wire import RawConnection, ReplyError
+
+LOGIN: Final = ("application", "secret")
+PAUSE_SECONDS: Final = 0.1
+REPLY_SECONDS: Final = 3.0
+WAIT_MS: Final = 200
+
+
+class Write(NamedTuple):
+    """An acknowledged write. No other write has its key, so none can hide its loss."""
+
+    key: bytes
+    shard: int
+    step: int
+    """The index of the step during which it was sent."""
+    server: int
+    """The index of the server that has acknowledged it."""
+    sent: float
+    is_synced: bool = False
+    """True if WAITAOF has confirmed that it is on the disks of all servers of the shard."""
+
+
+class Clients:
+    """A client for each shard, and those of ``Routine.waits``.
+
+    Like a library, a client keeps its connection until an error. It then tries the servers that ``candidates`` returns
+    for its shard, as pairs of index and port.
+    """
+
+    def __init__(self, routine: Routine, candidates: Callable[[int], Sequence[tuple[int, int]]]) -> None:
+        self.writes: list[Write] = []
+        self.step = 0
+        self.are_hurried = False
+        """True while the clients of the routine's shard write without pauses."""
+        self._routine, self._candidates = routine, candidates
+        self._numbers = itertools.count()
+        self._is_paused = self._is_stopped = False
+        clients = [
+            *((shard, "") for shard in range(routine.shape.masters)),
+            *((routine.shard, command) for command in routine.waits),
+        ]
+        self._rounds = [0] * len(clients)
+        self._wakeups = [threading.Event() for _ in clients]
+        self._threads = [
+            threading.Thread(target=self._run, args=(number, *client), daemon=True)
+            for number, client in enumerate(clients)
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    def finish_round(self) -> None:
+        """Wait until each client has ended its present attempt to write, and has made another."""
+        goals = [rounds + 2 for rounds in self._rounds]
+
+        def have_finished() -> bool:
+            late = [number for number, goal in enumerate(goals) if self._rounds[number] < goal]
+            for number in late:
+                self._wakeups[number].set()
+            return not late
+
+        eventually(have_finished, interval=0.005)
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Let no write be under way during the block."""
+        self._is_paused = True
+        try:
+            self.finish_round()
+            yield
+        finally:
+            self._is_paused = False
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        for thread in self._threads:
+            thread.join()
+
+    def _run(self, number: int, shard: int, command: str) -> None:
+        first, last = slot_ranges(self._routine.shape.masters)[shard]
+        tag = next(tag for tag in itertools.count() if first <= key_slot(b"%d" % tag) <= last)
+        with contextlib.closing(self._attempts(shard, tag, command)) as attempts:
+            while not self._is_stopped:
+                if not self._is_paused:
+                    next(attempts)
+                self._rounds[number] += 1
+                if not (self.are_hurried and shard == self._routine.shard):
+                    self._wakeups[number].wait(PAUSE_SECONDS)
+                    self._wakeups[number].clear()
+
+    def _attempts(self, shard: int, tag: int, command: str) -> Generator[None, None, None]:
+        """Yield after each acknowledged write, and whenever all candidates have failed."""
+        while True:
+            for server, port in self._candidates(shard):
+                with contextlib.suppress(OSError, ReplyError), RawConnection(port, timeout=REPLY_SECONDS) as connection:
+                    connection.call("AUTH", *LOGIN)
+                    while True:
+                        key = b"{%d}%d" % (tag, next(self._numbers))
+                        self._write(connection, Write(key, shard, self.step, server, time.monotonic()), command)
+                        yield
+            yield
+
+    def _write(self, connection: RawConnection, write: Write, command: str) -> None:
+        replicas = self._routine.shape.replicas_each
+        connection.call("SET", write.key, "")
+        try:
+            if command == "WAIT":
+                connection.ask("WAIT", replicas, WAIT_MS)
+            elif command == "WAITAOF":  # This is an error on Redis 7.0, and without an AOF.
+                write = write._replace(is_synced=connection.ask("WAITAOF", 1, 0, WAIT_MS) == [1, replicas])
+        finally:
+            self.writes.append(write)
