@@ -31,7 +31,7 @@ class Storage:
         self._proven = shard.storage if shard.is_active else LogIntegrity.INTACT
         """The highest log integrity that this member may claim, whatever its settings say."""
         self._directory: str | None = shard.ctx.settings.dir
-        """The ``dir`` of the start. None after a change, because the file then leaves nodes.conf behind."""
+        """The ``dir`` of the start. None after a change: the next start may find nodes.conf without the file."""
 
     def follow_settings(self) -> None:
         """Set the log integrity to what both the settings and the file allow."""

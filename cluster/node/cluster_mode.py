@@ -269,7 +269,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
         with contextlib.suppress(OSError):  # The next save reports a disk that fails.
             nodes_conf.sync()  # A process that was killed may have left its last save unsynced.
     prepare_sharing(server)
-    server.events = EventLog(server, host.durable.engine.shard, MACHINE.files.abspath(path), is_new_node=loaded is None)
+    server.events = EventLog(server, host.durable.engine.shard, is_new_node=loaded is None)
     server.bus.saver.on_save = server.events.check_soon
     server.events.start(nursery)
     if not settings.strict_compatibility:

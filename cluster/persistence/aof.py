@@ -527,8 +527,25 @@ class AppendOnlyFile:
         self.rewrites.scheduled = False
         self.incr_size = self._synced_size = 0
         self.rewrites.kill()
+        self.directory.left_in = ""
         self.drop_buffer()
         self._host.writes_refused_changed()
+
+    def directory_changed(self, former: str) -> None:
+        """Continue in the open file after CONFIG SET dir, as Redis does. The next rewrite uses the new directory."""
+        directory = self.directory
+        left_in, directory.left_in = directory.left_in or former, ""
+        if self.state is AofState.ON and not self._is_open_file_in_directory():
+            directory.left_in = left_in
+            self._host.log("warning", f"The append only file stays in {left_in} until BGREWRITEAOF.")
+
+    def _is_open_file_in_directory(self) -> bool:
+        """Return whether the directory has the open file, as after a rename of ``dir``. A copy does not count."""
+        try:
+            status = MACHINE.files.stat(self.directory.path(self.directory.manifest.incrs[-1].name))
+            return os.path.samestat(status, MACHINE.files.fstat(self.descriptor))
+        except OSError:
+            return False
 
     def make_durable(self) -> None:
         """Write and sync all data now, whatever appendfsync says."""

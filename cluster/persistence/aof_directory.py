@@ -38,6 +38,13 @@ class AofDirectory:
         self._log = log
         self._on_failed_sync = on_failed_sync
         self.manifest = Manifest()
+        self.left_in = ""
+        """The former ``dir``, from CONFIG SET dir until the next rewrite."""
+
+    @property
+    def parent(self) -> str:
+        """The ``dir`` that contains this directory."""
+        return self.left_in or self._settings.dir
 
     @property
     def name(self) -> str:
@@ -46,14 +53,14 @@ class AofDirectory:
 
     def path(self, name: str) -> str:
         """Return the path of a file in the directory."""
-        return os.path.join(self._settings.dir, self._settings.appenddirname, name)
+        return os.path.join(self.parent, self._settings.appenddirname, name)
 
     def create(self) -> None:
         """Create the directory if it does not exist. Raises OSError."""
         path = self.path("")
         if not MACHINE.files.isdir(path):
             MACHINE.files.mkdir(path, 0o755)
-            sync_directory(self._settings.dir)
+            sync_directory(self.parent)
 
     def sync(self) -> None:
         """Make the names in the directory durable, or report the failure."""

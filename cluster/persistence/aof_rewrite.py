@@ -97,7 +97,7 @@ class AofRewriting:
         )
         return rewrite_file(
             self._keyspace,
-            settings.dir,
+            self._aof.directory.parent,
             path,
             options,
             as_rdb=as_rdb,
@@ -118,14 +118,18 @@ class AofRewriting:
             return False
         self.is_preparing = False
         directory = self._aof.directory
+        left_in, directory.left_in, file_number = directory.left_in, "", self._aof.file_number
         try:
             directory.create()
         except OSError as failure:
+            directory.left_in = left_in
             text = f"Can't open or create append-only dir {directory.name}: {failure.strerror}"
             self._host.log("warning", text)
             return self._not_started()
         self._aof.forget_selected_database()
         if not self._finish_old_incr() or not self._open_next_incr():
+            if self._aof.file_number == file_number:
+                directory.left_in = left_in
             return self._not_started()
         self.count += 1
         child = self._saver.start_child(ChildKind.AOF, self._work(), "redis-aof-rewrite")
@@ -173,7 +177,7 @@ class AofRewriting:
 
         def work(reporter: ChildReporter) -> bool:
             name = temporary_names(MACHINE.process.pid())[1]
-            path = os.path.join(self._settings.dir, name)
+            path = os.path.join(self._aof.directory.parent, name)
             if not self.write_base(path, reporter.log, reporter.progress, as_rdb=as_rdb):
                 return False
             reporter.log("notice", f"Successfully created the temporary AOF base file {name}")
@@ -245,7 +249,7 @@ class AofRewriting:
         assert manifest.base is not None
         temporary = temporary_names(pid)[1]
         base_path = directory.path(manifest.base.name)
-        if not self._rename(os.path.join(self._settings.dir, temporary), base_path, temporary, "base"):
+        if not self._rename(os.path.join(self._aof.directory.parent, temporary), base_path, temporary, "base"):
             return False
         log("notice", f"Successfully renamed the temporary AOF base file {temporary} into {manifest.base.name}")
         made = [base_path]
@@ -300,7 +304,7 @@ class AofRewriting:
         self._remove_in_background([self._aof.directory.path(name)])
 
     def _remove_temporary_base(self, pid: int) -> None:
-        self._remove_in_background([os.path.join(self._settings.dir, name) for name in temporary_names(pid)])
+        self._remove_in_background([os.path.join(self._aof.directory.parent, name) for name in temporary_names(pid)])
 
     def _remove_in_background(self, paths: list[str]) -> None:
         # Unlink the files now, so that a new file of the same name is safe. The space is freed when the last descriptor

@@ -74,6 +74,19 @@ def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
         assert replica.shard.storage is LogIntegrity.LOST
 
 
+def test_a_member_saves_its_state_in_both_directories_after_a_change_of_dir() -> None:
+    shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
+    replica = shard.nodes[1]
+    first = f"{replica.settings.dir}/nodes.conf"
+    before = replica.disk.read(first)
+    replica.disk.make_directory("/elsewhere")
+
+    replica.command("CONFIG", "SET", "dir", "/elsewhere")
+    shard.run(300)
+
+    assert before != replica.disk.read(first, is_synced=True) == replica.disk.read("/elsewhere/nodes.conf")
+
+
 def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchronisation() -> None:
     shard = ShardHarness(appendfsync="always")
     _, replica, other = shard.nodes

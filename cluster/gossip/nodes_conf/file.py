@@ -11,6 +11,7 @@ place too. The exception: a power cut at that moment can damage a file of more t
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import functools
 import os
@@ -70,6 +71,18 @@ class NodesConfFile:
         # Otherwise a forked child would keep the lock after this process is killed, and the node could not restart.
         if MACHINE.process.owns_interpreter:
             os.register_at_fork(after_in_child=functools.partial(_close_after_fork, weakref.ref(self)))
+
+    @property
+    def is_locked(self) -> bool:
+        return self._lock_fd >= 0
+
+    def follow_to(self, path: str) -> bool:
+        """Return whether ``path`` names the locked file, for example after a rename, and use that path if so."""
+        with contextlib.suppress(OSError):
+            if self.is_locked and os.path.samestat(MACHINE.files.fstat(self._lock_fd), MACHINE.files.stat(path)):
+                self.path, self.name = MACHINE.files.realpath(path), path
+                return True
+        return False
 
     def _is_current(self, fd: int) -> bool:
         try:

@@ -6,17 +6,21 @@ written again unless a client asks for it.
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.errors import ConfigError
 from cluster.gossip.effects import LogLevel
+from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf, persistent_fields
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from cluster.gossip.nodes_conf.file import NodesConfFile
     from cluster.gossip.state import ClusterState
     from cluster.gossip.transport.actions import NodeActions
     from cluster.settings import Settings
@@ -33,6 +37,8 @@ class StateSaver:
         self._state = state
         self._settings = settings
         self._file = file
+        self._first_file = file
+        """The file of the start. It stays locked after a change of ``dir``, because the next start may use it."""
         self._actions = actions
         self._written: object = None
         """The persistent fields that nodes.conf holds; None: not known."""
@@ -107,10 +113,48 @@ class StateSaver:
     def close(self) -> None:
         """Unlock nodes.conf."""
         self._file.close()
+        self._first_file.close()
+
+    def continue_at(self, path: str) -> None:
+        """Make further saves to another path. Raises ConfigError if a file there cannot be locked.
+
+        As in Redis, only the next save creates the file. A node that crashes before its data has arrived in the new
+        directory then starts there as a new node, instead of as an empty master.
+        """
+        if self._file.follow_to(path):
+            return
+        file = self._first_file if self._first_file.follow_to(path) else NodesConfFile(path)
+        if MACHINE.files.exists(path) and not file.is_locked:
+            file.lock()
+        with contextlib.suppress(OSError):
+            self._file.sync()
+        if self._file is not self._first_file:
+            self._file.close()
+        self._file, self._written, self._durable = file, None, None
+        if file is self._first_file:
+            self.save_or_go_on(fsync=True)  # It has missed the saves in between.
+
+    def _prepare_moved_save(self, text: str) -> None:
+        """Prepare a save after a change of ``dir``. Raises OSError.
+
+        A member of a durable shard also updates its first file, so that it cannot vote twice after a start from there.
+        That may fail, because a failing disk is a reason to change ``dir``.
+        """
+        if self._state.durable_record and MACHINE.files.exists(self._first_file.path):
+            with contextlib.suppress(OSError):
+                self._first_file.save(text, fsync=True)
+        if not self._file.is_locked:
+            try:
+                self._file.lock()
+            except ConfigError as refusal:
+                raise OSError(getattr(refusal.__cause__, "errno", errno.EIO), str(refusal)) from None
 
     def _write(self, content: tuple[object, ...], *, fsync: bool) -> None:
         self._written = self._durable = None  # Not known if writing fails.
-        self._file.save(format_nodes_conf(self._state, self._settings), fsync=fsync)
+        text = format_nodes_conf(self._state, self._settings)
+        if self._file is not self._first_file:
+            self._prepare_moved_save(text)
+        self._file.save(text, fsync=fsync)
         self._written = content
         self._written_record = self._state.durable_record
         if self.has_failed:

@@ -8,6 +8,7 @@ write it costs only events.
 from __future__ import annotations
 
 import codecs
+import os
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
@@ -39,11 +40,10 @@ RETRY_S: Final = 5.0
 class EventLog:
     """The journal of one node, with its file."""
 
-    def __init__(self, server: Server, shard: Shard, nodes_conf_path: str, *, is_new_node: bool) -> None:
+    def __init__(self, server: Server, shard: Shard, *, is_new_node: bool) -> None:
         """Load the file, unless it is that of another node, whose nodes.conf was deleted or replaced."""
         self._server = server
         self._shard = shard
-        self._path = nodes_conf_path + SUFFIX
         self.journal = Journal()
         self.promotions: Counter[Cause] = Counter()
         """The failovers that this process has won."""
@@ -60,6 +60,11 @@ class EventLog:
         self._written_revision = -1
         self._is_failing = False
         self._must_check, self._must_write = trio.Event(), trio.Event()
+
+    @property
+    def _path(self) -> str:
+        settings = self._server.settings
+        return os.path.join(settings.dir, settings.cluster_config_file + SUFFIX)
 
     def start(self, nursery: trio.Nursery) -> None:
         nursery.start_soon(self._check_forever)
@@ -111,6 +116,10 @@ class EventLog:
     def note_safety_snapshot(self, name: str, missing_keys: int) -> None:
         """Note that a safety snapshot has raised an alarm."""
         self._observer.note_safety_snapshot(name, missing_keys, clock.monotonic_ms())
+        self._must_write.set()
+
+    def directory_changed(self) -> None:
+        """Write the file in the new ``dir``."""
         self._must_write.set()
 
     def clear(self) -> None:

@@ -115,6 +115,7 @@ class ServerAofAdapter:
 
     def base_replaced(self) -> None:
         self._server.history_tracker.record(fsync=True)
+        self._server.ignored_files.aof_rewritten()
 
     def file_begun(self) -> None:
         self._server.shard.file_begun()

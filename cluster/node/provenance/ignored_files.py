@@ -232,6 +232,11 @@ class IgnoredFiles:
         is_foreign = self._server.own_files.was_snapshot_replaced()
         self._write_note(snapshot_digest=_NONE if is_foreign else content_digest([self._server.saving.path()]))
 
+    def aof_rewritten(self) -> None:
+        """Write the note again if the rewrite has taken the AOF to a new ``dir``."""
+        if self._note is not None and self._server.aof.state is AofState.ON and self._read_note() is None:
+            sidecars.SNAPSHOTS.write(self._note_base(), self._note)
+
     def snapshot_received(self) -> None:
         """Note that the snapshot is the master's, and replaces the data of the AOF."""
         if self._note is not None:

@@ -179,10 +179,24 @@ class OwnFiles:
         elif not self._server.aof.sync_in_progress:  # During a sync, the kernel may block a write.
             self._record_progress()
 
+    def directory_changed(self) -> None:
+        """Begin a record in the new ``dir``. The former one stays as a crash would leave it.
+
+        A snapshot that is already there counts as this node's own. Otherwise a node that saves elsewhere and returns
+        would take its older snapshot for a restored backup.
+        """
+        server, settings = self._server, self._server.settings
+        name = os.path.basename(self._snapshot_path)
+        self._base = os.path.join(settings.dir, settings.cluster_config_file if settings.cluster_enabled else name)
+        self._snapshot_path = os.path.join(settings.dir, name)
+        self._is_on_disk = MACHINE.files.exists(self._base + sidecars.FILES.suffix)
+        digest = content_digest([self._snapshot_path])
+        self._write(FileRecord(server.run_id, server.saving.saver.files_begun, digest), fsync=True)
+
     def _record_progress(self) -> None:
         server, state, end = self._server, self._server.replication.state, _NONE
         if not state.is_replica and state.rules.can_lose_data and server.replication.feed.backlog is not None:
-            if server.aof.state is AofState.ON and server.aof.last_write_ok:
+            if server.aof.state is AofState.ON and server.aof.last_write_ok and not server.aof.directory.left_in:
                 end = ".".join(map(str, self._advance_synced_end()))
         if end != self._record.synced_aof_end:
             self._write(self._record._replace(synced_aof_end=end), fsync=False)
@@ -251,7 +265,7 @@ class OwnFiles:
             record = record._replace(snapshot=NO_CONTENT)
         elif server.stopping.rolls_back and self.can_roll_back():
             record = record._replace(ending=Ending.ROLLBACK)
-        if server.settings.appendonly:
+        if server.settings.appendonly and not server.aof.directory.left_in:
             record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
         if record != self._record:
             self._write(record, fsync=True)

@@ -32,9 +32,6 @@ class SharedKind(ABC):
         assert server.cluster is not None
         self._server = server
         self.engine = SharingEngine(server.cluster, key)
-        self.path = MACHINE.files.abspath(
-            os.path.join(server.settings.dir, f"{server.settings.cluster_config_file}.{self.name}")
-        )
         self._cannot_save = False
         try:
             with MACHINE.files.open_file(self.path, "rb") as file:
@@ -48,6 +45,16 @@ class SharedKind(ABC):
                 "gets them from the other nodes."
             ) from None
         self.engine.leave_cluster()
+
+    @property
+    def path(self) -> str:
+        settings = self._server.settings
+        return MACHINE.files.abspath(os.path.join(settings.dir, f"{settings.cluster_config_file}.{self.name}"))
+
+    def directory_changed(self) -> None:
+        """Save the records in the new ``dir``."""
+        self.engine.stored_revision = 0
+        self.save(tries_again=True)
 
     @abstractmethod
     def apply(self, names: Iterable[bytes]) -> None:

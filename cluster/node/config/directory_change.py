@@ -1,0 +1,37 @@
+"""Applies ``CONFIG SET dir``.
+
+As in Redis, nothing is moved: the snapshot and nodes.conf go to the new directory with their next save, and the
+append-only file with its next rewrite. The next start may use either directory, depending on whether the configuration
+was changed too. So the former one keeps a consistent set of files, like the one that a crash leaves.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+
+class DirectoryChange:
+    """The listener of one server's ``dir``."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._directory = server.settings.dir
+
+    def apply(self) -> None:
+        """Let the files follow ``dir``. Raises ConfigError if another node uses the nodes.conf there."""
+        server, settings = self._server, self._server.settings
+        if settings.dir == self._directory:
+            return
+        if server.bus is not None:
+            server.bus.saver.continue_at(os.path.join(settings.dir, settings.cluster_config_file))
+        server.aof.directory_changed(self._directory)
+        self._directory = settings.dir
+        server.own_files.directory_changed()
+        if server.events is not None:
+            server.events.directory_changed()
+        for kind in server.sharing.kinds.values() if server.sharing is not None else ():
+            kind.directory_changed()
