@@ -84,6 +84,12 @@ class Process:
     def on_signal(self, number: int, handler: Handler) -> None:
         signal.signal(number, handler)
 
+    def block_signals(self, numbers: Collection[int]) -> None:
+        signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+
+    def unblock_signals(self, numbers: Collection[int]) -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, numbers)
+
     def start_thread(self, work: Callable[[], object]) -> None:
         """Run ``work`` in a new thread, in a program without an event loop."""
         threading.Thread(target=work).start()

@@ -24,6 +24,7 @@ from cluster.node.config.command_line import HELP, Action, LaunchOptions, parse_
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log, log_start
 from cluster.node.process.background import hold_standard_streams
+from cluster.node.process.signals import postpone_signals
 from cluster.node.process.supervision import Supervisor
 from cluster.node.process.system_checks import print_checks
 from cluster.sessions.registry import load_command_table, recorded_names
@@ -86,6 +87,7 @@ def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], N
     settings, log = config.settings, config.log
     supervisor = Supervisor(log)
     supervisor.begin(settings)
+    postpone_signals()
     log_start(log, program=options.program, has_arguments=options.has_arguments)
     if MACHINE.process.owns_interpreter:
         raise_descriptor_limit(settings, log)

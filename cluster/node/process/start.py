@@ -7,7 +7,6 @@ Startup order (main() in server.c): configuration, daemonize, log, listening soc
 from __future__ import annotations
 
 import functools
-import signal
 import socket
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -31,8 +30,8 @@ from cluster.node.persistence.aof import load_at_start
 from cluster.node.process import imports
 from cluster.node.process.background import DEFAULT_PID_FILE, write_pid_file
 from cluster.node.process.cpu_affinity import confine
-from cluster.node.process.crash_report import report_and_die
 from cluster.node.process.ports import start_listening
+from cluster.node.process.signals import handle_signals
 from cluster.node.process.supervision import Supervisor
 from cluster.node.process.system_checks import (
     log_environment,
@@ -78,11 +77,8 @@ def run_node(
     if MACHINE.process.owns_interpreter:
         listeners.show_title()
         server.oom_score.apply()
-        server.watchdog.settings_changed()
         server.collector.start()
-    server.stopping.handle_signals()
-    if settings.crash_log_enabled:
-        MACHINE.process.on_signal(signal.SIGABRT, lambda number, frame: report_and_die(log, number, frame))
+    handle_signals(server)
     return MACHINE.loop.run(lambda: _serve(server))
 
 
@@ -202,14 +198,14 @@ async def _load(server: Server, serve: Callable[[], None]) -> bool:
     node before it knows its role.
     """
 
-    async def handle_signals() -> None:
+    async def check_signals() -> None:
         while True:
             await trio.sleep(0.1)
             serve()
             server.stopping.check()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(handle_signals)
+        nursery.start_soon(check_signals)
         loaded = await _load_data(server)
         if not loaded:
             server.loader.begin_loading(0)  # Until the exit, LOADING hides an incomplete data set.

@@ -16,6 +16,7 @@ from cluster.sentinel.scripts import RETRY_STATUS
 _EXEC_FAILED: Final = 2
 """The status reported for a script that could not be started. The engine does not try such a script again."""
 _TOO_MANY_PROCESSES: Final = frozenset({errno.EAGAIN, errno.ENOMEM})
+_IGNORED_SIGNALS: Final = (signal.SIGPIPE, signal.SIGHUP, signal.SIGXFSZ, signal.SIGALRM)
 
 
 class ScriptProcesses:
@@ -30,7 +31,7 @@ class ScriptProcesses:
         """Start a script. It inherits the environment, and only the standard file descriptors."""
         argv = [os.fsencode(word.replace("\0", "")) for word in effect.argv]
         try:
-            pid = os.posix_spawn(argv[0], argv, os.environ, setsigdef=(signal.SIGPIPE, signal.SIGHUP, signal.SIGXFSZ))
+            pid = os.posix_spawn(argv[0], argv, os.environ, setsigdef=_IGNORED_SIGNALS)
         except OSError as failure:
             status = RETRY_STATUS if failure.errno in _TOO_MANY_PROCESSES else _EXEC_FAILED
             return self._engine.script_ended(effect.job_id, status=status, signal=0, now_ms=clock.monotonic_ms())

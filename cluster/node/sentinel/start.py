@@ -28,6 +28,7 @@ from cluster.node.monitoring.log import log_mode, log_start
 from cluster.node.process import imports
 from cluster.node.process.background import write_pid_file
 from cluster.node.process.ports import start_listening
+from cluster.node.process.signals import handle_signals, postpone_signals
 from cluster.node.process.supervision import Supervisor
 from cluster.node.process.system_checks import warn_of_backlog
 from cluster.node.sentinel import configuration
@@ -54,6 +55,7 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
     settings.save = []  # A Sentinel has no data to save. The ``save`` lines stay in the file.
     supervisor = Supervisor(log)
     supervisor.begin(settings)
+    postpone_signals()
     log_start(log, program=options.program, has_arguments=options.has_arguments)
     if MACHINE.process.owns_interpreter:
         raise_descriptor_limit(settings, log)
@@ -113,7 +115,7 @@ def _make_server(config: Config, engine: SentinelEngine) -> Server:
     server.migrate_connections = MigrateConnections(server.rng)  # The cron expects it.
     adapter.server = server
     config.rewriters.append(lambda conf: configuration.write(engine.state, conf))
-    server.stopping.handle_signals()
+    handle_signals(server)
     return server
 
 
