@@ -90,7 +90,7 @@ def test_an_election_is_shown_after_the_contact_has_died(cluster, tmp_path):
         assert eventually(lambda: all(b"flags=O" in node.call("CLIENT", "LIST") for node in cluster.nodes))
         with cluster.detecting_failures():
             master.kill9()
-            claim = rf"{replica.port} -> .* PONG: I have slots 0-5460, epoch \d+"
+            claim = rf"{replica.port} -> .* PONG: I have slots 0-5460, config epoch \d+"
             assert eventually(lambda: re.search(claim, output.read_text()))
         master.restart()
         assert eventually(lambda: f"{master.port} is now being monitored" in output.read_text())
@@ -100,7 +100,8 @@ def test_an_election_is_shown_after_the_contact_has_died(cluster, tmp_path):
         monitor.kill()
         monitor.wait()
     text = output.read_text()
-    steps = (f" FAIL {master.port}", "FAILOVER_AUTH_REQUEST, epoch", f"-> {replica.port}  FAILOVER_AUTH_ACK", "I have")
+    steps = (f" FAIL {master.port}", "AUTH_REQUEST, current", f"-> {replica.port}  FAILOVER_AUTH_ACK", "I have")
     positions = [text.index(step) for step in steps]
     assert positions == sorted(positions), text
     assert "gossip:" not in text
+    assert re.search(rf"FAIL {master.port}: PFAIL for me, .* \(2 of 3 masters\)", text), text

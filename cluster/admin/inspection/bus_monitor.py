@@ -26,6 +26,7 @@ from cluster.machine import MACHINE
 
 MERGE_DELAY_MS: Final = 200
 """The time for which a record waits for earlier ones from other nodes."""
+_BROADCAST_US: Final = 20_000
 _POLL_S: Final = 0.05
 _RECONNECT_MS: Final = 200
 _DISCOVERY_MS: Final = 1000
@@ -115,7 +116,12 @@ class Monitor:
         self._names: dict[str, str] = {}
         """The address of each node that was ever listed."""
         self._listeners: dict[str, _Listener] = {}
-        self._waiting: list[tuple[int, int, MonitorEntry]] = []
+        self._records: dict[int, MonitorEntry] = {}
+        """The records that are not printed yet, by their numbers."""
+        self._waiting: list[tuple[int, int]] = []
+        """A heap of their times and numbers."""
+        self._latest: dict[str, int] = {}
+        """The number of each node's latest record."""
         self._count = 0
         self._discovery: Connection | None = None
 
@@ -181,22 +187,39 @@ class Monitor:
                     link = self._discovery = connect(addresses[failures % len(addresses)], self.context.credentials)
         link.close()
 
+    def _queue(self, record: MonitorEntry) -> None:
+        """Add a record. A node broadcasts a PONG as one message for each receiver, and these share a line."""
+        number = self._latest.get(record.node_id, 0)
+        last = self._records.get(number)
+        if last is not None and _continues(last, record):
+            self._records[number] = last._replace(peers=last.peers + record.peers)
+            return
+        self._count += 1
+        self._records[self._count], self._latest[record.node_id] = record, self._count
+        heapq.heappush(self._waiting, (record.unix_us, self._count))
+
     def _print(self, until_us: int | None) -> None:
         while self.arrived:
             record = self.arrived.popleft()
             sender = self._listeners.get(record.peers[0]) if record.action == "received" and record.peers else None
             if sender is None or not sender.is_listening:
-                self._count += 1
-                heapq.heappush(self._waiting, (record.unix_us, self._count, record))
+                self._queue(record)
         while self._waiting and (until_us is None or self._waiting[0][0] <= until_us):
-            self.context.console.line(format_record(heapq.heappop(self._waiting)[2], self._names))
+            record = self._records.pop(heapq.heappop(self._waiting)[1])
+            self.context.console.line(format_record(record, self._names))
         self.context.console.flush()
         if self.context.console.output_error is not None:  # As in ``monitor | grep -m 1 FAIL``.
             raise self.context.console.output_error
 
 
+def _continues(last: MonitorEntry, record: MonitorEntry) -> bool:
+    """Return whether a record repeats the preceding message of its node for further receivers."""
+    is_same = last.action == record.action == "sent" and last.text == record.text
+    return is_same and record.unix_us - last.unix_us <= _BROADCAST_US and set(last.peers).isdisjoint(record.peers)
+
+
 def format_record(record: MonitorEntry, names: dict[str, str]) -> str:
-    """Return a line such as ``10:15:02.114 7003 -> 7001 7002  FAILOVER_AUTH_REQUEST, epoch 4``.
+    """Return a line such as ``10:15:02.114 7003 -> 7001 7002  FAIL 7000``.
 
     Nodes are named by their ports if all are on one host, and otherwise by their addresses.
     """

@@ -23,6 +23,7 @@ from cluster.gossip.ownership.slot_config import save_change_of
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import Gossip
 
+QUORUM_REACHED: Final = "as failing (quorum reached)."
 REPORT_VALIDITY_FACTOR: Final = 2
 """A failure report counts for this many node timeouts, because gossip takes several rounds to reach all nodes."""
 FAIL_UNDO_FACTOR: Final = 2
@@ -77,7 +78,7 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
         return
     if _leaves_fail_to_others(ctx, node):
         return
-    ctx.log(LogLevel.NOTICE, f"Marking node {ctx.named(node)} as failing (quorum reached).")
+    ctx.log(LogLevel.NOTICE, f"Marking node {ctx.named(node)} {QUORUM_REACHED}")
     set_fail(ctx, node)
     # A replica broadcasts FAIL too, because it has counted reports of masters.
     broadcast_fail(ctx, node)

@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.failover.voting import DENIED
-from cluster.gossip.wire.messages import Gossip, Message
-from cluster.history.bus_messages import Describer, gossip_entries
+from cluster.gossip.failure_detection.failure_detector import QUORUM_REACHED, may_report
+from cluster.gossip.outgoing import build_header
+from cluster.gossip.wire.messages import Fail, Gossip, Message, MessageType
+from cluster.history.bus_messages import Describer, Description, gossip_entries
 from cluster.resp.encode import array, bulk, bulk_array, integer
 
 if TYPE_CHECKING:
@@ -32,31 +34,51 @@ class BusMonitor:
         self._wants_heartbeats: dict[int, bool] = {}
         """The listeners, by client id."""
         self._describer = Describer()
+        self._verdicts: list[str] = []
+        """The log lines about nodes that this node has flagged FAIL, until it has sent the message."""
 
     def add(self, client_id: int, *, with_heartbeats: bool) -> None:
         if not self._wants_heartbeats:
-            self._describer = Describer()
+            self._describer, self._verdicts = Describer(), []
+            if (engine := self._server.engine) is not None:
+                self._describer.note(build_header(engine.context, MessageType.PING), engine.state.myself.node_id)
         self._wants_heartbeats[client_id] = with_heartbeats
         self._bus.monitor = self
 
     def sent(self, message: Message, links: Sequence[Link]) -> None:
-        self._feed_message(
-            "sent", message, [link.peer_ip if link.node is None else link.node.node_id for link in links]
-        )
+        receivers: dict[Description, list[str]] = {}
+        for link in links:
+            node_id = "" if link.node is None else link.node.node_id
+            description = self._describer.describe(message, message.header.sender, node_id)
+            receivers.setdefault(description, []).append(node_id or link.peer_ip)
+        quorum = self._quorum(message.body.node_id) if isinstance(message.body, Fail) else ""
+        for description, peers in receivers.items():
+            self._feed_message("sent", message, peers, description._replace(text=description.text + quorum))
 
     def received(self, message: Message) -> None:
-        state = self._server.cluster
+        state, sender = self._server.cluster, message.header.sender
+        assert state is not None
         # A stranger could use ever new ids, each of which the describer would remember.
-        is_known = state is not None and message.header.sender in state.nodes
-        self._feed_message("received", message, [message.header.sender], is_known=is_known)
+        describer = self._describer if sender in state.nodes else Describer()
+        self._feed_message("received", message, [sender], describer.describe(message, sender, state.myself.node_id))
 
     def logged(self, text: str) -> None:
         if text.startswith(DENIED):
             self._feed("logged", [], text, is_routine=False)
+        elif text.endswith(QUORUM_REACHED):
+            self._verdicts.append(text)
 
-    def _feed_message(self, action: str, message: Message, peers: list[str], *, is_known: bool = True) -> None:
-        describer = self._describer if is_known else Describer()
-        description = describer.describe(message, message.header.sender)
+    def _quorum(self, node_id: str) -> str:
+        """Return the evidence for a FAIL message. No message shows the sender's own PFAIL, which counts too."""
+        engine, verdict = self._server.engine, next((text for text in self._verdicts if node_id in text), None)
+        if engine is None or verdict is None or (node := engine.state.find(node_id)) is None:
+            return " (repeated)"
+        self._verdicts.remove(verdict)
+        reporters = [reporter.node_id for reporter in node.fail_reports]
+        count = len(reporters) + may_report(engine.context, engine.state.myself)
+        return f": PFAIL for {', '.join(['me', *reporters])} ({count} of {engine.state.size} masters)"
+
+    def _feed_message(self, action: str, message: Message, peers: list[str], description: Description) -> None:
         text, is_routine = description.text, description.is_heartbeat or description.is_routine
         if description.is_heartbeat and isinstance(message.body, Gossip) and any(self._wants_heartbeats.values()):
             text += f", gossip: {gossip_entries(message.body) or 'none'}"

@@ -104,7 +104,7 @@ def test_each_run_of_the_manual_is_on_one_page() -> None:
 @pytest.mark.parametrize(
     ("name", "parts"),
     [
-        ("failover", ["I suspect node0", "FAILOVER_AUTH_ACK, epoch 4", "replica of node3"]),
+        ("failover", ["node0 is PFAIL", "FAILOVER_AUTH_ACK, current epoch 4", "replica of node3"]),
         ("split-network", ["its successor node3 does not have it", "master, epoch 4", "replica of node3"]),
         ("whole-move", ["PAUSED", "MOVED 0 ", "I have slots 0, "]),
         ("durable-election", ["PreVote granted", "VOTE, term 2", "replica of node1, term 2"]),

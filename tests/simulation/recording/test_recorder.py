@@ -32,8 +32,9 @@ def test_recording_does_not_change_the_run() -> None:
 def test_failover_shows_its_messages_and_roles(setting: str) -> None:
     run = Run(f"set {setting}; cluster 2 1 1; kill node0; until node3 master; wait 20")
 
-    election = ["FAIL node0", "FAILOVER_AUTH_REQUEST, epoch 4", "FAILOVER_AUTH_ACK, epoch 4"]
-    assert {*election, "PONG: I have slots 0-5460, epoch 4"} <= set(texts(run, TraceKind.MESSAGE))
+    election = ["FAIL node0", "FAILOVER_AUTH_ACK, current epoch 4", "PONG: I have slots 0-5460, config epoch 4"]
+    assert set(election) <= set(texts(run, TraceKind.MESSAGE))
+    assert any(text.startswith("FAILOVER_AUTH_REQUEST, current epoch 4") for text in texts(run, TraceKind.MESSAGE))
     assert {"PING", "PONG"} <= set(texts(run, TraceKind.HEARTBEAT))
     bands = run.recording.lanes.bands
     assert (bands["node0"][-1][1].role, bands["node3"][-1][1][:4]) == ("down", ("master", "", "epoch 4", "0-5460"))
