@@ -74,6 +74,7 @@ def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
         assert replica.shard.storage is LogIntegrity.LOST
 
 
+@pytest.mark.slow
 def test_a_member_saves_its_state_in_both_directories_after_a_change_of_dir() -> None:
     shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
     replica = shard.nodes[1]

@@ -81,7 +81,8 @@ def _files_with(world: World, value: bytes, *, is_synced: bool = True) -> list[b
     ]
 
 
-@pytest.mark.parametrize("durable", ["no", pytest.param("yes", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("durable", ["no", "yes"])
 def test_the_writes_of_other_clients_reach_the_files_during_the_fsync(durable: str) -> None:
     world = _shard(appendfsync="everysec", durable_writes=durable)
     _lock(world)

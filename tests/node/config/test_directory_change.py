@@ -13,6 +13,8 @@ from tests.support.servers import OurNode
 from tests.support.simulated_clusters import given_cluster
 from tests.support.wire import ReplyError
 
+pytestmark = pytest.mark.slow
+
 NEW = "/new"
 
 
@@ -114,7 +116,6 @@ def test_a_node_that_saves_elsewhere_and_returns_keeps_its_own_files() -> None:
     assert master.server.own_files.loaded.provenance is Provenance.OWN
 
 
-@pytest.mark.slow
 def test_the_lock_of_nodes_conf_follows(tmp_path: Path) -> None:
     settings = {"cluster": True, "enable_protected_configs": "yes"}
     with OurNode(**settings) as one, OurNode(**settings) as other:
@@ -127,7 +128,6 @@ def test_the_lock_of_nodes_conf_follows(tmp_path: Path) -> None:
                 other.call("CONFIG", "SET", "dir", directory)
 
 
-@pytest.mark.slow
 def test_a_renamed_directory_stays_in_use(tmp_path: Path) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
     old.mkdir()

@@ -237,6 +237,7 @@ def test_a_login_by_certificate_survives_joining_unless_the_client_has_replaced_
     assert [ask(new, ["ACL", "WHOAMI"], link=link) for link in (kept, reset)] == [b"former", b"default"]
 
 
+@pytest.mark.slow
 def test_a_stalled_node_keeps_old_logins_of_disabled_users_and_refuses_new_ones() -> None:
     world = start()
     master, _, away = world.nodes
