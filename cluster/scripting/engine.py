@@ -30,10 +30,10 @@ from cluster.native.script_calls import load_functions
 from cluster.resp.doubles import short_double
 from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter
 from cluster.scripting.api import ScriptApi
-from cluster.scripting.call_sites import TOO_MANY_PARAMETERS, overflowing_line
 from cluster.scripting.conversion import NOT_RUNNING, ScriptFailure, command_of, failure_of, value_of_reply
 from cluster.scripting.environment import environment_of
 from cluster.scripting.libraries import install
+from cluster.scripting.varargs import TOO_MANY_PARAMETERS, overflowing_line
 from cluster.settings import Settings
 
 try:

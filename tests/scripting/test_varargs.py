@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from lupa import lua51
 
-from cluster.scripting.call_sites import overflowing_line
+from cluster.scripting.varargs import overflowing_line
 
 
 @pytest.mark.parametrize(
