@@ -148,7 +148,8 @@ local function hook(event, line)
         interrupted()
     end
     local info = getinfo(2, "Sl")
-    if native[info.source] or not arrive(line or info.currentline, is_by_count, find(info.short_src, "user_script", 1, true) ~= nil) then
+    -- Line 0 assigns the parameters of a function that varargs.py has rewritten.
+    if native[info.source] or info.currentline == 0 or not arrive(line or info.currentline, is_by_count, find(info.short_src, "user_script", 1, true) ~= nil) then
         return
     end
     while true do

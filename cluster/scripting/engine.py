@@ -33,7 +33,7 @@ from cluster.scripting.api import ScriptApi
 from cluster.scripting.conversion import NOT_RUNNING, ScriptFailure, command_of, failure_of, value_of_reply
 from cluster.scripting.environment import environment_of
 from cluster.scripting.libraries import install
-from cluster.scripting.varargs import TOO_MANY_PARAMETERS, overflowing_line
+from cluster.scripting.varargs import TooComplex, safe_bytecode
 from cluster.settings import Settings
 
 try:
@@ -200,7 +200,7 @@ class LuaEngine:
             b"count_error": self._count_error,
             b"protocols": self._host.protocols,
             b"short_double": self._guarded(lambda number: short_double(float(number))),
-            b"overflowing_line": self._guarded(overflowing_line),
+            b"safe_bytecode": self._guarded(self._safe_bytecode),
             b"make_room_for": self._guarded(self._make_room_for),
             **{name: self._guarded(function) for name, function in api.functions().items()},
         }
@@ -309,13 +309,23 @@ class LuaEngine:
         try:
             self._chunk_name[1] = name.encode()
             compiled = self._runtime.compile(code, name=name)
-            if b"..." in code and (line := overflowing_line(self._dump(compiled))) is not None:
-                raise CompileError(b"%b:%d: %b" % (name[1:].encode(), line, TOO_MANY_PARAMETERS))
+            if b"..." in code and (bytecode := safe_bytecode(self._dump(compiled))) is not None:
+                compiled = self._runtime.compile(bytecode, name=name)
             return LuaFunction(self._adopt(compiled))
+        except TooComplex as problem:
+            raise CompileError(f"{name[1:]}:{problem}".encode()) from None
         except self._syntax_error as problem:
             raise CompileError(_text_of(problem)) from None
         except self._memory_error:
             raise CompileError(b"not enough memory") from None
+
+    def _safe_bytecode(self, dumped: bytes) -> bytes | bool | tuple[None, bytes] | None:
+        """Call ``safe_bytecode`` for sandbox/code.lua. Return False if Lua has no memory for the result."""
+        try:
+            bytecode = safe_bytecode(dumped)
+        except TooComplex as problem:
+            return None, str(problem).encode()
+        return bytecode and self._make_room_for(len(bytecode)) and bytecode
 
     def run(self, function: LuaFunction, key_count: int, arguments: list[bytes]) -> Outcome:
         """Run a script, or a function of a library, with keys and arguments."""

@@ -103,6 +103,10 @@ SESSIONS: dict[str, tuple[bytes, list[bytes | list[bytes]]]] = {
     "nothing": (b"return 'hello'", [*words("c")]),
     "empty": (b"", [*words("w", "l", "p", "t", "c")]),
     "steps": (TOUR, [*STEP]),
+    "many parameters": (
+        b"local function f(a, b, c, d, ...)\n local e = ...\n return select('#',\n ...)\nend\nreturn f(1, 2, 3, 4, 5)",
+        [w for _ in range(9) for w in words("t", "p d", "p e", "s")],
+    ),
     "continue": (TOUR, [*words("c", "p", "c")]),
     "locals": (TOUR, [w for _ in range(30) for w in words("p", "n")]),
     "traces": (TOUR, [w for _ in range(30) for w in words("t", "p a", "s")]),

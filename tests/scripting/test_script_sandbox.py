@@ -402,22 +402,6 @@ def test_unpack_converts_its_bounds(lua: LuaEngine, bounds: str, expected: bytes
     assert value(lua, f"return table.concat({{unpack({{'a', 'b', 'c'}}, {bounds})}})") == expected
 
 
-_MANY = "function(a, b, c, d, ...) return a end"
-
-
-def test_functions_that_would_overflow_the_stack_are_refused(lua: LuaEngine) -> None:
-    """CVE-2014-5461: Lua copies the parameters before ``...`` without checking the size of the stack."""
-    with pytest.raises(CompileError, match=r"user_script:2: too many parameters before '\.\.\.'"):
-        lua.compile(b"local x = 1\nreturn function() return " + _MANY.encode() + b" end", "@user_script")
-    for maker in (
-        f"loadstring('return {_MANY}')",
-        f"load(coroutine.wrap(function() coroutine.yield('return {_MANY}') end))",
-    ):
-        assert b"too many parameters before '...'" in value(lua, f"return select(2, {maker})")
-    assert value(lua, "local function f(a, b, c, ...) return a + select('#', ...) end return f(1, 2, 3, 4, 5)") == 3
-    assert value(lua, "local function f(a, b, c, d, e) return a + e end return f(1, 2, 3, 4, 5)") == 6
-
-
 def test_a_function_is_refused_if_no_memory_is_left_to_check_it(
     lua: LuaEngine, monkeypatch: pytest.MonkeyPatch
 ) -> None:

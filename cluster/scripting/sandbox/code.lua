@@ -10,19 +10,24 @@ local concat, find, sub = table.concat, string.find, string.sub
 local error, loadstring, pcall, setfenv, tostring, type = error, loadstring, pcall, setfenv, tostring, type
 local base, environment = sandbox.base, sandbox.environment
 local mismatch, pass_on_overflow, presentable, refuse_argument = sandbox.mismatch, sandbox.pass_on_overflow, sandbox.presentable, sandbox.refuse_argument
-local overflowing_line = python.as_function(sandbox.host.overflowing_line)
+local safe_bytecode = python.as_function(sandbox.host.safe_bytecode)
 local make_room_for = python.as_function(sandbox.host.make_room_for)
 
 local NO_MEMORY = "not enough memory"
 local FIRST_MEMORY_CHECK_BYTES = 65536
 
--- Returns the compiled code, or an error if one of its functions could write beyond Lua's stack.
+-- Returns the compiled code, in a form that cannot write beyond Lua's stack (varargs.py), or nil and an error.
 local function admitted(chunk)
-    local line = overflowing_line(dump(chunk))
-    if line == false then -- Memory is exhausted, so the check did not run.
+    local bytecode, problem = safe_bytecode(dump(chunk))
+    if bytecode == false then
         return nil, NO_MEMORY
-    elseif line then
-        return nil, format("%s:%d: too many parameters before '...'", getinfo(chunk, "S").short_src, line)
+    elseif problem then
+        return nil, format("%s:%s", getinfo(chunk, "S").short_src, problem)
+    elseif bytecode then
+        chunk, problem = loadstring(bytecode, sandbox.name)
+    end
+    if not chunk then
+        return nil, problem
     end
     return setfenv(chunk, environment)
 end

@@ -65,6 +65,7 @@ local function only_position(called)
     if not (info and info.activelines) then
         return nil
     end
+    info.activelines[0] = nil -- Added by varargs.py.
     local line = next(info.activelines)
     return next(info.activelines, line) == nil and { source = info.source, currentline = line } or nil
 end

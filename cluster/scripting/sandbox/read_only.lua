@@ -4,7 +4,7 @@
 
 local sandbox = ...
 
-local error, match, setmetatable, tostring, type = error, string.match, setmetatable, tostring, type
+local error, match, select, setmetatable, tostring, type = error, string.match, select, setmetatable, tostring, type
 
 local READ_ONLY = "Attempt to modify a readonly table"
 
@@ -26,7 +26,9 @@ local function protect(contents)
 end
 
 local function no_such_global(_, name)
-    if type(name) ~= "string" and type(name) ~= "number" then
+    if name == "(select)" then -- For the code of varargs.py. A real entry would appear in pairs(_G).
+        return select
+    elseif type(name) ~= "string" and type(name) ~= "number" then
         error("Second argument to luaProtectedTableError must be a string or number", 2)
     end
     error("Script attempted to access nonexistent global variable '" .. match(tostring(name), "^%Z*") .. "'", 2)
