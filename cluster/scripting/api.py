@@ -9,6 +9,7 @@ Source: script_lua.c, function_lua.c.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from hashlib import sha1
 from typing import TYPE_CHECKING, Any, Final
 
@@ -126,14 +127,10 @@ class ScriptApi:
 
 
 def _number_of(value: Any) -> float | None:
-    """Convert a value as lua_tonumber does; None if it is no number."""
-    if isinstance(value, bool):
+    """Convert a value as lua_tonumber does; None if it is no number. A number that no C int holds becomes -1."""
+    if isinstance(value, bytes) and b"_" not in value:
+        with suppress(ValueError, OverflowError):
+            value = float.fromhex(value.decode()) if b"x" in value.lower() else float(value)
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
         return None
-    if isinstance(value, (int, float)):
-        return value if abs(value) < 2**31 else 0  # NaN also becomes 0.
-    if isinstance(value, bytes):
-        try:
-            return float(value)
-        except ValueError:
-            return None
-    return None
+    return value if abs(value) < 2**31 else -1

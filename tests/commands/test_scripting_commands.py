@@ -177,6 +177,27 @@ def test_scripts_do_not_run_scripts(client: HarnessClient) -> None:
     assert client.ask(b"EVAL", b"return 1", b"0") == b":1\r\n"
 
 
+@pytest.mark.parametrize(
+    ("arguments", "reply"),
+    [
+        ("flags=redis", b"nonexistent global variable '1'"),
+        ("flags={redis.log}", b"unknown flag given"),
+        ("flags=redis.log", b"must be a table representing function flags"),
+        ("description=redis.log", b"must be a string"),
+        ("[redis.log]=1", b"named argument key given to redis.register_function is not a string"),
+        ("callback=redis.log", b"$3\r\nlib\r\n"),
+    ],
+)
+def test_named_arguments_that_belong_to_the_server(client: HarnessClient, arguments: str, reply: bytes) -> None:
+    code = f"#!lua name=lib\nredis.register_function{{function_name='f', callback=function() end, {arguments}}}"
+    assert reply in client.ask("FUNCTION", "LOAD", code)
+
+
+@pytest.mark.parametrize("flags", ["'nan'", "'inf'", "'1e400'", "0/0", "2^63", "'0x4'"])
+def test_replication_flags_out_of_range_are_refused(client: HarnessClient, flags: str) -> None:
+    assert b"Invalid replication flags" in client.ask("EVAL", f"redis.set_repl({flags})", 0)
+
+
 def test_a_library_that_fails_changes_nothing(client: HarnessClient) -> None:
     client.ask(b"FUNCTION", b"LOAD", LIBRARY)
     before = client.ask(b"FUNCTION", b"LIST", b"WITHCODE")

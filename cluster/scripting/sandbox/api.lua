@@ -2,7 +2,7 @@
 
 local sandbox = ...
 
-local as_function, pairs, select = python.as_function, pairs, select
+local as_function, getinfo, lower, pairs, select, type = python.as_function, debug.getinfo, string.lower, pairs, select, type
 local host, protect, quick, refuse_unknown, state = sandbox.host, sandbox.protect, sandbox.quick, sandbox.refuse_unknown, sandbox.state
 
 local compat_mode, log = sandbox.compat_mode, as_function(host.log)
@@ -68,9 +68,39 @@ if not sandbox.is_function_engine then
     end
 end
 
+-- Python must not iterate over a table with a function of the server in it: lupa loses its position there, and Lua's
+-- error then jumps over Python's frames. Nor may Python run a metamethod. So it gets a plain copy of named arguments.
+local function wrapped(value)
+    return type(value) == "function" and getinfo(value, "S").what == "C" and function(...) return value(...) end or value
+end
+
+local function plain_copy(named)
+    local copy = {}
+    for key, value in pairs(sandbox.hidden[named] or named) do
+        if type(key) == "string" and lower(key) == "flags" and type(value) == "table" then
+            local flags = {}
+            while value[#flags + 1] ~= nil do
+                flags[#flags + 1] = wrapped(value[#flags + 1])
+            end
+            value = flags
+        end
+        copy[wrapped(key)] = wrapped(value)
+    end
+    return copy
+end
+
+local register = as_function(host.register_function)
+local function register_function(...)
+    if select("#", ...) == 1 and type(...) == "table" then
+        register(plain_copy(...))
+    else
+        register(...)
+    end
+end
+
 -- The only globals that the body of a library has.
 local library_api = common_api()
-library_api.register_function = as_function(host.register_function)
+library_api.register_function = register_function
 local library_globals, protected_api = {}, protect(refuse_unknown(library_api))
 for _, name in pairs(compat_mode.api_names) do
     library_globals[name] = protected_api
