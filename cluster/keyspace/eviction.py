@@ -20,8 +20,8 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.native.table import MOST_COUNT, Table
 
 Victim = tuple[Database, bytes]
-MOST_MS: Final = 1 << 62
-"""More than any usual expiry time."""
+MOST_MS: Final = (1 << 63) - 1
+"""The latest expiry time, so that no score is negative."""
 
 
 class Policy(enum.Enum):

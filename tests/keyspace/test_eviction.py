@@ -93,6 +93,14 @@ def test_only_what_the_policy_allows_goes(policy: Policy) -> None:
     assert evict(keyspace, Policy.NOEVICTION, 1) == []
 
 
+def test_keys_with_the_latest_expiry_times_are_evicted_in_order() -> None:
+    keyspace = keyspace_at()
+    times = [NOW_MS + 1, 2**62, 2**62 + 1, 2**63 - 2, 2**63 - 1]
+    for number, at_ms in enumerate(times):
+        store(keyspace.databases[number % 2], b"%d" % at_ms, at_ms)
+    assert evict(keyspace, Policy.VOLATILE_TTL, 5) == [b"%d" % at_ms for at_ms in times]
+
+
 def test_soonest_first() -> None:
     keyspace = keyspace_at()
     order = list(range(50))
