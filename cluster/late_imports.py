@@ -8,7 +8,8 @@ the error.
 Nothing is ever pending before :meth:`LateImports.enable`, so a node that is starting or simulated imports in place.
 
 An import computes, so it takes the GIL from the event loop, for 5 ms at a time. A forked child inherits the locks of
-the modules that a thread is importing, but the children that save data import none of them.
+the modules that a thread is importing, but the children that save data import none of them, and the Lua debugger
+forks only while no thread is importing.
 """
 
 from __future__ import annotations
@@ -72,6 +73,11 @@ class LateImports:
     def disable(self) -> None:
         """Import in place from now on, in a forked child that runs commands."""
         self._start_thread = None
+
+    @property
+    def has_thread(self) -> bool:
+        """True while a thread is importing."""
+        return None in self._retry_ms.values()
 
     def is_missing(self, feature: Feature) -> bool:
         """Return whether a thread has yet to import a feature."""

@@ -217,6 +217,22 @@ def test_a_forked_debugger_imports_in_place(node: GatedNode) -> None:
 
 
 @pytest.mark.slow
+def test_the_debugger_forks_after_an_import_has_ended(node: GatedNode) -> None:
+    node.call("EVAL", "return 1", 0)
+    node.hold(JSON)
+    with node.raw() as writer, node.raw() as client:
+        client.call("SCRIPT", "DEBUG", "YES")
+        writer.send("JSON.SET", "k", "$", "1")
+        node.wait_at(JSON)
+        client.send("EVAL", "return redis.call('JSON.SET', 'other', '$', 1)", 0)
+        eventually(lambda: parse_info(node.call("INFO", "clients"))["blocked_clients"] == "2")
+        node.release(JSON)
+        client.reply()
+        client.send("continue")
+        assert client.recv_until_closed().endswith(b"+OK\r\n")
+
+
+@pytest.mark.slow
 def test_a_replica_applies_its_stream_before_the_reads_that_waited_with_it(node: GatedNode) -> None:
     with OurNode() as master, node.raw() as reader:
         follow(node, master)

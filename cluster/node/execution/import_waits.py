@@ -46,12 +46,17 @@ class ImportWaits:
             return False  # A stream waits before it passes a command on.
         if not (client.authenticated or server.acl.default.needs_no_password) or not awaits_import(cmd, argv):
             return False
+        self.postpone(client, argv)
+        return True
+
+    def postpone(self, client: Client, argv: list[bytes]) -> None:
+        """Block a client until the next import has ended. It then repeats its request."""
+        server = self._server
         client.queued.appendleft(argv)
         blocked = self._waiting[client] = BlockedState("postponed", None, lambda: None)
         server.sessions.block(client, blocked)
         server.reactor.pause_polling(client)
         LATE_IMPORTS.call_after_import(self._resume)
-        return True
 
     def _resume(self) -> None:
         waiting, self._waiting = self._waiting, {}

@@ -19,11 +19,13 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from cluster import clock
 from cluster.errors import CommandError
-from cluster.late_imports import LATE_IMPORTS
+from cluster.late_imports import LATE_IMPORTS, POLL_S
+from cluster.node.execution.import_waits import ImportWaits
 from cluster.node.tls.socket import TlsSocket
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.resp.encode import error
 from cluster.scripting.engine import MISSING, LuaMissing
+from cluster.sessions.blocking import may_block
 from cluster.sessions.session import Session
 
 if TYPE_CHECKING:
@@ -105,6 +107,7 @@ class ScriptDebugging:
         self.modes: dict[int, DebugMode] = {}
         """The mode of each client whose next EVAL starts a session, by client id."""
         self._children: list[ChildProcess] = []
+        self._import_waits = ImportWaits(server)
 
     def choose(self, client: Session, mode: bytes) -> bool:
         """Set a client's mode (SCRIPT DEBUG); return False if the mode is unknown."""
@@ -120,10 +123,16 @@ class ScriptDebugging:
         return True
 
     def evaluate(self, client: Client, source: bytes, run: Callable[[], bytes]) -> bytes | None:
-        """Run EVAL's script, by ``run``, in the debugger. Return None if a child took over the client.
+        """Run EVAL's script, by ``run``, in the debugger. Raises CommandError.
 
-        Raises CommandError.
+        Return None if a child took over the client, or if the request will be repeated.
         """
+        # A child has none of the parent's threads, so it would wait forever for a module that one of them is importing.
+        while self.modes[client.id] is DebugMode.FORKED and LATE_IMPORTS.has_thread:
+            if client.request is not None and may_block(client):
+                self._import_waits.postpone(client, client.request)
+                return None
+            clock.stand_still(POLL_S)
         mode = self.modes.pop(client.id)
         try:
             _ = self._scripting.engine
