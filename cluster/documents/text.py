@@ -28,13 +28,19 @@ load: Final = msgspec.json.Decoder().decode
 """Return the tree of a canonical text."""
 
 _check_syntax: Final = msgspec.json.Decoder(msgspec.Raw).decode
+_load_piece: Final = msgspec.json.Decoder().decode
 
 _SHAPES: Final = bytes.maketrans(b"123456789[:-", b"000000000,,,")
 """A translation after which one search finds all long integers."""
 _DEPTH_CHANGES: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """A translation of brackets to 1 and -1, as signed bytes."""
 _NEITHER_BRACKET_NOR_QUOTE: Final = bytes(set(range(256)) - set(b'[{]}"'))
+_PUNCTUATION_TO_BLANKS: Final = bytes.maketrans(b"[]{}:,", b"      ")
+_SEPARATOR: Final = re.compile(rb'[][{}:," ]')
+"""A byte after which a text can be cut without splitting a number, an escape or a character."""
 _SCAN_BYTES: Final = 64 * 1024
+_LARGE_BYTES: Final = 1024 * 1024
+"""The syntax of a longer text is checked before its tree is built."""
 _LONG_DIGITS: Final = b"0" * 19
 _PLACE: Final = re.compile(r"\(byte (\d+)\)")
 _ERROR_TEXTS: Final = {
@@ -54,15 +60,19 @@ _ERROR_TEXTS: Final = {
 
 
 def refuse_oversized(texts: list[bytes], room_bytes: int) -> None:
-    """Raise CommandError if the texts exceed the room even without their blanks. Call this before :func:`parse`.
+    """Raise CommandError if the canonical forms of the texts exceed the room. Call this before :func:`parse`.
 
-    The tree of a 70 MB text can take 1 GB and seconds, so the size is found without one. Usually counting is enough. If
-    the blanks decide, a compact copy tells which of them are outside strings.
+    The tree of a 70 MB text can take 1 GB and seconds, so the size is found without one. Usually counting is enough.
     """
-    if sum(map(len, texts)) <= room_bytes:
+    if sum(map(_largest_size, texts)) <= room_bytes:
         return
-    if _exceeds(map(_size_without_blanks, texts), room_bytes) or _exceeds(map(_compact_size, texts), room_bytes):
+    if _exceeds(map(_size_without_blanks, texts), room_bytes) or _exceeds(map(_canonical_size, texts), room_bytes):
         raise CommandError(TOO_LARGE)
+
+
+def _largest_size(text: bytes) -> int:
+    """Return an upper bound of the canonical size. Only numbers grow: 1e15 by 14 bytes, a long integer by a tenth."""
+    return len(text) + len(text) // 8 + 14 * (text.count(b"e") + text.count(b"E"))
 
 
 def _exceeds(sizes: Iterable[int], limit: int) -> bool:
@@ -79,11 +89,33 @@ def _size_without_blanks(text: bytes) -> int:
     return end - sum(text.count(blank, 0, end) for blank in b" \t\r\n") - _escape_bytes(text, end)
 
 
-def _compact_size(text: bytes) -> int:
+def _canonical_size(text: bytes) -> int:
+    """Return the size of the canonical form, found piece by piece, or the size of the text if that is invalid."""
+    size = quotes = start = 0
     try:
-        return len(msgspec.json.format(text, indent=-1)) - _escape_bytes(text, len(text))
-    except (msgspec.DecodeError, RecursionError):
+        _check_syntax(text)
+        while start < len(text):
+            separator = _SEPARATOR.search(text, start + _SCAN_BYTES)
+            end = len(text) if separator is None else separator.end()
+            parts = text[start:end].replace(b"\\\\", b"__").replace(b'\\"', b"__").split(b'"')
+            size += len(parts) - 1
+            size += _size_outside_strings(b"".join(parts[quotes % 2 :: 2]))
+            size += _size_inside_strings(b"".join(parts[1 - quotes % 2 :: 2]))
+            quotes, start = quotes + len(parts) - 1, end
+    except (msgspec.DecodeError, ValueError, OverflowError, RecursionError):
         return len(text)
+    return size
+
+
+def _size_outside_strings(piece: bytes) -> int:
+    piece = piece.translate(None, b" \t\r\n")
+    scalars = piece.translate(_PUNCTUATION_TO_BLANKS).split()
+    array = b"[%b]" % b",".join(scalars)
+    return len(piece) + len(_with_canonical_text(_load_piece(array))[1]) - len(array)
+
+
+def _size_inside_strings(piece: bytes) -> int:
+    return len(dump(_load_piece(b'"%b"' % piece))) - 2 if b"\\" in piece else len(piece)
 
 
 def _is_too_deep(text: bytes) -> bool:
@@ -112,16 +144,21 @@ def parse(text: bytes) -> tuple[Any, bytes]:
         if _is_too_deep(text):
             _check_syntax(text)  # What is not JSON at all gets the more helpful error.
             raise CommandError(TOO_DEEP)
-        tree = load(text)
-        canonical = dump(tree)
-        shape = canonical.translate(_SHAPES)
-        if _LONG_DIGITS in shape and b"," + _LONG_DIGITS in b"," + shape:
-            tree = _within_64_bits(tree)
-            canonical = dump(tree)
+        if len(text) > _LARGE_BYTES:
+            _check_syntax(text)
+        return _with_canonical_text(load(text))
     except RecursionError:
         raise CommandError(TOO_DEEP) from None
     except (msgspec.DecodeError, ValueError, OverflowError) as failure:
         raise _refusal(text, str(failure)) from None
+
+
+def _with_canonical_text(tree: Any) -> tuple[Any, bytes]:
+    canonical = dump(tree)
+    shape = canonical.translate(_SHAPES)
+    if _LONG_DIGITS in shape and b"," + _LONG_DIGITS in b"," + shape:
+        tree = _within_64_bits(tree)
+        canonical = dump(tree)
     return tree, canonical
 
 

@@ -7,7 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
-from cluster.documents.text import TOO_DEEP, TOO_LARGE
+from cluster.documents.text import TOO_DEEP, TOO_LARGE, parse, refuse_oversized
+from cluster.errors import CommandError
 from tests.support.sessions import HarnessClient
 
 _LIMIT = 300_000
@@ -27,6 +28,10 @@ def low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
 _OVERSIZED = {
     "new document": ("JSON.SET", "new", "$", _records(400_000)),
     "blanks in strings": ("JSON.SET", "new", "$", _records(301_000)),
+    "exponents": ("JSON.SET", "new", "$", "[" + "1e15," * 20_000 + "0]"),
+    "appended exponents": ("JSON.ARRAPPEND", "k", "$.a", *["-1E15"] * 14_000),
+    "long integers": ("JSON.SET", "new", "$", "[" + f"{2**64}," * 14_000 + "0]"),
+    "necessary escapes": ("JSON.SET", "new", "$", json.dumps(["\x01"] * 40_000)),
     "invalid": ("JSON.SET", "new", "$", "[" + " 1," * 140_000),
     "member": ("JSON.SET", "k", "$.new", _records(200_000)),
     "merge": ("JSON.MERGE", "k", "$.new", _records(200_000)),
@@ -44,6 +49,25 @@ def test_nothing_is_parsed(client: HarnessClient, name: str) -> None:
     client.ask("JSON.SET", "k", "$", f'{{"s":"","a":{_records(150_000)}}}')
     with patch("cluster.documents.text.load", side_effect=AssertionError):
         assert client.ask(*_OVERSIZED[name]) == _REFUSAL
+
+
+@pytest.mark.parametrize("scan_bytes", [1, 2, 3, 7, 1 << 16])
+def test_the_canonical_size_is_exact(scan_bytes: int) -> None:
+    source = r"""{"a b" : [1e15, -1E-5, 1.500, 18446744073709551616, true, null, [], {}],
+        "\\": "\", 1e15 \\\" \u0001\u000a\u0022\u005c\/ \ud83d\ude00 \u00e9é", "": ["", 0]}""".encode()
+    size = len(parse(source)[1])
+    with patch("cluster.documents.text._SCAN_BYTES", scan_bytes):
+        refuse_oversized([source], size)
+        with pytest.raises(CommandError):
+            refuse_oversized([source], size - 1)
+
+
+def test_a_large_invalid_text_gets_no_tree(client: HarnessClient) -> None:
+    with (
+        patch("cluster.documents.text._LARGE_BYTES", 100),
+        patch("cluster.documents.text.load", side_effect=AssertionError),
+    ):
+        assert client.ask("JSON.SET", "k", "$", "[" + "1," * 100 + "x]") == b"-expected value at line 1 column 202\r\n"
 
 
 def test_a_full_document_is_not_parsed_to_refuse_a_small_value(client: HarnessClient) -> None:
