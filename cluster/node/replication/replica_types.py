@@ -3,7 +3,7 @@
 Such a replica would skip the commands and lose their data, or exit when loading a snapshot. So whichever comes second
 is refused: the write or the replica. Redis and Valkey do not announce their modules, so the master asks them when it
 first needs to know. Without an answer ``replica-types`` decides, and a Redis may have the types that its later versions
-have.
+have. A tool that reads the stream gets all types.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class ReplicaTypes:
         return [one for one in replicas if not one.leaving and self._lacks(one.announced, kind)]
 
     def _lacks(self, announced: Announcement, kind: AddedType) -> bool:
-        if kind.name in announced.types or announced.rdb_only or not announced.listening_port:  # A tool has no port.
+        if kind.name in announced.types or announced.is_tool:
             return False
         if announced.reads_any_family or announced.module_query is ModuleQuery.ANSWERED:
             return True
@@ -181,7 +181,7 @@ def is_another_server(role: object, identity: object, my_run_id: str) -> bool:
 
 
 def _is_foreign(announced: Announcement) -> bool:
-    return bool(announced.listening_port) and not announced.reads_any_family and not announced.rdb_only
+    return not announced.is_tool and not announced.reads_any_family
 
 
 def _refusal(replica: str, announced: Announcement, kind: AddedType) -> str:

@@ -95,6 +95,32 @@ def test_the_master_asks_a_replica_of_redis(
     assert bench.connect().ask(*write).startswith(b"-") == is_refused
 
 
+SOURCE_PORT = ("listening-port", 40000)
+HANDSHAKES = {
+    "redis-cli --replica": ([("capa", "eof")], True),
+    "redis-cli --rdb": ([("capa", "eof"), ("rdb-only", 1)], True),
+    "RedisShake": ([("listening-port", 6479), ("capa", "eof")], True),
+    "redis-replicator": ([SOURCE_PORT, ("ip-address", "10.0.0.2"), ("capa", "eof"), ("capa", "psync2")], True),
+    "Redis behind NAT": ([SOURCE_PORT, ("ip-address", "10.0.0.2"), ("capa", "eof", "capa", "psync2")], False),
+    "Valkey behind NAT": ([SOURCE_PORT, ("capa", "eof"), ("capa", "psync2"), ("version", "9.0.0")], False),
+    "unknown server": ([("listening-port", 7001), ("capa", "eof"), ("capa", "psync2")], False),
+}
+
+
+@pytest.mark.parametrize("writes_first", [False, True])
+@pytest.mark.parametrize(("handshake", "is_tool"), HANDSHAKES.values(), ids=HANDSHAKES)
+def test_a_tool_and_the_added_types_do_not_exclude_each_other(
+    bench: ServerHarness, client: HarnessClient, handshake: list[Words], is_tool: bool, writes_first: bool
+) -> None:
+    reader = bench.connect("10.0.0.2:40000")
+    for options in handshake:
+        reader.ask("REPLCONF", *options)
+    requests = [(reader, ("PSYNC", "?", -1)), (client, DOCUMENT)]
+    replies = [sender.ask(*request) for sender, request in (requests[::-1] if writes_first else requests)]
+
+    assert [reply.startswith(b"-") for reply in replies] == [False, not is_tool]
+
+
 def test_redis_gets_no_snapshot_with_our_vector_sets(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(*VECTOR)
     assert b"cannot read the type vectorset" in attach(bench, OF_REDIS)[1]
