@@ -355,7 +355,7 @@ def test_a_script_that_uses_up_its_memory_fails_and_nothing_else_does(small: Lua
         ("local function f() coroutine.resume(coroutine.create(f)) return f() end f()", b"C stack overflow"),
         ("return string.find(('a'):rep(300000), ('a?'):rep(100000))", b"pattern too complex"),
         ("return string.gsub(('a'):rep(300000), ('a-'):rep(100000), '')", b"pattern too complex"),
-        ("return ('x'):match(('.'):rep(100000))", b"pattern too complex"),
+        ("return ('x'):match(('.*'):rep(100000))", b"pattern too complex"),
         ("return " + "(" * 300 + "1" + ")" * 300, b"too many syntax levels"),
         ("return unpack({}, 1, 1e8)", b"too many results to unpack"),
         ("local t = {} for i = 1, 300 do t = {t} end return cjson.encode(t)", None),
@@ -400,6 +400,10 @@ def test_a_range_beyond_32_bits_is_refused(lua: LuaEngine, bounds: str) -> None:
 @pytest.mark.parametrize(("bounds", "expected"), [("nil", b"abc"), ("2", b"bc"), ("nil, '2'", b"ab"), ("2.5, 2", b"b")])
 def test_unpack_converts_its_bounds(lua: LuaEngine, bounds: str, expected: bytes) -> None:
     assert value(lua, f"return table.concat({{unpack({{'a', 'b', 'c'}}, {bounds})}})") == expected
+
+
+def test_a_long_pattern_with_few_quantifiers_matches(lua: LuaEngine) -> None:
+    assert value(lua, "local s = ('ab'):rep(50000) return select(2, ('xx' .. s):find('^x*' .. s))") == 100_002
 
 
 def test_a_function_is_refused_if_no_memory_is_left_to_check_it(

@@ -140,7 +140,7 @@ def test_lua_has_no_missing_arguments_to_push_for_a_rewritten_function(lua: LuaE
     ("body", "problem"),
     [
         (f"local {names(195)} a = ... return {names(49)}", "function or expression too complex"),
-        ("while a do " + "a = ... " * 27_000 + "end", "control structure too long"),
+        pytest.param("while a do " + "a = ... " * 27_000 + "end", "control structure too long", marks=pytest.mark.slow),
     ],
     ids=["registers", "jump"],
 )

@@ -6,12 +6,17 @@ local error, pairs, select, type = error, pairs, select, type
 local dump, find, gmatch, gsub, match = string.dump, string.find, string.gmatch, string.gsub, string.match
 local is_ours, mismatch, refuse_argument = sandbox.is_ours, sandbox.mismatch, sandbox.refuse_argument
 
--- lstrlib.c recurses for every item of a pattern. Longer patterns could overflow the C stack.
-local PATTERN_BYTES_MAX = 10000
+-- lstrlib.c recurses for every quantifier of a pattern, so more of them could overflow the C stack.
+local QUANTIFIERS_MAX = 5000
+
+-- Each quantifier follows an item, so a short pattern needs no count. Escaped ones count too, which errs on the safe side.
+local function is_too_complex(pattern)
+    return #pattern > 2 * QUANTIFIERS_MAX and select(2, gsub(pattern, "[*+?-]", "")) > QUANTIFIERS_MAX
+end
 
 local strings = sandbox.copy(string)
 
--- Raises an error for an invalid subject or pattern, and for a pattern that is too long. The error names the calling
+-- Raises an error for an invalid subject or pattern, and for a pattern that is too complex. The error names the calling
 -- function.
 local function check_pattern(is_plain, ...)
     local subject, pattern = ...
@@ -20,7 +25,7 @@ local function check_pattern(is_plain, ...)
         refuse_argument(1, mismatch("string", 1, ...), 1)
     elseif pattern_type ~= "string" and pattern_type ~= "number" then
         refuse_argument(2, mismatch("string", 2, ...), 1)
-    elseif not is_plain and pattern_type == "string" and #pattern > PATTERN_BYTES_MAX then
+    elseif not is_plain and pattern_type == "string" and is_too_complex(pattern) then
         error("pattern too complex", 3)
     end
 end
