@@ -182,11 +182,9 @@ simulate: $(VENV)/.development  ## simulate clusters with random faults; MINUTES
 fault-matrix: $(VENV)/.development
 	$(BIN)/python -m checks.fault_matrix
 
-# Kill, pause and partition real clusters; MINUTES=10 for each kind
+# Kill, pause and partition real clusters; MINUTES=10 for each random check
 chaos: $(VENV)/.development redis
-	$(BIN)/python -m checks.chaos --minutes $(MINUTES)
-	$(BIN)/python -m checks.durable_chaos $(addprefix --increments ,$(INCREMENTS))
-	$(BIN)/python -m checks.durable_histories --minutes $(MINUTES) --seed $(SEED)
+	$(BIN)/python -m checks.chaos --minutes $(MINUTES) --seed $(SEED) $(addprefix --increments ,$(INCREMENTS))
 	$(BIN)/python -m checks.routines --minutes $(MINUTES) --seed $(SEED)
 	$(BIN)/python -m checks.backups
 	$(BIN)/python -m checks.tool_faults --seed $(SEED)

@@ -4,7 +4,7 @@
     python -m checks.upgrade --from FOLDER      from another checkout
 
 Three ordinary shards go through the steps of the manual, and slots move between the two versions in both directions.
-No acknowledged write, key or user may be lost, and `doctor` must tell the versions apart. Then durable_histories.py
+No acknowledged write, key or user may be lost, and `doctor` must tell the versions apart. Then checks.chaos
 upgrades a durable shard, once with the replicas first and once with the master first.
 """
 
@@ -19,8 +19,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from checks import durable_histories
-from checks.durable_histories import Member
+from checks.chaos import runs
+from checks.chaos.shard_operator import Member
 from cluster import __version__
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
 from tests.support.servers import REPOSITORY, Server, hashslot_cli
@@ -156,9 +156,9 @@ def main(arguments: list[str]) -> int:
         faults = upgrade_ordinary_shards(sources)
         for fault in faults[:10]:
             print(f"  {fault}")
-        durable = ["--upgrade-from", str(sources), "--minutes", "0"]
-        ways = (["--files", "everysec"], ["--files", "none", "--master-first"])
-        statuses = [durable_histories.main([*durable, *way]) for way in ways]
+        durable = ["--upgrade-from", str(sources)]
+        ways = (["--only", "shard-everysec"], ["--only", "shard-none", "--master-first"])
+        statuses = [runs.main([*durable, *way]) for way in ways]
     return int(bool(faults) or any(statuses))
 
 

@@ -72,7 +72,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
     return [
         Step("wheel", f"{_WITH_WHEEL}{more_wheels}.ci/test-wheels {wheels}", ("README.md",)),
         _check("routines", f"routines {search}"),
-        _check("chaos", f"chaos {search}"),
+        _check("chaos", f"chaos {search} --only shard-always shard-everysec shard-none durable ordinary mixed"),
         _check("backups", "backups"),
         _check("cli-faults", f"tool_faults --seed {seed}"),
         _check("bootstrap", f"forming --seed {seed}"),

@@ -1,10 +1,10 @@
-"""Tests of the checker of checks/durable_histories.py."""
+"""Tests of the checker of checks/chaos/histories.py."""
 
 from __future__ import annotations
 
 import pytest
 
-from checks.durable_histories import Seen, violations
+from checks.chaos.histories import Seen, violations
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,1 @@
+"""Real clusters under faults, with clients that notice a lost write or a stale read. See runs.py."""
