@@ -6,18 +6,20 @@ import contextlib
 import itertools
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from checks.routine_steps import Routine
 from tests.support.clusters import key_slot, slot_ranges
 from tests.support.waiting import eventually
-from tests.support.wire import RawConnection, ReplyError
+from tests.support.wire import RawConnection, ReplyError, encode
 
 LOGIN: Final = ("application", "secret")
 PAUSE_SECONDS: Final = 0.1
 REPLY_SECONDS: Final = 3.0
 WAIT_MS: Final = 200
+PIPELINE: Final = 50
 
 
 class Write(NamedTuple):
@@ -107,19 +109,35 @@ class Clients:
             for server, port in self._candidates(shard):
                 with contextlib.suppress(OSError, ReplyError), RawConnection(port, timeout=REPLY_SECONDS) as connection:
                     connection.call("AUTH", *LOGIN)
-                    while True:
-                        key = b"{%d}%d" % (tag, next(self._numbers))
-                        self._write(connection, Write(key, shard, self.step, server, time.monotonic()), command)
-                        yield
+                    yield from self._writes(connection, shard, server, tag, command)
             yield
 
-    def _write(self, connection: RawConnection, write: Write, command: str) -> None:
+    def _writes(self, connection: RawConnection, shard: int, server: int, tag: int, command: str) -> Iterator[None]:
+        """Yield after each acknowledged write. Raises OSError or ReplyError at the first write that fails.
+
+        A hurried client pipelines its requests, and each blocks briefly. The server then sets the pace and acknowledges
+        writes until its last moment, however little CPU time the client gets.
+        """
         replicas = self._routine.shape.replicas_each
-        connection.call("SET", write.key, "")
-        try:
-            if command == "WAIT":
-                connection.ask("WAIT", replicas, WAIT_MS)
-            elif command == "WAITAOF":  # This is an error on Redis 7.0, and without an AOF.
-                write = write._replace(is_synced=connection.ask("WAITAOF", 1, 0, WAIT_MS) == [1, replicas])
-        finally:
-            self.writes.append(write)
+        second = {
+            "": encode("BLPOP", b"{%d}no-job" % tag, 0.001),
+            "WAIT": encode("WAIT", replicas, WAIT_MS),
+            "WAITAOF": encode("WAITAOF", 1, 0, WAIT_MS),  # This is an error on Redis 7.0, and without an AOF.
+        }[command]
+        pending = deque[Write]()
+        while True:
+            is_hurried = self.are_hurried and shard == self._routine.shard
+            while len(pending) < (PIPELINE if is_hurried else 1):
+                pending.append(
+                    Write(b"{%d}%d" % (tag, next(self._numbers)), shard, self.step, server, time.monotonic())
+                )
+                connection.sendall(encode("SET", pending[-1].key, "") + second)
+            write = pending.popleft()
+            if isinstance(reply := connection.reply(), ReplyError):
+                raise reply
+            try:
+                write = write._replace(is_synced=connection.reply() == [1, replicas])
+            finally:
+                self.writes.append(write)
+            if is_hurried or not pending:
+                yield

@@ -26,7 +26,7 @@ SHORT_PAUSES_MS: Final = (0, 0, 200, 700, 1500)
 """Pauses on both sides of the crash timeout, and below the node timeout."""
 PATIENCE_MS: Final = 800
 """Of the pauses that can outlast the timeout, a fifth do so with a timeout of four seconds."""
-CRASHES: Final = 12
+CRASHES: Final = 24
 """The length of a series of crashes, which is long enough to compare how often a crash loses the last writes."""
 
 

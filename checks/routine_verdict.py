@@ -13,12 +13,14 @@ from typing import Final
 import attrs
 
 from checks.routine_clients import Write
-from checks.routine_steps import CRASHES, Routine
+from checks.routine_steps import Routine
 
-NEAR_TIMEOUT: Final = (-1.5, 7.0)
+NEAR_TIMEOUT: Final = (-1.1, 7.0)
 """If a master is away for the timeout plus a time in this range, chance decides whether it is replaced."""
 YIELD_SECONDS: Final = 2.5
 """The documented time after its start in which a master under Sentinel yields although clients have written."""
+MORE_CRASHES: Final = 5
+"""A series fails if this many more of its crashes lose writes than on Redis, which chance rarely explains."""
 BOTH: Final = "by both"
 LAST_WRITES: Final = "last-writes-before-a-crash"
 ONLY_HERE: Final = "only here"
@@ -117,7 +119,7 @@ def judge(routine: Routine, ours: Outcome, redis: Outcome) -> Verdict:
     failure = ours.problem
     if steps:
         failure = f"Redis has kept the writes of steps {', '.join(map(str, steps))}"
-    elif here - there >= CRASHES // 3:
+    elif here - there >= MORE_CRASHES:
         failure = f"{here} crashes have lost the last writes, and {there} on Redis"
     undecided = f"on Redis, {redis.problem}" if redis.problem else _near_timeout(routine, ours, redis)
     losses = Counter(explanations.values())
@@ -151,7 +153,10 @@ def _steps_with_losses(routine: Routine, outcome: Outcome) -> set[tuple[int, int
     return lost
 
 
-def _near_timeout(routine: Routine, *outcomes: Outcome) -> str:
+def _near_timeout(routine: Routine, ours: Outcome, redis: Outcome) -> str:
+    has_failed_over = any(write.server >= routine.shape.masters for write in redis.writes)
+    if routine.failover_behavior == "hashslot" and not has_failed_over:
+        return ""  # Hashslot may fail over sooner at any time, and must be no worse for it.
     earliest, latest = (routine.scenario.timeout_ms / 1000 + margin for margin in NEAR_TIMEOUT)
-    near = [seconds for each in outcomes for seconds in each.absences if 0 < earliest < seconds < latest]
+    near = [seconds for each in (ours, redis) for seconds in each.absences if 0 < earliest < seconds < latest]
     return f"a master was away for {near[0]:.1f} s, which is near the timeout" if near else ""

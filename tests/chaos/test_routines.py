@@ -85,7 +85,7 @@ def test_a_trade_off_is_allowed_only_within_its_limits_and_by_default(behavior, 
 
 
 @pytest.mark.parametrize(
-    ("redis", "fails"), [({}, True), ({"problem": "down"}, False), ({"absences": [15.0]}, False)], ids=str
+    ("redis", "fails"), [({}, True), ({"problem": "down"}, False), ({"absences": [15.0], "server": 1}, False)], ids=str
 )
 def test_a_set_that_does_not_recover_fails_if_redis_can_be_compared(redis, fails) -> None:
     verdict = judge(routine_of(DRILL), outcome((0,), problem="down"), outcome((0,), **redis))
