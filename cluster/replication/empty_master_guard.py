@@ -33,10 +33,9 @@ from cluster.replication.server_view import ServerView
 from cluster.replication.state import ReplicationState
 from cluster.settings import Settings
 
-YOUNG_MS: Final = 30_000
-"""For this long after its start, an empty master yields even if clients have written keys."""
 RECONNECT_MS: Final = 2500
-"""The same for a master with old data. Busy clients write before its replicas, which retry each second, are back."""
+"""For this long after its start, a master yields even if clients have written. Busy clients write before its replicas,
+which retry each second, are back."""
 PROTECTION_MS: Final = 3_600_000
 """After this uptime, a master that has keys serves every replica."""
 YIELD_MS: Final = 90_000
@@ -185,8 +184,7 @@ class EmptyMasterGuard:
     def _may_yield(self, now_ms: int) -> bool:
         if self._settings.fails_over_like_redis or self._phase is Phase.GAVE_UP:
             return False
-        young_ms = YOUNG_MS if self._state.started_empty else RECONNECT_MS
-        return self._state.is_yielding or now_ms - self._started_ms < young_ms or not self._has_new_data()
+        return self._state.is_yielding or now_ms - self._started_ms < RECONNECT_MS or not self._has_new_data()
 
     def _has_new_data(self) -> bool:
         view = self._server_view

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.errors import CommandError
-from cluster.replication.empty_master_guard import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
+from cluster.replication.empty_master_guard import OFFER_MS, PROTECTION_MS, RECONNECT_MS, YIELD_MS
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.world import World
 from tests.sentinel.scenarios import (
@@ -179,7 +179,7 @@ def test_a_master_that_has_served_clients_for_a_while_keeps_its_role() -> None:
     world.network.rejected[replica.ip, master.ip] = True
     restart(world, 0)
     write(master)
-    let_pass(master, YOUNG_MS)
+    let_pass(master, RECONNECT_MS)
     world.repair_network()
 
     world.run_until(lambda: copies_are_equal(world), 10_000)
