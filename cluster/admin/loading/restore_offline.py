@@ -70,6 +70,10 @@ def restore_offline(
             f"{root} has no nodes.conf, so the restore is declared for a server outside cluster mode. For a node "
             "whose cluster-config-file is elsewhere, also run: echo restore > <cluster-config-file>.files"
         )
+        console.line(
+            "If the server has been replaced or starts with replicaof, the restore needs Sentinels without a password "
+            "to promote it. Otherwise it syncs from its master, and keeps the file as a safety snapshot."
+        )
     console.result({"keys": keys, "snapshot": str(snapshot), "kept": list(map(str, kept)), "written": not only_checks})
     if only_checks:
         console.ok(f"[OK] {source} has {keys} keys, and can replace {snapshot}. Nothing was written.")

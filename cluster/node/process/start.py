@@ -228,5 +228,6 @@ async def _load_data(server: Server) -> bool:
         server.aof.rewrites.remove_history()
         server.own_files.after_load()
         server.discarded_files.note_start()
+        server.sentinel_failover.note_start()
         server.replication.engine.guard.data_loaded(server.own_files.loaded, clock.monotonic_ms())
     return loaded

@@ -4,8 +4,9 @@ A master that yields (replication/empty_master_guard.py) cannot wait for redis-s
 ``down-after-milliseconds``, and demotes it ten seconds later. So it asks for a failover at once, and follows the
 promoted replica by itself.
 
-A master whose backup must win may find that the Sentinels have replaced it. It obeys their REPLICAOF, but does not
-sync. It reports the best priority instead, and asks for a failover, which makes it the master again.
+A master whose backup must win may find that the Sentinels have replaced it. It obeys their REPLICAOF, or the
+``replicaof`` of its start script, but does not sync. It reports the best priority instead, and asks for a failover,
+which makes it the master again.
 
 The server learns a Sentinel's port from its hello message, connects only to the host that has published the message,
 and sends no password.
@@ -50,13 +51,23 @@ class SentinelFailover:
         if channel == b"__sentinel__:hello" and (hello := hello_message.parse(payload.decode("latin-1"))):
             self._hellos[peer_ip(client_address)] = hello
 
+    def note_start(self) -> None:
+        """Begin a failback if a declared restore starts with ``replicaof``, which a start script may have added."""
+        server, state = self._server, self._server.replication.state
+        if server.cluster is None and state.is_replica and server.own_files.loaded.provenance is Provenance.DECLARED:
+            self._hold_backup(must_win=True)
+
     def before_replicaof(self, client_name: bytes) -> None:
         """Begin a failback if a Sentinel demotes this master, and its files must win."""
         server, loaded = self._server, self._server.own_files.loaded
         is_in_time = loaded.is_restored and client_name.endswith(EARLY_SUFFIX.encode())
-        must_win = (is_in_time or loaded.provenance is Provenance.DECLARED) and server.discarded_files.are_undecided
-        state = server.replication.state
-        state.holds_backup = must_win and client_name.startswith(b"sentinel-") and not state.is_replica
+        must_win = is_in_time or loaded.provenance is Provenance.DECLARED
+        is_demoted = client_name.startswith(b"sentinel-") and not server.replication.state.is_replica
+        self._hold_backup(must_win=must_win and is_demoted)
+
+    def _hold_backup(self, *, must_win: bool) -> None:
+        server, state = self._server, self._server.replication.state
+        state.holds_backup = must_win and server.discarded_files.are_undecided
         if state.holds_backup:
             server.log.warning("My data files were restored. Asking the Sentinels for my role back.")
 

@@ -242,7 +242,10 @@ class ReplicationAdapter:
         saves |= self.state.is_successor is True
         if saves and server.settings.save and not server.settings.appendonly and server.keyspace.dirty:
             server.saving.saver.bgsave_scheduled = True
+        has_backup = self.state.holds_backup
         self.perform(self.engine.unset_master(clock.monotonic_ms()))
+        if has_backup:
+            server.own_files.note_failback()
 
     def link_lost(self, *, desynchronised: bool = False) -> None:
         """Handle the loss of the established link to the master."""
