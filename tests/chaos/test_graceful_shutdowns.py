@@ -88,42 +88,6 @@ def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_sta
         assert_failover(replica.port, cause="empty-master")
 
 
-@pytest.mark.slow
-def test_a_backup_may_be_put_in_place_before_the_stop_but_a_received_snapshot_is_none() -> None:
-    with ClusterFixture(masters=1, replicas=1, save='""') as cluster:
-        master, replica = cluster.prevent_failovers().nodes
-        master.call("SET", "key", "backup")
-        master.call("SAVE")
-        snapshot = master.directory / "dump.rdb"
-        backup = snapshot.read_bytes()
-        master.call("SET", "key", "accident")
-        master.call("SAVE")
-        snapshot.write_bytes(backup)
-        assert master.stop() == 0
-        assert cluster.is_master(replica)
-        master.start()
-        eventually(lambda: master.call("GET", "key") == b"backup", ignore=(ReplyError,))
-        eventually(lambda: replica.info("replication").get("master_link_status") == "up")
-        cluster.wait_agreement()  # A master ignores the order of a node that it does not know as its replica.
-
-        replica.call("CLUSTER", "FAILOVER")
-        eventually(lambda: replica.call("SET", "key", "new"), ignore=(ReplyError,))
-        cluster.wait_in_sync()
-        cluster.wait_agreement()
-        assert replica.stop() == 0
-        assert cluster.is_master(master)
-        replica.start()
-        eventually(lambda: replica.info("replication").get("master_link_status") == "up")
-        assert master.call("GET", "key") == b"new"
-
-        replica.kill9()
-        master.kill9()
-        snapshot.unlink(missing_ok=True)
-        master.start()
-        with pytest.raises(ReplyError, match="CLUSTERDOWN"):
-            master.call("FUNCTION", "LOAD", "#!lua name=lost\nredis.register_function('f', function() end)")
-
-
 def test_waiting_clients_are_redirected(cluster: ClusterFixture) -> None:
     master, replica = cluster.nodes[0], cluster.nodes[3]
     moved = f"MOVED {key_slot(key_of(0).encode())} 127.0.0.1:{replica.port}"

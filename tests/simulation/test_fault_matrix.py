@@ -62,6 +62,9 @@ def test_a_master_that_wipes_its_replica_is_reported(monkeypatch: pytest.MonkeyP
     ("case", "outcome"),
     [
         (restores.Case("cluster", "aof", "kill", "older backup", "in time"), "old+kept"),
+        (restores.Case("cluster", "snapshots", "SIGTERM", "older backup", "in time"), "old+kept"),
+        (restores.Case("cluster", "aof", "NOSAVE", "AOF removed", "in time"), "saved+kept"),
+        (restores.Case("cluster", "snapshots", "kill", "older backup, declared", "late"), "old+kept"),
         (restores.Case("cluster", "snapshots", "SIGTERM", "older backup", "late"), "new+kept+alarm"),
         (restores.Case("sentinel", "snapshots", "NOSAVE", "none", "in time"), "saved+kept"),
         (restores.Case("sentinel", "snapshots", "kill", "none", "in time", "redis"), "saved+kept"),

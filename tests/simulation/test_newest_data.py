@@ -1,4 +1,8 @@
-"""A master restarts with older data than its replica. The newest data wins, unless an operator wants the older."""
+"""A master restarts with older data than its replica. The newest data wins, unless an operator wants the older.
+
+The tests of restores here concern how a node recognises its files. checks/fault_matrix/restores.py combines each kind
+of stop, backup and start.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ from unittest import mock
 
 import pytest
 
+from cluster.errors import CommandError
 from cluster.recovery.safety_snapshots import Reason, State
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration
@@ -61,23 +66,18 @@ def test_a_restart_from_a_snapshot(steps: str, master: str, value: bytes | None)
     assert outcome(shard(SNAPSHOTS, "send node0 SAVE"), steps) == (master, value)
 
 
-@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF, CACHE], ids=["snapshot", "aof", "cache"])
-@pytest.mark.parametrize("stop", ["stop node0", "stop node0 NOW", "stop node1; stop node0"])
-def test_replaced_files_are_restored_and_then_count_as_the_masters_own(settings: Configuration, stop: str) -> None:
-    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; send node0 SAVE; {stop}; put-back node0 data")
+@pytest.mark.parametrize(
+    ("settings", "is_declared"),
+    [(SNAPSHOTS, False), (AOF, False), (SNAPSHOTS, True)],
+    ids=["snapshot", "aof", "declared"],
+)
+def test_restored_files_count_as_the_masters_own_at_its_next_start(settings: Configuration, is_declared: bool) -> None:
+    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; stop node0; put-back node0 data")
+    if is_declared:
+        world.nodes[0].disk.write(f"{NODES_CONF}.files", b"restore\n")
 
-    assert outcome(world, "start nodes") == ("node0", b"old")
+    assert outcome(world, "start node0") == ("node0", b"old")
     assert outcome(world, f"{NEW}; {CRASH}")[1] == b"new"
-
-
-@pytest.mark.parametrize("stop", ["stop node0", "stop node0 NOSAVE", "stop node0 NOW", "kill node0"])
-@pytest.mark.parametrize(("is_removed", "value"), [(True, b"old"), (False, b"new")])
-def test_removing_the_aof_rolls_back_and_an_intact_one_does_not(stop: str, is_removed: bool, value: bytes) -> None:
-    world = shard(AOF, f"send node0 SAVE; {NEW}; {stop}; wait 50")
-    if is_removed:
-        world.nodes[0].disk.replace_files(f"{DIR}/appendonlydir", {})
-
-    assert outcome(world, "start node0")[1] == value
 
 
 @pytest.mark.parametrize("options", ["", "NOSAVE", "NOW"])
@@ -138,6 +138,33 @@ def test_a_snapshot_that_was_away_at_the_shutdown_is_a_backup() -> None:
     assert outcome(world, "start node0") == ("node0", b"old")
 
 
+def test_a_snapshot_that_was_put_in_place_before_the_shutdown_is_a_backup() -> None:
+    world = shard(CACHE, "send node0 SAVE")
+    disk = world.nodes[0].disk
+    backup = disk.read(DUMP)
+    perform(world, f"{NEW}; send node0 SAVE")
+    disk.write(DUMP, backup)
+
+    assert outcome(world, "stop node0; start node0") == ("node0", b"old")
+
+
+def test_a_snapshot_that_a_master_has_received_as_a_replica_is_no_backup() -> None:
+    world = shard(CACHE, "stop node1; erase node1 data")
+    outcome(world, "start node1")
+    assert b"old" in (world.nodes[1].disk.read(DUMP) or b"")
+    perform(world, "send node1 CLUSTER FAILOVER; expect node1 master 3000; wait 500; send node1 SET k new; wait 200")
+
+    assert outcome(world, "stop node1; start node1") == ("node0", b"new")
+
+
+def test_a_cache_that_waits_for_its_replica_refuses_functions() -> None:
+    world = shard(CACHE, "kill node0 node1; start node0; wait 200")
+    library = "#!lua name=lost\nredis.register_function('f', function() end)"
+
+    with pytest.raises(CommandError, match="CLUSTERDOWN"):
+        world.nodes[0].command("FUNCTION", "LOAD", library)
+
+
 def test_a_backup_that_comes_too_late_is_kept_as_soon_as_a_partial_resync_begins() -> None:
     world = shard(SNAPSHOTS, f"send node1 SAVE; copy-folder node1; {NEW}; stop node1; put-back node1 data; start node1")
     replica = world.nodes[1]
@@ -145,13 +172,6 @@ def test_a_backup_that_comes_too_late_is_kept_as_soon_as_a_partial_resync_begins
     perform(world, "stop node1; start node1; wait 1500")
 
     assert [(reason, state) for reason, state, _ in kept_files(world, 1)] == [(Reason.BACKUP, State.MISSING)]
-
-
-def test_a_rollback_keeps_the_newer_data() -> None:
-    world = shard(SNAPSHOTS, f"send node0 SAVE; {NEW}")
-    assert outcome(world, "stop node0 NOSAVE; start node0") == ("node0", b"old")
-
-    assert any(b"new" in data for _, _, data in kept_files(world, 1))
 
 
 def kept_files(world: World, index: int) -> list[tuple[Reason, State, bytes]]:
@@ -166,10 +186,9 @@ def kept_files(world: World, index: int) -> list[tuple[Reason, State, bytes]]:
     ]
 
 
-@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF, CACHE], ids=["snapshot", "aof", "cache"])
-@pytest.mark.parametrize("stop", ["kill node0", "stop node0 NOW", "stop node1 SAVE; stop node0"])
-def test_a_copy_of_the_whole_directory_loses_and_raises_the_alarm(settings: Configuration, stop: str) -> None:
-    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; put-back node0")
+@pytest.mark.parametrize("settings", [SNAPSHOTS, AOF], ids=["snapshot", "aof"])
+def test_the_alarm_for_a_copied_directory_names_the_command_that_applies_it(settings: Configuration) -> None:
+    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; kill node0; put-back node0")
     assert outcome(world, "start nodes") == ("node1", b"new")
     perform(world, "send node1 SET k new; wait 200; send node0 SAVE")
 
@@ -206,27 +225,6 @@ def test_the_same_backup_on_master_and_replica_raises_no_alarm() -> None:
 
     assert outcome(world, "start nodes") == ("node0", b"old")
     assert all(state is State.QUIET for index in (0, 1) for _, state, _ in kept_files(world, index))
-
-
-@pytest.mark.parametrize("stop", ["kill", "stop"])
-@pytest.mark.parametrize(
-    ("down_ms", "is_declared", "wins"), [(1500, False, True), (6000, False, False), (6000, True, True)]
-)
-def test_a_backup_wins_within_the_node_timeout_or_if_it_is_declared(
-    stop: str, down_ms: int, is_declared: bool, wins: bool
-) -> None:
-    world, key = World(1, cluster_node_timeout=3000, **SNAPSHOTS), tag_of(0).decode()
-    steps = f"send node0 SET {key} old; send node0 SAVE; copy-folder node0; send node0 SET {key} new; send node0 SAVE"
-    perform(world, f"cluster 2 1 1; {steps}; wait 1500; {stop} node0; wait {down_ms}; put-back node0 data")
-    former, successor = world.nodes[0], world.nodes[3]
-    assert successor.is_master
-    if is_declared:
-        former.disk.write(f"{NODES_CONF}.files", b"restore\n")
-
-    perform(world, "start node0; wait 4000")
-
-    assert (former if wins else successor).command("GET", key) == (b"old" if wins else b"new")
-    assert [file[:2] for file in kept_files(world, 0)] == ([] if wins else [(Reason.BACKUP, State.MISSING)])
 
 
 @pytest.mark.parametrize(
@@ -285,20 +283,6 @@ def test_an_aof_that_lacks_only_unsynced_writes_yields() -> None:
     world = shard({**AOF, "appendfsync": "no"}, f"copy-folder node0; {NEW}; wait 1500; kill node0; put-back node0 data")
 
     assert outcome(world, "start node0") == ("node1", b"new")
-
-
-@pytest.mark.parametrize(
-    ("settings", "stop"),
-    [(SNAPSHOTS, "stop node0"), (SNAPSHOTS, "stop node0 NOW"), (CACHE, "stop node1; stop node0"), (AOF, "kill node0")],
-)
-def test_a_declared_restore_works_once_after_every_kind_of_stop(settings: Configuration, stop: str) -> None:
-    world = shard(settings, f"send node0 SAVE; copy-folder node0; {NEW}; {stop}; wait 50; put-back node0")
-    if settings is AOF:
-        world.nodes[0].disk.replace_files(f"{DIR}/appendonlydir", {})
-    world.nodes[0].disk.write(f"{NODES_CONF}.files", b"restore\n")
-
-    assert outcome(world, "start nodes") == ("node0", b"old")
-    assert outcome(world, f"{NEW}; {CRASH}")[1] == b"new"
 
 
 def test_a_replica_that_cannot_be_elected_resyncs_and_raises_the_alarm() -> None:

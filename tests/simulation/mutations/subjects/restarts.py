@@ -2,6 +2,8 @@
 
 from tests.simulation.mutations.mutation import Mutation
 
+_RESTORES = "tests/simulation/test_fault_matrix.py::test_a_restart_serves_the_data_that_the_rules_choose"
+
 MUTATIONS = [
     Mutation(
         "stale-replica-in-step",
@@ -59,7 +61,7 @@ MUTATIONS = [
         "return self._loaded.is_restored or self._loaded.content not in digests",
         "return False",
         "a master that starts with a backup stays a replica",
-        "restart-backup",
+        test=_RESTORES,
     ),
     Mutation(
         "any-file-is-backup",
@@ -164,7 +166,7 @@ MUTATIONS = [
         "        if head:\n",
         "        if False:\n",
         "a start does not notice that a backup has replaced its files",
-        "restart-backup",
+        test=_RESTORES,
     ),
     Mutation(
         "digest-omits-log",
