@@ -5,9 +5,10 @@ policies receive that value: failback.py and lost_data_wait.py in cluster/failov
 cluster/replication/. docs/how-it-works/master-restart.md has their four rules.
 
 * Which files were loaded: own_files.py (start here), file_digests.py.
-* Who has newer data: history_tracker.py.
+* Who has newer data: history_tracker.py, and aof_checkpoints.py for a truncated append-only file.
 * Data that a node must keep: discarded_files.py, ignored_files.py, replaced_data.py.
 * Snapshots of a node without persistence: shutdown_snapshot.py.
-* A master that yields under Sentinel: sentinels.py.
-* The small files beside the data: sidecars.py.
+* A yield or a failback under Sentinel: sentinels.py.
+
+cluster/recovery/sidecars.py reads and writes the small files beside the data in which these modules keep their records.
 """
