@@ -167,4 +167,6 @@ def bitfield(client: Session, argv: list[bytes]) -> bytes:
         db.changed(key, changes)
     if changes:
         db.notify("$", b"setbit", key)
+    elif grows:  # Each operation has failed with OVERFLOW FAIL, but the string has grown for them.
+        client.propagated_commands = [[b"SETBIT", key, b"%d" % (8 * size - 1), b"0"]]
     return array(replies)

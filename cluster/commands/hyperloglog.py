@@ -42,10 +42,14 @@ def pfadd(client: Session, argv: list[bytes]) -> bytes:
     found = _checked(db.string_to_change(key))
     content = _buffer(db, key, found)
     most_sparse_bytes, updates = client.server.settings.hll_sparse_max_bytes, int(found is None)
+    # A sparse value can prove corrupt at any element. An error is not propagated, so it must leave no change.
+    before = bytes(content) if len(argv) > 3 and content[4] == hyperloglog.SPARSE else None
     try:
         for index in range(2, len(argv)):
             updates += hyperloglog.add(content, argv[index], most_sparse_bytes)
     except CorruptedError:
+        if before is not None:
+            content[:] = before
         raise CommandError(_CORRUPTED) from None
     if not updates:
         return ZERO

@@ -222,6 +222,11 @@ def _window(size: int, options: _Options) -> tuple[int, int]:
     return (size - stop, size - start) if options.descending else (start, stop)
 
 
+def _in_intset_order(member: bytes) -> tuple[int, bytes]:
+    """Return a sort key that is the same on every server, unlike the order of a hash table."""
+    return parse_int64(member) or 0, member
+
+
 def _read(client: Session, key: bytes, options: _Options) -> list[bytes]:
     """Return all elements if they are to be sorted, otherwise the selected ones. Raises CommandError (WRONGTYPE)."""
     db = client.db
@@ -231,6 +236,8 @@ def _read(client: Session, key: bytes, options: _Options) -> list[bytes]:
             # Sets have no order. Sort them, so that replicas store the same list and scripts have the same effects.
             options.is_sorted, options.alpha, options.by = True, True, None
         members = db.set_to_read(key)
+        if options.store is not None and options.alpha and options.by is not None:
+            return sorted(members.members(), key=_in_intset_order)  # Equal weights leave the members in this order.
         return members.members() if options.is_sorted else members.slice(*_limits(options, members.size()))
     if kind is SortedSetValue:
         ordered = db.sorted_set_to_read(key)

@@ -178,7 +178,7 @@ class Selection:
             else:
                 raise CommandError(errors.SYNTAX)
         self._descending = descending
-        self._range = self._parse_range(kind, argv[first], argv[first + 1])
+        self.range = self._parse_range(kind, argv[first], argv[first + 1])
 
     def _parse_range(self, kind: int, low: bytes, high: bytes) -> Range:
         if kind in (_OPEN, _BY_RANK):
@@ -198,7 +198,7 @@ class Selection:
         """Return the selected members and their scores, in the requested order."""
         if self._offset < 0:
             return [], []  # With a negative offset Redis skips all members.
-        start, stop = self._range.span(source, self._descending, self._offset)
+        start, stop = self.range.span(source, self._descending, self._offset)
         if not self._descending:
             return source.window(start, stop if self._limit < 0 else min(stop, start + self._limit))
         members, scores = source.window(start if self._limit < 0 else max(start, stop - self._limit), stop)
@@ -258,10 +258,25 @@ def store_result(client: Session, key: bytes, scores: dict[bytes, float], event:
     return integer(len(scores))
 
 
+def _depends_on_encoding(wanted: Range, members: SortedSet) -> bool:
+    """Return whether a replica, whose set may have another encoding, must get the ranks instead of the range.
+
+    That is so for BYLEX if the scores differ, because the members are then not in the order of their bytes.
+    """
+    if not isinstance(wanted, ByteRange):
+        return False
+    size = members.size()
+    return size > 1 and members.window(0, 1)[1] != members.window(size - 1, size)[1]
+
+
 @command("zrangestore")
 def zrangestore(client: Session, argv: list[bytes]) -> bytes:
     selection = Selection(argv, 3, _OPEN, descending=False, storing=True)
-    members, scores = selection.select(client.db.sorted_set_to_read(argv[2]))
+    source = client.db.sorted_set_to_read(argv[2])
+    members, scores = selection.select(source)
+    if client.db.keyspace.collects_effects and _depends_on_encoding(selection.range, source):
+        ranks = sorted([source.rank(member) or 0 for member in (members[0], members[-1])]) if members else [1, 0]
+        client.propagated_commands = [[b"ZRANGESTORE", argv[1], argv[2], b"%d" % ranks[0], b"%d" % ranks[1]]]
     return store_result(client, argv[1], {member: scores[at] for at, member in enumerate(members)}, b"zrangestore")
 
 
@@ -286,6 +301,8 @@ def zlexcount(client: Session, argv: list[bytes]) -> bytes:
 def _remove(client: Session, key: bytes, wanted: Range, event: bytes) -> bytes:
     members = client.db.sorted_set_to_change(key)
     start, stop = wanted.span(members, False, 0)
+    if start < stop and client.db.keyspace.collects_effects and _depends_on_encoding(wanted, members):
+        client.propagated_commands = [[b"ZREMRANGEBYRANK", key, b"%d" % start, b"%d" % (stop - 1)]]
     return integer(members.remove_span(start, stop, event))
 
 

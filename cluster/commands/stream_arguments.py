@@ -12,6 +12,7 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 from cluster.keyspace.streams import StreamValue, Trim
+from cluster.keyspace.strings import INT64_MAX
 from cluster.native.kernel import id_text, simple_id
 from cluster.resp.encode import bulk
 from cluster.sessions.arguments import parse_integer
@@ -27,6 +28,7 @@ DELREF: Final = b"DELREF"
 ACKED: Final = b"ACKED"
 POLICIES: Final = (KEEPREF, DELREF, ACKED)
 """The rules for entries to which groups refer (stream_references.py)."""
+_COUNTER_DIGITS_MAX: Final = 20
 _LATER_OPTIONS: Final = frozenset({*POLICIES, b"IDMP", b"IDMPAUTO"})
 
 
@@ -238,6 +240,13 @@ def _parse_later_option(client: Session, options: TrimOptions, argv: list[bytes]
         if not options.message:
             raise CommandError(b"ERR syntax error, IDMP requires a non-empty idempotent ID")
     return words
+
+
+def parse_counter(client: Session, text: bytes, complaint: bytes = errors.NOT_AN_INTEGER) -> int:
+    """Parse a counter of a stream. The AOF of Hashslot 0.5 can have one above INT64_MAX, where counters now stop."""
+    if client.is_master_link and len(text) <= _COUNTER_DIGITS_MAX and text.isdigit():
+        return min(int(text), INT64_MAX)
+    return parse_integer(text, complaint)
 
 
 def _parse_new_id(text: bytes) -> tuple[StreamId | None, bool]:

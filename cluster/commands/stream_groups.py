@@ -12,6 +12,7 @@ from cluster import errors
 from cluster.commands.stream_arguments import (
     id_reply,
     parse_any_id,
+    parse_counter,
     parse_end,
     parse_id,
     parse_start,
@@ -19,7 +20,7 @@ from cluster.commands.stream_arguments import (
 )
 from cluster.commands.stream_reading import claim_effect, create_consumer, notify_of_group, position_effect
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending
+from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending, valid_entries_read
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.keyspace.strings import as_int64
@@ -47,7 +48,7 @@ class _GroupOptions:
         self.entries_read: int = ENTRIES_READ_UNKNOWN
 
 
-def _parse_group_options(argv: list[bytes], *, is_create: bool) -> _GroupOptions:
+def _parse_group_options(client: Session, argv: list[bytes], *, is_create: bool) -> _GroupOptions:
     options = _GroupOptions()
     rest = iter(argv[5:])
     for word in rest:
@@ -58,9 +59,11 @@ def _parse_group_options(argv: list[bytes], *, is_create: bool) -> _GroupOptions
         argument = next(rest, None)
         if option != b"ENTRIESREAD" or argument is None:
             raise syntax_error(argv)
-        options.entries_read = parse_integer(argument)
-        if options.entries_read < 0 and options.entries_read != ENTRIES_READ_UNKNOWN:
+        count = parse_integer(argument)
+        # Redis and Hashslot 0.5 let the counter overflow, and propagate the negative result.
+        if count < ENTRIES_READ_UNKNOWN and not client.is_master_link:
             raise CommandError(b"ERR value for ENTRIESREAD must be positive or -1")
+        options.entries_read = valid_entries_read(count)
     return options
 
 
@@ -101,7 +104,7 @@ def no_such_group(key: bytes, name: bytes) -> CommandError:
 @command("xgroup|create")
 def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
     """Handle XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]."""
-    options = _parse_group_options(argv, is_create=True)
+    options = _parse_group_options(client, argv, is_create=True)
     db, key, name = client.db, argv[2], argv[3]
     stream = db.stream_to_change(key) if options.makes_stream else _stream_of(client, key)
     if len(argv) > 8:
@@ -125,7 +128,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
 @command("xgroup|setid")
 def xgroup_setid(client: Session, argv: list[bytes]) -> bytes:
     """Handle XGROUP SETID key group id|$ [ENTRIESREAD entries-read]."""
-    options = _parse_group_options(argv, is_create=False)
+    options = _parse_group_options(client, argv, is_create=False)
     group = _group_of(client, argv)
     if len(argv) not in (5, 7):
         raise syntax_error(argv)
@@ -238,7 +241,7 @@ def xpending(client: Session, argv: list[bytes]) -> bytes:
         idle_ms = as_int64(now_ms - pending.delivered_ms)
         is_released = pending.is_released()
         if not least_idle_ms or idle_ms >= least_idle_ms or is_released:
-            numbers = integer(-1 if is_released else max(idle_ms, 0)) + integer(as_int64(pending.delivery_count))
+            numbers = integer(-1 if is_released else max(idle_ms, 0)) + integer(pending.delivery_count)
             found.append(b"".join([b"*4\r\n", id_reply(pending.entry_id), owner_reply(pending), numbers]))
             if len(found) == count:
                 break
@@ -359,7 +362,8 @@ class _ClaimOptions:
         self.last_id: StreamId = 0
 
 
-def _parse_claim_options(words: list[bytes], now_ms: int) -> _ClaimOptions:
+def _parse_claim_options(client: Session, words: list[bytes]) -> _ClaimOptions:
+    now_ms = client.db.keyspace.now_ms
     options = _ClaimOptions(now_ms)
     rest = iter(words)
     for word in rest:
@@ -376,13 +380,16 @@ def _parse_claim_options(words: list[bytes], now_ms: int) -> _ClaimOptions:
         if option == b"LASTID":
             options.last_id = parse_id(argument)
             continue
-        number = parse_integer(argument, b"ERR Invalid %b option argument for XCLAIM" % option)
-        if option == b"RETRYCOUNT":
+        invalid = b"ERR Invalid %b option argument for XCLAIM" % option
+        is_counter = option == b"RETRYCOUNT"
+        number = parse_counter(client, argument, invalid) if is_counter else parse_integer(argument, invalid)
+        if is_counter:
             options.delivery_count = number if number >= 0 else None
         else:
-            options.delivered_ms = now_ms - number if option == b"IDLE" else number
-    # As in Redis, a delivery time in the future or below 0 counts as now, because clocks may differ.
-    if not 0 <= options.delivered_ms <= now_ms:
+            options.delivered_ms = as_int64(now_ms - number) if option == b"IDLE" else number
+    # As in Redis, a delivery time in the future or below 0 counts as now, because clocks may differ. A master has
+    # applied that rule already, by its own clock.
+    if not 0 <= options.delivered_ms <= now_ms and not client.is_master_link:
         options.delivered_ms = now_ms
     return options
 
@@ -412,7 +419,7 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
         if entry_id is None:
             break
         ids.append(entry_id)
-    options = _parse_claim_options(argv[5 + len(ids) :], now_ms)
+    options = _parse_claim_options(client, argv[5 + len(ids) :])
     client.db.keyspace.begin_write()
     moves_on = options.last_id > group.last_id
     if moves_on:

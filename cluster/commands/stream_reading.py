@@ -19,7 +19,7 @@ from cluster.commands.stream_arguments import (
     parse_id,
 )
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending
+from cluster.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending, valid_entries_read
 from cluster.keyspace.database import Database
 from cluster.keyspace.group_progress import read_with
 from cluster.keyspace.producers import holds_records
@@ -216,7 +216,7 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
         if last_id == _NEW:
             entries = _deliver(client, key, request, stream, group, consumer, request.count)
         else:
-            entries = _history(client, stream, group, consumer, last_id + 1, request.count)
+            entries = _history(client, key, request, stream, consumer, last_id + 1)
         found += [bulk(key), array(entries)]
         if last_id == _NEW or client.server.settings.compat_mode.counts_history_as_change:
             db.count_changes()
@@ -299,7 +299,7 @@ def _claim_and_deliver(
         entry = encode_entry(stream, pending.entry_id)
         assert entry is not None
         idle_ms = now_ms if pending.is_released() else max(as_int64(now_ms - pending.delivered_ms), 0)
-        encoded.append(_with_numbers(entry, idle_ms, as_int64(pending.delivery_count)))
+        encoded.append(_with_numbers(entry, idle_ms, pending.delivery_count))
         group.hand_over(pending, consumer)
         group.set_time(pending, now_ms)
         group.count_delivery(pending)
@@ -339,7 +339,7 @@ def _deliver(
                 if is_propagated:
                     request.effects.append(claim_effect(key, request.group, group, id_text(entry_id), pending))
         encoded += node.encode(positions)
-    group.entries_read = as_int64(group.entries_read)
+    group.entries_read = valid_entries_read(group.entries_read)
     if encoded and not request.no_ack:
         consumer.active_ms = now_ms
     if encoded and is_propagated:  # XCLAIM does not carry the group's counter of read entries.
@@ -351,7 +351,7 @@ def claim_effect(key: bytes, group_name: bytes, group: Group, id_argument: bytes
     """Return the XCLAIM that copies the state of a pending entry and the group's position to replicas."""
     return [
         b"XCLAIM", key, group_name, pending.owner, b"0", id_argument, b"TIME", b"%d" % pending.delivered_ms,
-        b"RETRYCOUNT", b"%d" % as_int64(pending.delivery_count), b"FORCE", b"JUSTID", b"LASTID", id_text(group.last_id),
+        b"RETRYCOUNT", b"%d" % pending.delivery_count, b"FORCE", b"JUSTID", b"LASTID", id_text(group.last_id),
     ]  # fmt: skip
 
 
@@ -362,23 +362,26 @@ def position_effect(key: bytes, group_name: bytes, group: Group) -> list[bytes]:
 
 
 def _history(
-    client: Session, stream: StreamValue, group: Group, consumer: Consumer, start: StreamId, most: int
+    client: Session, key: bytes, request: ReadRequest, stream: StreamValue, consumer: Consumer, start: StreamId
 ) -> list[bytes]:
     """Encode the entries that the consumer has not acknowledged, from ``start`` on.
 
-    For entries that no longer exist only the id is returned.
+    For entries that no longer exist only the id is returned. The others count as delivered again, which Redis 7.0 does
+    not tell its replicas.
     """
-    now_ms = client.db.keyspace.now_ms
+    keyspace, group = client.db.keyspace, stream.groups[request.group]
     encoded: list[bytes] = []
     for pending in consumer.pending.ascending(start):
         entry = encode_entry(stream, pending.entry_id)
         if entry is None:
             entry = b"*2\r\n" + id_reply(pending.entry_id) + client.encoder.null_array
         else:
-            group.set_time(pending, now_ms)
+            group.set_time(pending, keyspace.now_ms)
             group.count_delivery(pending)
+            if keyspace.collects_effects:
+                request.effects.append(claim_effect(key, request.group, group, id_text(pending.entry_id), pending))
         encoded.append(entry)
-        if len(encoded) == most:
+        if len(encoded) == request.count:
             break
     return encoded
 

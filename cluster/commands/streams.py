@@ -16,6 +16,7 @@ from cluster.commands.stream_arguments import (
     TrimOptions,
     encode_range,
     exact_trim,
+    parse_counter,
     parse_end,
     parse_id,
     parse_start,
@@ -157,7 +158,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
         if argument is None or option not in (b"ENTRIESADDED", b"MAXDELETEDID"):
             raise CommandError(errors.SYNTAX)
         if option == b"ENTRIESADDED":
-            entries_added = parse_integer(argument)
+            entries_added = parse_counter(client, argument)
             if entries_added < 0:
                 raise CommandError(b"ERR entries_added must be positive")
         else:
@@ -174,7 +175,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if is_below_top:
         raise CommandError(b"ERR The ID specified in XSETID is smaller than the target stream top item")
-    if entries_added is not None and stream.length > entries_added:
+    if entries_added is not None and stream.length > entries_added and not client.is_master_link:
         raise CommandError(b"ERR The entries_added specified in XSETID is smaller than the target stream length")
     stream.last_id = last_id
     if entries_added is not None:

@@ -43,6 +43,11 @@ _PENDING_BYTES: Final = 165
 """The average memory of each object, including its entries in dicts and lists."""
 
 
+def valid_entries_read(count: int) -> int:
+    """Return a group's counter, or ENTRIES_READ_UNKNOWN if XGROUP could not carry it to a replica."""
+    return count if 0 <= count <= INT64_MAX else ENTRIES_READ_UNKNOWN
+
+
 class Pending:
     """The delivery of an entry that has not been acknowledged."""
 
@@ -252,8 +257,8 @@ class Group:
                 self._by_age = None
 
     def count_delivery(self, pending: Pending) -> None:
-        """Increment the delivery count. In a group that uses XNACK, the maximum count is a marker and is preserved."""
-        if RELEASED not in self.consumers or pending.delivery_count != INT64_MAX:
+        """Increment the delivery count. It stops at the greatest count that XCLAIM can carry to a replica."""
+        if pending.delivery_count < INT64_MAX:
             pending.delivery_count += 1
 
     def oldest(self, exists: Callable[[StreamId], bool]) -> Pending | None:

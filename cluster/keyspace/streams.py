@@ -25,7 +25,7 @@ from cluster.keyspace.digest import mix
 from cluster.keyspace.producers import PRODUCERS_GROUP, Producers, holds_records
 from cluster.keyspace.reclaim import LARGE, LAZY_EFFORT, RECLAIMER
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
-from cluster.keyspace.strings import as_int64
+from cluster.keyspace.strings import INT64_MAX, as_int64
 from cluster.native.stream_nodes import STREAM_NODE, StreamNode
 
 _STREAM_TYPE: Final = (6).to_bytes(4, "big")
@@ -126,7 +126,7 @@ class StreamValue:
             self.add_node(node)
         self.length += 1
         added = self.entries_added + 1
-        self.entries_added = added if added < _MANY else added & MAX_PART
+        self.entries_added = added if added < _MANY else min(added, INT64_MAX)
         self.appended += 1
         self.last_id = entry_id
         if self.length == 1:

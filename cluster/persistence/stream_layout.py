@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from cluster.errors import DeepDamage, RdbError
-from cluster.keyspace.consumer_groups import RELEASED, Group, Pending, PendingList
+from cluster.keyspace.consumer_groups import RELEASED, Group, Pending, PendingList, valid_entries_read
 from cluster.keyspace.producers import (
     DEFAULT_LIMITS,
     PRODUCERS_GROUP,
@@ -33,7 +33,7 @@ from cluster.keyspace.producers import (
 )
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.strings import as_int64
+from cluster.keyspace.strings import INT64_MAX, as_int64
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.native.stream_nodes import STREAM_NODE, StreamNode
@@ -95,7 +95,7 @@ def read_stream(cursor: Cursor, version: int, read_nodes: NodeReader) -> StreamV
     if version >= 2:
         stream.first_id = _id_as_lengths(cursor)
         stream.max_deleted_id = _id_as_lengths(cursor)
-        stream.entries_added = cursor.length()
+        stream.entries_added = min(cursor.length(), INT64_MAX)
     else:
         stream.first_id = next((node.id_at(positions[0]) for node, positions in stream.spans(most=1)), MAX_ID)
         stream.entries_added = stream.length
@@ -253,15 +253,16 @@ def _checked_count(count: int, items: list[bytes]) -> int:
 def _read_group(cursor: Cursor, version: int, stream: StreamValue) -> Group:
     group = Group(_id_as_lengths(cursor))
     if version >= 2:
-        group.entries_read = as_int64(cursor.length())
+        group.entries_read = valid_entries_read(cursor.length())
     else:
-        group.entries_read = stream.entries_up_to(group.last_id)
+        group.entries_read = valid_entries_read(stream.entries_up_to(group.last_id))
     unowned: dict[bytes, Pending] = {}  # The keys are the ids as the file has them, which do not collide.
     for _ in range(cursor.length()):
         raw_id = cursor.take(16)
         if raw_id in unowned:
             raise cursor.error("Duplicated global PEL entry loading stream consumer group")
-        unowned[raw_id] = Pending(int.from_bytes(raw_id, "big"), b"", cursor.milliseconds(), cursor.length())
+        delivered_ms, count = cursor.milliseconds(), min(cursor.length(), INT64_MAX)
+        unowned[raw_id] = Pending(int.from_bytes(raw_id, "big"), b"", delivered_ms, count)
     if unowned:
         group.pending = PendingList.of(list(unowned.values()))
     for _ in range(cursor.length()):

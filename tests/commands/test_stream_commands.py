@@ -131,7 +131,7 @@ def test_events_and_changes(
             "XREADGROUP GROUP g d NOACK STREAMS s >",
             "XGROUP CREATECONSUMER s g d | XGROUP SETID s g 3-0 ENTRIESREAD 3",
         ),
-        ("XREADGROUP GROUP g c STREAMS s 0", None),
+        ("XREADGROUP GROUP g c STREAMS s 0", claim("1-0", count=2)),
         ("XREADGROUP GROUP g d STREAMS s 0", "XGROUP CREATECONSUMER s g d"),
         ("XCLAIM s g d 0 1-0 LASTID 2-5", claim("1-0", count=2, consumer="d", last_id="2-5")),
         ("XCLAIM s g d 0 9-9 LASTID 2-5", "XGROUP SETID s g 2-5 ENTRIESREAD 1"),
@@ -409,7 +409,7 @@ def test_a_script_does_not_wait(client: HarnessClient) -> None:
     assert client.ask("XREAD", "STREAMS", "s", "$") == NOTHING
 
 
-def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: HarnessClient) -> None:
+def test_counters_stop_at_the_greatest_integer(client: HarnessClient) -> None:
     """No real counter gets so high, but XSETID, RETRYCOUNT and files can set such numbers."""
     most = str(2**63 - 1)
     client.pipeline(
@@ -421,18 +421,14 @@ def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: HarnessClient
         ("XCLAIM", "s", "g", "c", "0", "1-0", "RETRYCOUNT", most),
         ("XCLAIM", "s", "g", "c", "0", "1-0"),
     )
-    least = b":-9223372036854775808\r\n"
-    assert b"entries-added\r\n" + least in client.ask("XINFO", "STREAM", "s")
-    assert client.ask("XPENDING", "s", "g", "-", "+", "1").endswith(least)
-    assert b"entries-read\r\n:-92233720368547758" in client.ask("XINFO", "GROUPS", "s")
-    stream = bench.server.keyspace.databases[0].table.peek(b"s")
-    stream.entries_added = stream.groups[b"g"].pending.get(1 << 64).delivery_count = 2**64 - 1
-    client.ask("XADD", "s", "3-0", "f", "v")
-    client.ask("XCLAIM", "s", "g", "c", "0", "1-0")
+    greatest = b":9223372036854775807\r\n"
+    assert b"entries-added\r\n" + greatest in client.ask("XINFO", "STREAM", "s")
+    assert client.ask("XPENDING", "s", "g", "-", "+", "1").endswith(greatest)
+    assert b"entries-read\r\n:-" not in client.ask("XINFO", "GROUPS", "s")
     payload = client.ask("DUMP", "s")
     assert client.ask("RESTORE", "t", "0", payload[payload.index(b"\n") + 1 : -2]) == b"+OK\r\n"
-    assert b"entries-added\r\n:0\r\n" in client.ask("XINFO", "STREAM", "t")
-    assert b"entries-read\r\n:-92233720368547758" in client.ask("XINFO", "GROUPS", "t")
+    assert b"entries-added\r\n" + greatest in client.ask("XINFO", "STREAM", "t")
+    assert b"entries-read\r\n" + greatest in client.ask("XINFO", "GROUPS", "t")
 
 
 @pytest.mark.parametrize("trimming", ["XTRIM s MINID 3-0", "XADD s MINID 3-0 4-0 f v"])

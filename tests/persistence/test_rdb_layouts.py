@@ -129,10 +129,10 @@ def streams(draw: st.DrawFn) -> StreamValue:
     stream.trim(Trim(True, draw(st.integers(0, 30))))
     if draw(st.booleans()):
         stream.last_id = make_id(2**64 - 1, 2**64 - 1)
-    stream.entries_added = draw(uint64s)
+    stream.entries_added = draw(st.integers(0, 2**63 - 1))
     for name in draw(st.lists(st.binary(max_size=10), unique=True, max_size=3)):
         pending_ids = draw(st.lists(ids, unique=True, max_size=6))
-        pending = [(one, draw(int64s), draw(uint64s)) for one in pending_ids]
+        pending = [(one, draw(int64s), draw(st.integers(0, 2**63 - 1))) for one in pending_ids]
         cut = draw(st.integers(0, len(pending_ids)))
         shares = {b"one": pending[:cut], b"two": pending[cut:], b"idle": []}
         read = draw(st.integers(-1, 2**63 - 1))

@@ -1,7 +1,7 @@
 """The wrong results of Redis 7.0, which comparisons with that server leave out.
 
 docs/reference/differences.md lists them.
-The comparisons with Redis 8.0 and Valkey run the same code, and leave out only the replication of idle consumers.
+The comparisons with Redis 8.0 and Valkey run the same code, and leave out only the effects that ours adds.
 """
 
 from __future__ import annotations
@@ -11,6 +11,9 @@ from collections import Counter
 from collections.abc import Iterable
 
 _MULTI = b"*1\r\n$5\r\nMULTI\r\n"
+_ADDED_EFFECT = re.compile(rb"\*\d+\r\n\$6\r\n(?:XGROUP\r\n\$14\r\nCREATECONSUMER|XCLAIM|SETBIT)\r\n")
+_BY_RANK = re.compile(rb"\*\d\r\n\$\d+\r\n(?:ZREMRANGEBYRANK|ZRANGESTORE)\r\n")
+_BY_LEX = re.compile(rb"\r\n(?:ZREMRANGE)?BYLEX\r\n", re.IGNORECASE)
 NEW_REFUSAL = re.compile(r"smaller than current max_deleted_entry_id|must between -9223372036854775807 and")
 """The errors of XSETID, LPOS and LREM for requests that Redis 7.0 accepts."""
 
@@ -32,9 +35,11 @@ def needed_by_redis_7(commands: list[list[bytes]]) -> list[int]:
     A transaction goes too if it has only one other command.
     """
     kept: list[int] = []
+    is_in_transaction = False
     for index, words in enumerate(commands):
         last = commands[kept[-1]] if kept else []
-        if words[:2] == [b"XGROUP", b"SETID"] and last[:3] == [b"XCLAIM", *words[2:4]]:
+        is_in_transaction = words == [b"MULTI"] or (is_in_transaction and words != [b"EXEC"])
+        if is_in_transaction and words[:2] == [b"XGROUP", b"SETID"] and last[:3] == [b"XCLAIM", *words[2:4]]:
             continue
         if words == [b"EXEC"] and len(kept) > 1 and commands[kept[-2]] == [b"MULTI"] and last[0] == b"XCLAIM":
             del kept[-2]
@@ -43,13 +48,17 @@ def needed_by_redis_7(commands: list[list[bytes]]) -> list[int]:
     return kept
 
 
-def without_idle_consumers(ours: list[bytes], theirs: list[bytes]) -> tuple[list[bytes], list[bytes]]:
-    """Return both streams without the XGROUP CREATECONSUMER that only ours has, for a consumer that got no entry.
+def without_added_effects(ours: list[bytes], theirs: list[bytes]) -> tuple[list[bytes], list[bytes]]:
+    """Return both streams without the commands that only ours has.
 
+    They are XGROUP CREATECONSUMER for a consumer that got no entry, XCLAIM for an entry that is read again, SETBIT for
+    a string that has grown in a failed BITFIELD, and ranks in place of BYLEX for a sorted set with different scores.
     Such a command can put another one into a transaction, so transactions of one command lose their frame then.
     """
     missing = Counter(ours) - Counter(theirs)
-    added = {command for command in missing if b"\r\nXGROUP\r\n$14\r\nCREATECONSUMER\r\n" in command}
+    added = {command for command in missing if _ADDED_EFFECT.match(command)}
+    if by_rank := set(filter(_BY_RANK.match, missing)):
+        added |= by_rank | set(filter(_BY_LEX.search, Counter(theirs) - Counter(ours)))
     if not added:
         return ours, theirs
 

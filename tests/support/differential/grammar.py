@@ -146,6 +146,7 @@ _BY_GROUP: dict[tuple[str, str], tuple[bytes, ...]] = {
     ("stream", "milliseconds"): (b"1", b"-1", b"x"),
     ("string", "milliseconds"): (b"100000000", b"0", b"-1"),
     ("generic", "milliseconds"): (b"100000000", b"0", b"-1"),
+    **dict.fromkeys((("stream", "entries_added"), ("stream", "entries_read")), (*_SMALL[:12], b"-1", b"-2", b"x")),
     ("stream", "start"): _IDS, ("stream", "end"): _IDS,
     ("stream", "count"): (b"0", b"1", b"2", b"10", b"-1", b"x"),
 }  # fmt: skip

@@ -290,7 +290,7 @@ class Pair(BothServers):
         self.same("errors counted", *(_error_counts(info) for info in infos))
         if self._followed:
             ours, theirs = (self._end_of_stream(side) for side in self.sides)
-            self.same("the stream to replicas", *corrections.without_idle_consumers(ours, theirs))
+            self.same("the stream to replicas", *corrections.without_added_effects(ours, theirs))
         for index in [0] if self.cluster else self._used_databases():
             self._compare_database(index)
         self._select(_DATABASES - 1)

@@ -51,6 +51,7 @@ _pairs = st.one_of(
 _groups = _mostly(st.sampled_from((b"g1", b"g1", b"g1", b"g2")), st.just(b"no such"))
 _consumers = st.sampled_from((b"alice", b"alice", b"bob", b"", b"carol"))
 _counts = _mostly(st.sampled_from((b"0", b"1", b"2", b"3", b"5", b"100", b"-1")), integers)
+_counters = _counts.filter(lambda text: not text.startswith(b"92233720368547"))  # They overflow in Redis.
 _idle_ms = _mostly(st.sampled_from((b"0", b"0", b"100000")), st.sampled_from((b"-1", b"x")))
 _thresholds = st.one_of(
     st.builds(
@@ -92,7 +93,7 @@ _of_entries: Requests = st.one_of(
         "XSETID",
         _keys,
         ids,
-        options=st.one_of(st.tuples(words("ENTRIESADDED"), _counts), st.tuples(words("MAXDELETEDID"), ids)),
+        options=st.one_of(st.tuples(words("ENTRIESADDED"), _counters), st.tuples(words("MAXDELETEDID"), ids)),
         most=2,
     ),
 )
@@ -103,7 +104,7 @@ _of_groups: Requests = st.one_of(
         _keys,
         _groups,
         st.one_of(ids, st.sampled_from((b"0", b"$"))),
-        options=st.one_of(st.tuples(words("MKSTREAM")), st.tuples(words("ENTRIESREAD"), _counts)),
+        options=st.one_of(st.tuples(words("MKSTREAM")), st.tuples(words("ENTRIESREAD"), _counters)),
         most=2,
     ),
     st.builds(
@@ -136,7 +137,7 @@ _claim_options = st.one_of(
     st.tuples(words("FORCE JUSTID FORCE JUSTID OTHER")),
     st.tuples(words("TIME"), st.sampled_from((b"1000", b"99999999999999", b"-5", b"x"))),
     st.tuples(words("IDLE"), st.sampled_from((b"%d" % _LONG_MS, b"-5", b"x"))),
-    st.tuples(words("RETRYCOUNT"), _counts),
+    st.tuples(words("RETRYCOUNT"), _counters),
     st.tuples(words("LASTID"), ids),
 )
 _claiming: Requests = st.one_of(
