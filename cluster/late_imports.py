@@ -38,7 +38,9 @@ def _import_all(*names: str) -> bool:
 
 
 def _import_numpy() -> bool:
-    return not importlib.import_module("cluster.search.numpy_import").numpy_failure() and _import_all("search.vectors")
+    if reason := importlib.import_module("cluster.search.numpy_import").numpy_failure():
+        raise ImportError(f"vector fields need numpy, but {reason}")
+    return _import_all("search.vectors")
 
 
 JSON: Final[Feature] = partial(_import_all, "documents.stored", "documents.reading", "documents.writing")
@@ -86,6 +88,17 @@ class LateImports:
     def is_pending(self, *features: Feature) -> bool:
         """Begin to import the first missing feature. Return True while the caller should wait."""
         return any(self.is_missing(feature) and self._is_importing(feature) for feature in features)
+
+    def failure_of(self, feature: Feature) -> str:
+        """Import a feature in place unless that is done. Return why it is impossible, or nothing."""
+        if feature not in self._imported:
+            try:
+                if not feature():
+                    return "a library cannot be imported"
+            except (ImportError, OSError) as error:  # A library is missing, or the node has no file descriptor left.
+                return str(error) or type(error).__name__
+            self._imported.add(feature)
+        return ""
 
     def call_after_import(self, callback: Callback) -> None:
         """Call ``callback`` once in the event loop when the next thread has ended. A feature must be pending."""

@@ -258,6 +258,22 @@ def test_a_failed_import_is_reported_and_repeated(node: GatedNode) -> None:
 
 
 @pytest.mark.slow
+def test_a_replica_skips_no_write_after_a_failed_import(node: GatedNode) -> None:
+    with OurNode(repl_diskless_sync_delay=0) as master, master.raw() as writer:
+        node.call("REPLICAOF", "127.0.0.1", master.port)
+        eventually(lambda: node.info("replication")["master_link_status"] == "up")
+        node.hold(f"{JSON}.fails")
+        writer.call("JSON.SET", "k", "$", "1")
+        eventually(lambda: "cannot load the code of JSON.SET" in node.log_text())
+        assert writer.call("WAIT", 1, 100) == 0
+
+        node.release(f"{JSON}.fails")
+        eventually(lambda: writer.call("WAIT", 1, 100) == 1)
+        assert node.call("JSON.GET", "k") == b"1"
+        assert master.info("stats")["sync_full"] == "1"
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("load", ["disabled", "swapdb"])
 def test_a_full_sync_waits_for_the_code_of_its_data(node: GatedNode, load: str) -> None:
     with OurNode(repl_diskless_sync_delay=0) as master:

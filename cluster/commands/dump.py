@@ -208,9 +208,12 @@ def _restored(client: Session, key: bytes, payload: bytes) -> object:
 def _trusts_payloads(client: Session) -> bool:
     """Return whether corruption inside a payload is repaired instead of refused.
 
-    This is so where Redis checks only the frame of a payload (sanitize-dump-payload).
+    This is so where Redis checks only the frame of a payload (sanitize-dump-payload), and for a master or an AOF,
+    which have accepted the payload already.
     """
-    wanted = client.server.settings.sanitize_dump_payload
+    server, wanted = client.server, client.server.settings.sanitize_dump_payload
+    if server.loader.is_loading or (client.is_master_link and server.replication.state.is_replica):
+        return True
     if wanted == "clients":
-        return client.server.loader.is_loading or client.is_master_link or client.user.sanitizes_payload is False
+        return client.is_master_link or client.user.sanitizes_payload is False
     return wanted == "no"

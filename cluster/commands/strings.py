@@ -38,7 +38,6 @@ However many replies wait to be sent, the value is in memory once.
 """
 _FAR_FROM_OVERFLOW: Final = 1 << 60
 """Limit below which a sum cannot overflow. The compiled build compares with it faster than with a 64-bit limit."""
-_TOO_LONG: Final = b"ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 
 
 def _reply(client: Session, value: StringValue | None) -> bytes:
@@ -518,7 +517,7 @@ def incrbyfloat(client: Session, argv: list[bytes]) -> bytes:
 
 def _check_length(client: Session, size: int) -> None:
     if size > client.server.settings.proto_max_bulk_len and not client.is_master_link:
-        raise CommandError(_TOO_LONG)
+        raise CommandError(errors.STRING_TOO_LONG)
 
 
 @command("append")

@@ -77,6 +77,8 @@ def exec_(client: Session, argv: list[bytes]) -> bytes:
                 continue
             reply = server.dispatcher.run(client, row, queued, in_series=True)
             has_written = has_written or keyspace.has_begun_write
+            if client.is_master_link and client.has_failed and reply is not None:
+                transaction.failures.append((queued, reply))
             replies.append(b"" if reply is None else reply)
     except Exception:
         if has_written:

@@ -12,10 +12,11 @@ A packed collection is a small one that the compiled build stores serialized, li
 from __future__ import annotations
 
 import heapq
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.errors import WRONGTYPE, CommandError
+from cluster.errors import STRING_TOO_LONG, WRONGTYPE, CommandError
 from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.access.lists import List
 from cluster.keyspace.access.sets import Set
@@ -41,6 +42,7 @@ small collections as instances of :class:`PackedValue`."""
 
 _RANDOM_KEY_ATTEMPTS: Final = 100
 _KEYS_AT_ONCE: Final = 1024
+_ADDRESS_BITS: Final = min(47, sys.maxsize.bit_length() - 1)
 _SIZE_SAMPLES: Final = 128
 ENTRY_BYTES: Final = 48
 """The memory of a key's entry in the table, without the key and the value."""
@@ -188,8 +190,10 @@ class Database:
     def buffer(self, key: bytes, value: StringValue | None, size: int = 0) -> bytearray:
         """Return the key's current string as a buffer to change in place, filled up with zeros to ``size`` bytes.
 
-        This creates a missing key, and signals no change.
+        This creates a missing key, and signals no change. Raises CommandError if no machine has memory of that size.
         """
+        if size >> _ADDRESS_BITS:
+            raise CommandError(STRING_TOO_LONG)
         if value is None:
             content = bytearray(size)
             self.store(key, content)
@@ -333,7 +337,7 @@ class Database:
                 self.touched(key)
                 keyspace.is_housekeeping = False
         except Exception:
-            keyspace.fail_stop()
+            keyspace.fail_stop(key)
 
     def _signal_expired(self, key: bytes) -> None:
         keyspace = self.keyspace

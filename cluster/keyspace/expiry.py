@@ -69,7 +69,7 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
                 else:
                     database.expire_now(key)
             except Exception:
-                keyspace.fail_stop()
+                keyspace.fail_stop(key)
             expired += 1
             if expired % BATCH == 0 and monotonic_us() > deadline_us:
                 return Left.KEYS

@@ -98,7 +98,7 @@ def delete_expired(db: Database, key: bytes, value: ExpiringHash, fields: list[b
         db.members_removed(key, 0, "h", b"hexpired")
         keyspace.is_housekeeping = False
     except Exception:
-        keyspace.fail_stop()
+        keyspace.fail_stop(key)
 
 
 # The schedule ---------------------------------------------------------------------------------------------------

@@ -98,8 +98,8 @@ class Keyspace:
         self.evicted_keys = 0
         self.report_exception: ReportException = reraise
         """The handler of an exception that has changed no data."""
-        self.fail_stop: ReportException = reraise
-        """The handler of an exception that may have interrupted a write. It does not return."""
+        self.fail_stop: Callable[[bytes], None] = lambda _key: reraise()
+        """The handler of an exception that may have interrupted a write to this key. It does not return."""
         self.has_begun_write = False
         """True once the running command may have changed data, so that an unexpected exception must end the node.
 

@@ -40,6 +40,7 @@ from cluster.node.memory.overview import overview
 from cluster.node.migration.ledger_records import LedgerRecords
 from cluster.node.monitoring.error_codes import code_above_limit
 from cluster.node.monitoring.exception_log import ExceptionLog
+from cluster.node.monitoring.failed_requests import describe_failed_work
 from cluster.node.monitoring.hot_keys import HotKeys
 from cluster.node.monitoring.info import info_text
 from cluster.node.monitoring.latency_monitor import LatencyMonitor
@@ -120,7 +121,7 @@ class Server:
             self.settings.compatible_with, is_strict=self.settings.strict_compatibility
         )
         self.statistics = Statistics(partial(code_above_limit, self))
-        self.exceptions = ExceptionLog(log, self.statistics)
+        self.exceptions = ExceptionLog(log, self.statistics, partial(describe_failed_work, self))
         self.report_exception: Callable[[], None] = self.exceptions.report
         """Logs the exception that is being handled, which is a bug in this program; the node continues."""
         self.fail_stop: Callable[[], None] = self.exceptions.fail_stop
@@ -133,7 +134,7 @@ class Server:
         self.keyspace = Keyspace(self.settings.database_count(), has_slots=is_cluster, settings=self.settings)
         self.keyspace.now_ms = clock.unix_ms()
         self.keyspace.report_exception = RECLAIMER.report_exception = self.report_exception
-        self.keyspace.fail_stop = self.fail_stop
+        self.keyspace.fail_stop = self.exceptions.fail_stop_at
         self.collector = Collector()
         self.search: Catalog | None = None
         """The search indexes; None until a client or a file names one."""

@@ -248,12 +248,13 @@ class Role:
             self._connect("Reconnecting to", now_ms)
 
     def send_ack(self) -> None:
-        """Send the applied offset to the master."""
-        client = self.state.master
-        if client is not None:
-            synced_offset = self._server_view.synced_offset(client.applied_offset)
+        """Send the applied offset to the master. It stands still after a failed command, for the sake of WAIT."""
+        state = self.state
+        if state.master is not None:
+            offset = state.complete_offset if state.failed_command else state.master.applied_offset
+            synced_offset = self._server_view.synced_offset(offset)
             on_disk = () if synced_offset is None else (b"FACK", b"%d" % synced_offset)
-            words = (b"REPLCONF", b"ACK", b"%d" % client.applied_offset, *on_disk)
+            words = (b"REPLCONF", b"ACK", b"%d" % offset, *on_disk)
             self._effects.append(SendToMaster(encode_command(words)))
 
     # --- synchronisation ---------------------------------------------------------------------------------------------

@@ -174,6 +174,8 @@ class ReplicationState:
     """True if an empty node has replaced this one in its cluster. It connects to no master then."""
     failed_command: bytes = b""
     """For a replica: the first command that failed on this data set. A durable shard does not accept that data set."""
+    complete_offset: int = 0
+    """With ``failed_command``: an offset before that command. The replica acknowledges no later one."""
     failed_snapshot: str = ""
     """For a replica: why the last snapshot of the current master could not be loaded."""
     connects_after_ms: int = 0

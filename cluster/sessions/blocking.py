@@ -304,7 +304,7 @@ class BlockingTable:
             reply = self._refuse(waiter, refusal.message)
         except Exception:
             if waiter.is_write:
-                raise
+                server.exceptions.fail_stop(session=client, key=key)
             server.report_exception()
             reply = error(INTERNAL)
         self._finish_unit()

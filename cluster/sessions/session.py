@@ -57,12 +57,14 @@ class ReplyMode:
 class Transaction:
     """The commands queued since MULTI."""
 
-    __slots__ = ("_counted", "_counted_bytes", "broken", "queue")
+    __slots__ = ("_counted", "_counted_bytes", "broken", "failures", "queue")
 
     def __init__(self) -> None:
         self.queue: list[tuple[Command, list[bytes]]] = []
         self.broken = False
         """True after a command was refused while queueing: EXEC replies EXECABORT (CLIENT_DIRTY_EXEC)."""
+        self.failures: list[tuple[list[bytes], bytes]] = []
+        """In a master's transaction: the commands that have failed in EXEC, with their errors."""
         self._counted = 0
         self._counted_bytes = 0
 

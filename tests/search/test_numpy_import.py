@@ -48,10 +48,10 @@ def test_only_vector_fields_depend_on_numpy(tmp_path: Path) -> None:
         eventually(lambda: client.call("EXISTS", "first"))
         master.call("FT.CREATE", "in-stream", "SCHEMA", *VECTOR)
         master.call("HSET", "second", "v", bytes(8))
-        eventually(lambda: client.call("EXISTS", "second"))
+        eventually(lambda: "cannot load the code of FT.CREATE: vector fields need numpy" in node.log_text())
 
         assert client.call("FT._LIST") == []
-        assert node.log_text().count("need numpy") == 2
+        assert client.call("EXISTS", "second") == 0  # The replica has stopped before the write that it cannot apply.
 
 
 def test_a_child_that_hangs_or_is_killed_does_not_rule_numpy_out(tmp_path: Path) -> None:

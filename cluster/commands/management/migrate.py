@@ -261,7 +261,7 @@ def _delete_accepted(client: Session, migration: Migration, database: Database, 
                 database.index, Housekeeping(deletion) if database.keyspace.has_slots else deletion
             )
     except Exception:
-        database.keyspace.fail_stop()
+        database.keyspace.fail_stop(next(iter(moved.accepted), b""))
 
 
 def _preamble(migration: Migration, selected_database: int | None) -> list[list[bytes]]:

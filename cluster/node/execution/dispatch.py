@@ -344,8 +344,10 @@ class Dispatcher:
             self._serve_blocked()
         return reply
 
-    def apply_transaction(self, client: Client, rows: list[Command], commands: list[list[bytes]], first: int) -> bool:
-        """Run the commands from index ``first`` on as one unit; return whether all of them have succeeded.
+    def apply_transaction(
+        self, client: Client, rows: list[Command], commands: list[list[bytes]], first: int
+    ) -> list[tuple[list[bytes], bytes]]:
+        """Run the commands from index ``first`` on as one unit; return those that have failed, with their errors.
 
         ``rows`` has MULTI, writes of keys, and EXEC.
         """
@@ -355,20 +357,21 @@ class Dispatcher:
             self._server.memory_limit.check(client, rows[last], 0)
         began_ns = handlers.record_frame(client, rows[0], commands[first])
         handlers.renew_time(client)
-        errors = self._server.statistics.error_replies
+        failures: list[tuple[list[bytes], bytes]] = []
         client.in_exec = True
         self._depth += 1
         for index in range(1, last):
-            self.run(client, rows[index], commands[first + index], in_series=True)
+            reply = self.run(client, rows[index], commands[first + index], in_series=True)
+            if client.has_failed and reply is not None:
+                failures.append((commands[first + index], reply))
         self._depth -= 1
         client.in_exec = False
-        has_succeeded = errors == self._server.statistics.error_replies
         handlers.record_frame(client, rows[last], commands[first + last], began_ns)
         if self._keyspace.effects:
             self.end_unit()
         if self._server.blocking.ready:
             self._serve_blocked()
-        return has_succeeded
+        return failures
 
     def end_writes(self) -> None:
         """Record the calls that are timed together, and hand over the writes of the batch."""
@@ -413,7 +416,7 @@ class Dispatcher:
                 self.end_unit(is_atomic=not cmd.touches_arbitrary_keys)
                 self._note_written(client)
         except Exception:
-            self._handlers.stop_if_writing(client, cmd)
+            self._handlers.stop_if_writing(client, cmd, argv)
             raise
         return reply
 
@@ -469,7 +472,7 @@ class Dispatcher:
                 self._server.event_loop.replicate_requests(batch, encoded)
                 self._note_written(writer)
         except Exception:
-            self._server.fail_stop()
+            self._server.exceptions.fail_stop(session=writer)
 
     def end_unit(self, *, is_atomic: bool = True) -> None:
         """Hand the effects of the unit of execution that just ended to replication and the AOF.

@@ -93,7 +93,7 @@ class Handlers:
             session.has_failed = True
             reply = self.refuse(cmd, refusal) if is_counted else error(refusal.message)
         except Exception:
-            self.stop_if_writing(session, cmd)
+            self.stop_if_writing(session, cmd, argv)
             self._server.exceptions.report(cmd.name, session.redacted is not None)
             session.has_failed, reply = True, INTERNAL_ERROR
         if self._keyspace.unpacked:
@@ -195,7 +195,7 @@ class Handlers:
         self._server.statistics.count_error(refusal.message)
         return error(reworded(refusal.message, self._server.settings))
 
-    def stop_if_writing(self, session: Session, cmd: Command) -> None:
+    def stop_if_writing(self, session: Session, cmd: Command, argv: list[bytes]) -> None:
         """End the node if the exception that is being handled has interrupted a write.
 
         A replica exits even if its master's command has changed nothing yet, because the master has applied it.
@@ -204,7 +204,7 @@ class Handlers:
         may_write = cmd.is_may_replicate or cmd.is_exec or cmd.flags & Flag.ADMIN != 0
         is_replicated = session.is_master_link and server.replication.state.is_replica
         if is_replicated or (may_write and self._keyspace.has_begun_write):
-            server.exceptions.fail_stop(cmd.name, session.redacted is not None)
+            server.exceptions.fail_stop(cmd.name, session.redacted is not None, session, argv)
 
     def _note_sizes(self, session: Session, cmd: Command, argv: list[bytes], reply: bytes | None, first: int) -> None:
         """Record a large request or reply in COMMANDLOG."""

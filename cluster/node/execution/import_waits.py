@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final
 
-from cluster.late_imports import JSON, LATE_IMPORTS, SEARCH, features_of_indexes
+from cluster.late_imports import JSON, LATE_IMPORTS, NUMPY, SEARCH, features_of_indexes
 from cluster.persistence.added_types import DOCUMENT, added_type_in
+from cluster.scripting import engine
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
     from cluster.node.server import Server
+
+_LOAD_LUA: Final = (b"function|load", b"function|restore")
 
 
 def awaits_import(cmd: Command | None, argv: list[bytes]) -> bool:
@@ -23,10 +27,33 @@ def awaits_import(cmd: Command | None, argv: list[bytes]) -> bool:
             return LATE_IMPORTS.is_pending(*features_of_indexes(b" ".join(argv)))
         # The CLI sends FT._DEFINITIONS to nodes without indexes too, which must not load search for that.
         return cmd.name != b"ft._definitions" and LATE_IMPORTS.is_pending(SEARCH)
-    if not LATE_IMPORTS.is_missing(JSON):
-        return False
-    is_json = cmd.name.startswith(b"json.") or (len(argv) > 3 and added_type_in(argv[3]) is DOCUMENT)  # RESTORE
-    return is_json and LATE_IMPORTS.is_pending(JSON)
+    return LATE_IMPORTS.is_missing(JSON) and _uses_json(cmd, argv) and LATE_IMPORTS.is_pending(JSON)
+
+
+def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True) -> str:
+    """Import the code that a replicated command needs. If that fails, return the end of a sentence about the node.
+
+    A client gets an error in that case, but a write of the master or of the append-only file must not be skipped.
+    """
+    reason = ""
+    if cmd.flags & Flag.IMPORTS_LATE:
+        if cmd.name.startswith(b"ft."):
+            reason = LATE_IMPORTS.failure_of(SEARCH)
+            if not reason and needs_numpy and _has_vector(argv):
+                reason = LATE_IMPORTS.failure_of(NUMPY)
+        elif _uses_json(cmd, argv):
+            reason = LATE_IMPORTS.failure_of(JSON)
+    elif engine.lua51 is None and (cmd.runs_script or cmd.name in _LOAD_LUA):
+        reason = "lupa cannot be imported"
+    return reason and f"cannot load the code of {cmd.name.upper().replace(b'|', b' ').decode()}: {reason}"
+
+
+def _uses_json(cmd: Command, argv: list[bytes]) -> bool:
+    return cmd.name.startswith(b"json.") or (len(argv) > 3 and added_type_in(argv[3]) is DOCUMENT)  # RESTORE
+
+
+def _has_vector(argv: list[bytes]) -> bool:
+    return any(kind == b"VECTOR" and method in (b"FLAT", b"HNSW") for kind, method in pairwise(map(bytes.upper, argv)))
 
 
 class ImportWaits:

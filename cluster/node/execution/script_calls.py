@@ -118,7 +118,7 @@ class ScriptCalls:
                 if keyspace.dirty != dirty_before or session.propagated_commands is not None:
                     self._collect(run, session, cmd, argv)
         except Exception:
-            server.handlers.stop_if_writing(session, cmd)
+            server.handlers.stop_if_writing(session, cmd, argv)
             raise
         if reply is None:
             raise ScriptFailure(b"ERR This Redis command is not allowed from script")

@@ -209,7 +209,7 @@ class MemoryLimit:
         if RECLAIMER:
             self._server.handlers.end_series()
             RECLAIMER.shrink_to(self._limit_bytes - self._used(), _RECLAIM_US)
-        if not self.is_out_of_memory:
+        if not self.is_out_of_memory or client.is_master_link:
             return
         refused = bool((cmd.flags | flags) & Flag.DENYOOM)
         if client.transaction is not None and not cmd.ends_transaction:
@@ -300,7 +300,7 @@ class MemoryLimit:
                 try:
                     self._evict_key(*victim)
                 except Exception:
-                    server.fail_stop()
+                    server.exceptions.fail_stop_at(victim[1])
             else:
                 return self._used() <= limit_bytes
             evicted += 1

@@ -6,16 +6,21 @@ logged again only after REPEAT_MS. INFO (``unexpected_error_replies``) counts ev
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import traceback
-from typing import TYPE_CHECKING, Final, NoReturn
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
 
 from cluster import clock
 from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.monitoring.log import Log
+    from cluster.sessions.session import Session
     from cluster.sessions.statistics import Statistics
+
+    Describe: TypeAlias = Callable[[Session | None, list[bytes], list[bytes]], list[str]]
 
 REPEAT_MS: Final = 3_600_000
 _CAUSES_MAX: Final = 1000
@@ -29,8 +34,11 @@ class ExceptionLog:
     ``command`` names the command that raised it. ``is_secret`` omits the exception's text, which may quote a password.
     """
 
-    def __init__(self, log: Log, statistics: Statistics) -> None:
+    def __init__(self, log: Log, statistics: Statistics, describe: Describe = lambda *_: []) -> None:
         self._log = log
+        self._describe = describe
+        self.describe_position: Callable[[], str] | None = None
+        """While commands of the append-only file run: returns the sentence that names their file and offset."""
         self._statistics = statistics
         self._logged_ms: dict[object, int] = {}
 
@@ -53,14 +61,33 @@ class ExceptionLog:
         self._logged_ms[cause] = now_ms
         self._log_traceback(command, is_secret)
 
-    def fail_stop(self, command: bytes = b"", is_secret: bool = False) -> NoReturn:
-        """Log the exception and exit at once with status 1, so that nothing more is saved, replicated or answered."""
+    def fail_stop(
+        self,
+        command: bytes = b"",
+        is_secret: bool = False,
+        session: Session | None = None,
+        argv: list[bytes] | None = None,
+        key: bytes | None = None,
+    ) -> NoReturn:
+        """Log the exception and exit at once with status 1, so that nothing more is saved, replicated or answered.
+
+        The caller passes what it knows about the interrupted work: a session, and its request or a key.
+        """
         try:
             MACHINE.process.release_reserve()
             self._log_traceback(command, is_secret)
+            with contextlib.suppress(Exception):
+                if self.describe_position is not None:
+                    self._log.warning(self.describe_position())
+                for line in self._describe(session, argv or [], [] if key is None else [key]):
+                    self._log.warning(line)
             self._log.warning(_OUT_OF_MEMORY if isinstance(sys.exception(), MemoryError) else _HALF_WRITTEN)
         finally:
             self._exit()
+
+    def fail_stop_at(self, key: bytes) -> NoReturn:
+        """Exit like :meth:`fail_stop` after a change of a key that no request has asked for, such as its expiry."""
+        self.fail_stop(key=key)
 
     def exit_if_out_of_memory(self) -> None:
         """Exit like :meth:`fail_stop` if the system refuses memory. This needs no exception."""

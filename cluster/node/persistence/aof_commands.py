@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING
 from cluster import clock
 from cluster.errors import AofError
 from cluster.node.execution.handlers import INTERNAL_ERROR
+from cluster.node.execution.import_waits import import_failure
 from cluster.node.monitoring.log import panic
 from cluster.persistence.aof_reader import BadFormat
-from cluster.sessions.registry import Command
+from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import Session
 
 if TYPE_CHECKING:
@@ -83,8 +84,17 @@ class LoggedCommands:
 
     def run(self, batch: list[tuple[list[bytes], int]]) -> None:
         """Run commands. Each comes with the offset at which it ends."""
-        for argv, end in batch:
-            self._take(argv, end)
+        exceptions = self._server.exceptions
+        exceptions.describe_position = self.describe_position
+        try:
+            for argv, end in batch:
+                self._take(argv, end)
+        finally:
+            exceptions.describe_position = None
+
+    def describe_position(self) -> str:
+        """Return where an operator must cut the file to remove the running command."""
+        return f"The command, or its transaction, begins at offset {self.valid_up_to} of the file {self._name}"
 
     def _take(self, argv: list[bytes], end: int) -> None:
         cmd = self._server.commands.by_spelling.get(argv[0])
@@ -127,6 +137,11 @@ class LoggedCommands:
             if cmd.is_write:
                 return
             self._lacks_database = cmd.name != b"select"
+        if cmd.flags & Flag.IMPORTS_LATE or not cmd.uses_only_keys:
+            # Without numpy, the data still loads, and the log names the missing index, as for a snapshot.
+            missing_code = import_failure(cmd, argv, needs_numpy=False)
+            if missing_code and not self._server.shard.outlives_disk_errors():
+                raise Refused(f"FATAL: This server {missing_code}. The append only file {self._name} needs it.")
         reply = self._server.handlers.call(session, cmd, argv, is_counted=False)
         if reply is INTERNAL_ERROR:
             raise Refused(f"Internal error while running '{_shown(cmd.name)}' of the append only file")
@@ -157,6 +172,7 @@ class LoggedCommands:
             f"== CRITICAL == This server is sending an error to its AOF-loading-client: '{text}' after processing the "
             f"command '{name}'"
         )
+        server.log.warning(self.describe_position())
         if server.settings.propagation_error_behavior == "panic":
             text = "This server panicked sending an error to its AOF-loading-client after processing the command"
             panic(server.log, f"{text} '{name}'")

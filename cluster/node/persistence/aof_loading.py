@@ -157,6 +157,7 @@ class AofLoader:
             self.result = LoadResult.FAILED
         except Refused as problem:
             log.warning(str(problem))
+            log.warning(self._logged.describe_position())
             self.result = LoadResult.FAILED
         except OSError as failure:
             log.warning(f"Unrecoverable error reading the append only file {name}: {failure.strerror}")

@@ -1,7 +1,11 @@
 """The master's command stream: the part of the link that parses and runs its commands.
 
 Exactly the bytes that were run are forwarded: whole commands and whole transactions. A command that fails here counts
-as applied, as in Redis, because the master has run it. In a durable shard it ends the link.
+as applied, as in Redis, because the master has run it. But the replica acknowledges no offset after it, so that WAIT
+does not count a replica that lacks a write. In a durable shard the failure ends the link.
+
+A command whose code this node cannot import does not run at all. The link ends before it, and the next link receives it
+again.
 
 The master has checked its commands. Writes of keys, and transactions that consist of them, therefore go straight to
 their handlers: no check runs, and no transaction is queued. Any other command takes the path of a client's request.
@@ -19,7 +23,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.durability.failed_commands import changes_data
 from cluster.errors import DB_INDEX_OUT_OF_RANGE
-from cluster.node.execution.import_waits import awaits_import
+from cluster.node.execution.import_waits import awaits_import, import_failure
 from cluster.node.execution.lookahead import FEW, look_ahead
 from cluster.node.monitoring.log import panic
 from cluster.replication.stream import StreamError, StreamParser
@@ -37,12 +41,13 @@ _ONLY_ABOUT_ROLES = (b"cluster setslot", b"cluster failover")
 """Commands of a Valkey master that change no data. A replica refuses them if it does not know a node yet."""
 _IGNORE_SELECTED_DATABASE = (b"flushall", b"swapdb", b"publish", b"spublish", b"function", b"script", b"cluster")
 _INDEX_DIGITS_MAX = 10
+_IMPORT_RETRY_MS: Final = 1000
 _MAY_WAIT: Final = Flag.BLOCKING | Flag.IMPORTS_LATE
 
 
 def _only_writes_keys(cmd: Command, argv: list[bytes]) -> bool:
     """Return whether a command changes nothing but its keys, and neither blocks nor waits for an import."""
-    if cmd.flags & _MAY_WAIT and (cmd.flags & Flag.BLOCKING or awaits_import(cmd, argv)):
+    if cmd.flags & _MAY_WAIT and (cmd.flags & Flag.BLOCKING or awaits_import(cmd, argv) or import_failure(cmd, argv)):
         return False
     return cmd.uses_only_keys and cmd.is_write
 
@@ -100,6 +105,7 @@ class MasterStream:
         deadline_ns = clock.monotonic_ns() + SLICE_NS
         count = 0
         more = True
+        missing_code = ""
         # The flags depend on settings and on the state of the server, which simple writes do not change.
         applies_writes = server.conditions.is_ordinary and not paused
         server.conditions.obey_master(True)
@@ -115,10 +121,12 @@ class MasterStream:
                 if argv is None:
                     more = False
                     break
-                cmd = server.commands.by_spelling.get(argv[0]) or server.commands.resolve_replicated(argv)
+                cmd = server.commands.resolve_replicated(argv)
                 is_paused = paused and self._must_wait(argv)
                 self.is_held_by_import = not is_paused and self.waits_for_imports and awaits_import(cmd, argv)
-                if is_paused or self.is_held_by_import:
+                if cmd is not None and not (is_paused or self.is_held_by_import):
+                    missing_code = import_failure(cmd, argv)
+                if is_paused or self.is_held_by_import or missing_code:
                     self._held = argv
                     more = False
                     break
@@ -140,7 +148,16 @@ class MasterStream:
             server.conditions.obey_master(False)
         self._session.out.clear()
         server.reactor.request_flush()
+        if missing_code:
+            self._retry_later(missing_code)
         return more
+
+    def _retry_later(self, reason: str) -> None:
+        """End the link before the command that is held back, and keep the offset."""
+        server = self._server
+        server.log.warning(f"This replica {reason}. It stops before this command of its master, and will try again.")
+        server.replication.state.connects_after_ms = clock.monotonic_ms() + _IMPORT_RETRY_MS
+        server.replication.link_lost()
 
     def _apply_writes(self, deadline_ns: int) -> bool:
         """Apply the next writes of keys, also whole transactions of them; return whether the time is over."""
@@ -149,9 +166,9 @@ class MasterStream:
         parser.read_ahead()
         ahead, index = parser.ahead, parser.next_ahead
         seen = index if len(ahead) - index >= FEW else len(ahead)
-        error: bytes | None = None
-        units, is_time_over, has_gap = 0, False, False
-        while index < len(ahead) and not (is_time_over or has_gap or error is not None):
+        failures: list[tuple[list[bytes], bytes]] = []
+        units, is_time_over = 0, False
+        while index < len(ahead) and not (is_time_over or failures):
             cmd = self._row_of(ahead[index])
             if cmd is None:
                 break
@@ -159,11 +176,12 @@ class MasterStream:
                 seen = look_ahead(ahead, index, session.db.table)
             if _only_writes_keys(cmd, ahead[index]):
                 reply = dispatcher.apply_write(session, cmd, ahead[index])
-                error = reply if reply is not None and reply.startswith(b"-") else None
+                if reply is not None and reply.startswith(b"-"):
+                    failures.append((ahead[index], reply))
                 index += 1
             elif cmd.name == b"multi" and (rows := self._rows_of_transaction(cmd, ahead, index)) is not None:
                 # No time slice ends inside it, so the commands before it need not be counted as applied first.
-                has_gap = not dispatcher.apply_transaction(session, rows, ahead, index)
+                failures = dispatcher.apply_transaction(session, rows, ahead, index)
                 index += len(rows)
             else:
                 break
@@ -173,10 +191,8 @@ class MasterStream:
             )
         parser.take_up_to(index)
         dispatcher.end_writes()
-        if error is not None:
-            self._report(ahead[index - 1], error)
-        elif has_gap:
-            self._note_gap(b"exec")
+        for argv, error in failures:
+            self._report(argv, error)
         return is_time_over
 
     def _row_of(self, argv: list[bytes]) -> Command | None:
@@ -226,15 +242,15 @@ class MasterStream:
                 self.asked_ms = server.event_loop.now_ms
                 if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_marker(argv[2]):
                     return  # Log markers are frequent, and need none of the checks.
-        statistics = server.statistics
-        failures = statistics.error_replies + statistics.internal_errors
+        transaction = session.transaction
         server.dispatcher.run_requests(session, [argv])
         for reply in session.out:
             if reply.startswith(b"-"):
                 self._report(argv, reply)
         session.out.clear()
-        if session.last_command == b"exec" and failures != statistics.error_replies + statistics.internal_errors:
-            self._note_gap(b"exec")  # The errors of its commands are inside its reply.
+        if transaction is not None:
+            for queued, error in transaction.failures:
+                self._report(queued, error)
 
     def _skips(self, cmd: Command, argv: list[bytes]) -> bool:
         """Track SELECT, also inside a transaction. Return True if the command needs a database that this node lacks."""
@@ -278,7 +294,8 @@ class MasterStream:
         if self._session.closed or not changes_data(name):
             return
         state = self._server.replication.state
-        state.failed_command = state.failed_command or name
+        if not state.failed_command:
+            state.failed_command, state.complete_offset = name, state.master_repl_offset
         self._server.shard.drops_data_with_gap()
 
     def _log_latest_stream(self) -> None:

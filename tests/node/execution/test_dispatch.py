@@ -367,10 +367,10 @@ def test_a_pipeline_with_a_rewritten_write_is_not_replicated_verbatim(bench: Ser
     assert feed.backlog.read(1, 1000) == b"".join(encode(*command) for command in expected)
 
 
-@pytest.mark.parametrize(("write", "failed"), [(b"INCR n", b""), (b"INCR text", b"exec"), (b"INCR", b"INCR")])
+@pytest.mark.parametrize(("write", "failed"), [(b"INCR n", b""), (b"INCR text", b"INCR"), (b"INCR", b"INCR")])
 def test_a_replica_notices_a_failure_in_a_transaction(bench: ServerHarness, write: bytes, failed: bytes) -> None:
     _stream(bench, [line.split() for line in (b"SET text x", b"MULTI", b"SET a 1", write, b"EXEC", b"SET b 2")])
 
     assert bench.server.replication.state.failed_command == failed
     reset_statistics(bench.server)  # A failed command of the master counts as an internal error.
-    assert bench.connect().ask("EXISTS", "a", "b") == (b":1\r\n" if failed == b"INCR" else b":2\r\n")
+    assert bench.connect().ask("EXISTS", "a", "b") == (b":1\r\n" if write == b"INCR" else b":2\r\n")
