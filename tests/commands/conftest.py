@@ -1,17 +1,14 @@
-"""Fixtures for the tests of commands."""
+"""Fixtures for the tests of commands. Each server of these tests is checked for the replay invariant."""
 
 import pytest
 
+from tests.support.replay import observe_effects, replayed, without_replay  # noqa: F401
 from tests.support.sessions import ServerHarness
 
 
 @pytest.fixture
-def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[bytes]]:
+def effects(bench: ServerHarness) -> list[list[bytes]]:
     """Return the list to which all replicated commands are added."""
     commands: list[list[bytes]] = []
-    bench.server.keyspace.collects_effects = True
-    for hook in ("replicate", "replicate_requests"):
-        monkeypatch.setattr(
-            bench.server.event_loop, hook, lambda unit, _encoded=None: commands.extend(argv for _index, argv in unit)
-        )
+    observe_effects(bench.server, lambda unit, *_: commands.extend(argv for _index, argv in unit))
     return commands

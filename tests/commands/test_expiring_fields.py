@@ -155,10 +155,8 @@ def test_expiry_reaches_replicas_and_observers(
     listener.pipeline(("CONFIG", "SET", "notify-keyspace-events", "Khg"), ("SUBSCRIBE", "__keyspace@0__:h"))
     cache.pipeline(("HELLO", 3), ("CLIENT", "TRACKING", "on"), ("HGET", "h", "f0"))
     client.ask("WATCH", "h")
-    keyspace.collects_effects = True
     sweep(bench, still_time, 101)
     assert keyspace.effects == [(0, [b"HDEL", b"h", b"f0"]), (0, [b"HDEL", b"h", b"f1"])]
-    keyspace.effects.clear()
     assert client.pipeline(("MULTI",), ("EXEC",)) == b"+OK\r\n*-1\r\n"
     assert listener.read().split()[6::7] == [b"hexpired", b"del"]
     assert b"invalidate" in cache.read()

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.support.replay import units_of
 from tests.support.sessions import HarnessClient, ServerHarness
 
 
@@ -31,6 +32,7 @@ _CHANGES = st.lists(st.tuples(st.sampled_from(["SET", "DEL", "EXPIRED"]), _NAMES
     count=st.integers(1, 30),
     match=st.booleans(),
 )
+@pytest.mark.usefixtures("without_replay")
 def test_what_is_there_throughout_is_returned_and_what_never_was_is_not(
     bench: ServerHarness, at_first: set[bytes], between: list[list[tuple[str, bytes]]], count: int, match: bool
 ) -> None:
@@ -86,17 +88,8 @@ def test_a_cursor_that_no_step_returns_begins_again(client: HarnessClient) -> No
 
 
 def _effects(bench: ServerHarness, client: HarnessClient, *request: str | int) -> tuple[bytes, list[list[bytes]]]:
-    units: list[list[tuple[int, list[bytes]]]] = []
-    server = bench.server
-    original, original_requests = server.event_loop.replicate, server.event_loop.replicate_requests
-    server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
-    server.event_loop.replicate_requests = lambda unit, _encoded=None: units.append(unit)  # type: ignore[method-assign]
-    server.keyspace.collects_effects = True
-    try:
-        answer = client.ask(*request)
-    finally:
-        server.event_loop.replicate, server.event_loop.replicate_requests = original, original_requests  # type: ignore[method-assign]
-        server.keyspace.collects_effects = False
+    units = units_of(bench)
+    answer = client.ask(*request)
     return answer, [argv for unit in units for _database, argv in unit]
 
 
@@ -135,17 +128,12 @@ def test_replicas_are_told_effects(
 
 
 def test_keys_that_scan_finds_expired_are_no_transaction(bench: ServerHarness, client: HarnessClient) -> None:
-    units: list[object] = []
     for number in range(3):
         client.ask("SET", number, "v", "EX", 100)
     for key in (b"0", b"1", b"2"):
         client.session.db.set_expiry(key, 1)
-    original = bench.server.event_loop.replicate
-    bench.server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
-    bench.server.keyspace.collects_effects = True
+    units = units_of(bench)
     client.ask("SCAN", 0, "COUNT", 100)
-    bench.server.keyspace.collects_effects = False
-    bench.server.event_loop.replicate = original  # type: ignore[method-assign]
     assert sorted(units) == [[(0, [b"DEL", b"%d" % number])] for number in range(3)]  # type: ignore[type-var]
 
 

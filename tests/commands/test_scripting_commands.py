@@ -9,6 +9,7 @@ from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import new_state
 from cluster.slots.hashing import key_slot
 from tests.support.fake_clock import FakeClock
+from tests.support.replay import observe_effects
 from tests.support.servers import parse_info
 from tests.support.sessions import HarnessClient, ServerHarness
 
@@ -20,13 +21,10 @@ redis.register_function{function_name='r', callback=function() return redis.call
 
 
 @pytest.fixture
-def units(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[list[bytes]]]:
+def units(bench: ServerHarness) -> list[list[list[bytes]]]:
     """Return the replicated commands, unit by unit."""
     noted: list[list[list[bytes]]] = []
-    bench.server.keyspace.collects_effects = True
-    monkeypatch.setattr(
-        bench.server.event_loop, "replicate", lambda unit: noted.append([list(argv) for _index, argv in unit])
-    )
+    observe_effects(bench.server, lambda unit, *_: noted.append([list(argv) for _index, argv in unit]))
     return noted
 
 
@@ -67,6 +65,7 @@ def test_a_script_in_a_transaction_is_part_of_its_unit(client: HarnessClient, un
     assert units == [[[b"SET", b"a", b"1"], [b"INCR", b"a"]]]
 
 
+@pytest.mark.usefixtures("without_replay")
 def test_set_repl_leaves_effects_out(client: HarnessClient, units: list[list[list[bytes]]]) -> None:
     unseen = b"redis.set_repl(redis.REPL_NONE) redis.call('SET','a',1) "
     script = unseen + b"redis.set_repl(redis.REPL_ALL) redis.call('SET','b',2)"
@@ -293,6 +292,7 @@ def test_cached_scripts_do_not_make_every_info_collect_garbage(client: HarnessCl
     assert sizes == sorted(set(sizes))
 
 
+@pytest.mark.usefixtures("without_replay")
 def test_loading_many_libraries_leaves_little_garbage(bench: ServerHarness) -> None:
     store, most_bytes = bench.server.scripting.functions, 0
     for number in range(4000):

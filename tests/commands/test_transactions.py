@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.keyspace.database import Database
+from tests.support.replay import units_of
 from tests.support.sessions import HarnessClient, ServerHarness
 
 
@@ -120,6 +121,7 @@ def test_what_changes_nothing_of_it_does_not(
     assert client.pipeline(("MULTI",), ("SET", "k", "w"), ("EXEC",)).endswith(ONE_OK)
 
 
+@pytest.mark.usefixtures("without_replay")
 def test_a_watched_key_that_expires_empties_exec(bench: ServerHarness, client: HarnessClient) -> None:
     client.pipeline(("SET", "k", "v", "EX", "100"), ("WATCH", "k"))
     _make_expired(bench, b"k")
@@ -153,6 +155,7 @@ def test_flushing_a_key_that_was_over_is_no_change(
     assert client.pipeline(("MULTI",), ("PING",), ("EXEC",)).endswith(b"*1\r\n+PONG\r\n")
 
 
+@pytest.mark.usefixtures("without_replay")
 def test_swapping_in_a_key_is_a_change_and_swapping_in_an_expired_one_is_not(
     bench: ServerHarness, client: HarnessClient, other: HarnessClient
 ) -> None:
@@ -184,9 +187,7 @@ def test_nobody_watches_after_everybody_left(bench: ServerHarness, client: Harne
 
 
 def test_one_transaction_is_one_unit_for_replicas(bench: ServerHarness, client: HarnessClient) -> None:
-    units: list[list[tuple[int, list[bytes]]]] = []
-    bench.server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
-    bench.server.keyspace.collects_effects = True
+    units = units_of(bench)
     client.pipeline(
         ("MULTI",), ("SET", "k", "v"), ("GET", "k"), ("INCRBYFLOAT", "f", "0.5"), ("SELECT", "1"), ("SET", "k", "w"),
         ("INCR", "k"), ("EXEC",),

@@ -13,6 +13,7 @@ import pytest
 from cluster.documents import text, value
 from cluster.documents.value import JsonValue, document_from
 from tests.support.costs import allocated_bytes
+from tests.support.replay import replayed  # noqa: F401
 from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient, ServerHarness

@@ -14,6 +14,7 @@ from cluster.search.index import Index
 from cluster.search.loading import Loader
 from tests.support.costs import counted_calls, traced_memory
 from tests.support.fake_clock import FakeClock
+from tests.support.replay import replayed, without_replay  # noqa: F401
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode, encode
 
@@ -345,6 +346,7 @@ def test_skipinitialscan_leaves_out_older_keys(client: HarnessClient) -> None:
 
 
 @pytest.mark.usefixtures("exceptions_in_bench")
+@pytest.mark.usefixtures("without_replay")
 def test_an_exception_in_an_index_does_not_fail_the_write(
     bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,8 +15,9 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
+from collections.abc import Callable
 from types import TracebackType
-from typing import Any, Final, NoReturn, Self
+from typing import Any, ClassVar, Final, NoReturn, Self
 
 from cluster.node.clients.connection import Client
 from cluster.node.config.apply_changes import SettingsListeners
@@ -96,6 +97,9 @@ class HarnessClient:
 class ServerHarness:
     """The server in the test's process. Keyword arguments are attributes of Settings."""
 
+    watch: ClassVar[Callable[[ServerHarness], Callable[[], None]] | None] = None
+    """Gets each new server, and returns a check for the end of its ``with`` block. See replay.py."""
+
     def __init__(self, config_path: str | None = None, overrides: bytes = b"", **settings: Any) -> None:
         """With ``config_path``, apply that file and the command line's ``overrides``, as a starting node does."""
         # The slow log counts as used memory, which tests compare exactly.
@@ -119,6 +123,7 @@ class ServerHarness:
         self.server.time_slices.query_slice_ms = _AMPLE_S * 1000
         SettingsListeners(self.server).register()
         self._clients: list[HarnessClient] = []
+        self._check = None if self.watch is None else self.watch(self)
 
     def _exit(self) -> NoReturn:
         self.has_exited = True
@@ -151,4 +156,6 @@ class ServerHarness:
     def __exit__(
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.close()
+        with contextlib.closing(self):
+            if self._check is not None and kind is None and not self.has_exited:
+                self._check()

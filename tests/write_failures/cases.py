@@ -1,7 +1,7 @@
 """The work in which the tests inject exceptions.
 
 Each line of a script is a pipeline of one client, except for ``wait MS``, ``expire`` (one cycle of active expiry) and
-``another REQUESTS``, which a new client sends. A key in ``_DATA`` exists if the case names it.
+``another REQUESTS``, which a new client sends. A key in ``DATA`` exists if the case names it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ _LIBRARY: Final = (
     'redis.call("incr", k[1]) return redis.call("mset", k[1], 1, k[2], 2) end)\''
 )
 _DOCUMENT: Final = '{"n":2,"t":true,"s":"a","a":[1,2,3],"o":{"x":1,"y":2},"pad":"%s"}'
-_DATA: Final = {
+DATA: Final = {
     "str": "SET str text EX 600",
     "num": "SET num 10",
     "hash": "HSET hash a 1 b 2",
@@ -48,7 +48,7 @@ class Case(NamedTuple):
     @property
     def preparation(self) -> str:
         words = set(re.findall(r"\w+", f"{self.script} {self.before}"))
-        return "\n".join([*(script for key, script in _DATA.items() if key in words), self.before])
+        return "\n".join([*(script for key, script in DATA.items() if key in words), self.before])
 
 
 def _cases(text: str) -> dict[str, Case]:

@@ -13,11 +13,10 @@ from cluster.keyspace.reclaim import RECLAIMER, Reclaimer
 from cluster.native.members import ABANDONED
 from cluster.node.cron import Cron
 from cluster.node.persistence.aof_loading import load_slices
-from cluster.node.replication.master_stream import MasterStream
 from cluster.persistence.aof_manifest import Manifest
 from tests.support.fake_clock import FakeClock
+from tests.support.replay import State, complete_state, follow_master
 from tests.support.sessions import NodeExited, ServerHarness
-from tests.support.wire import decode
 
 _AOF_NAME: Final = "appendonly.aof.1.incr.aof"
 
@@ -116,14 +115,7 @@ class Replica(Node):
 
     def __init__(self, directory: Path, **settings: Any) -> None:
         super().__init__(directory, **settings)
-        assert self.connect().ask("REPLICAOF", "master.invalid", 6379) == b"+OK\r\n"  # No task runs, so none connects.
-        session = self.connect().session
-        session.is_master_link = session.write_scheduled = True
-        session.user = self.server.acl.superuser
-        self.server.replication.state.adopt_full_sync("a" * 40, 0, 0, 0)
-        self.server.replication.feed.create_backlog()
-        self.server.conditions.refresh()
-        self._stream = MasterStream(self.server, session)
+        self._stream = follow_master(self)
 
     def apply(self, data: bytes) -> None:
         self._stream.receive(data)
@@ -131,33 +123,11 @@ class Replica(Node):
             pass
 
 
-def state_of(bench: ServerHarness) -> list[Any]:
-    """Return the digest of the data, and what the digest leaves out: expiry times, groups, functions and indexes."""
-    client, keyspace = bench.connect(), bench.server.keyspace
-    state: list[Any] = [keyspace.digest().hex()]
-    for database in keyspace.databases:
-        for key, value in sorted(database.items()):
-            state.append((key, database.expire_at(key)))
-            if hasattr(value, "times"):
-                state += sorted((field, at_ms) for field in value.fields if (at_ms := value.expire_at(field)))
-            elif hasattr(value, "groups"):
-                state.append(_without_activity(decode(client.ask("XINFO", "STREAM", key, "FULL"))))
-    # These come last, because a request makes a master that is over maxmemory evict its keys.
-    state.append(client.ask("FUNCTION", "LIST", "WITHCODE"))
-    if bench.server.search is not None and bench.server.search.followers:
-        state.append(client.ask("FT._DEFINITIONS"))
-    return state
+def state_of(bench: ServerHarness) -> State:
+    return complete_state(bench.server)
 
 
-def _without_activity(reply: Any) -> Any:
-    """Drop the fields of XINFO STREAM that Redis does not replicate exactly either."""
-    if not isinstance(reply, list):
-        return reply
-    local = (b"seen-time", b"active-time", b"entries-read", b"lag")
-    return [_without_activity(part) for at, part in enumerate(reply) if not (at and reply[at - 1] in local)]
-
-
-def state_after_stream(directory: Path, stream: bytes, **settings: Any) -> list[Any]:
+def state_after_stream(directory: Path, stream: bytes, **settings: Any) -> State:
     """Return the state of a replica that has applied this stream."""
     with Replica(directory, **settings) as replica:
         replica.apply(stream)
@@ -165,13 +135,20 @@ def state_after_stream(directory: Path, stream: bytes, **settings: Any) -> list[
         return state_of(replica)
 
 
-def state_after_restart(directory: Path, aof: bytes, **settings: Any) -> list[Any]:
+class _Restarted(ServerHarness):
+    watch = None  # Its data comes from a file, not from commands that a replica would get.
+
+
+def state_after_restart(directory: Path, aof: bytes, **settings: Any) -> State:
     """Return the state of a server that has loaded this append-only file."""
     (directory / "appendonlydir").mkdir(exist_ok=True)
     (directory / "appendonlydir" / _AOF_NAME).write_bytes(aof)
-    with ServerHarness(dir=str(directory), aof_load_truncated=False, **settings) as bench:
+    with _Restarted(dir=str(directory), aof_load_truncated=False, **settings) as bench:
+        log: list[str] = []
+        bench.server.log.on_line = lambda _level, text: log.append(text)
         bench.server.aof.directory.manifest = Manifest().with_incr("appendonly.aof")
-        for _ in load_slices(bench.server):
-            pass
-        bench.server.loader.end_loading()
+        with contextlib.suppress(NodeExited):
+            for _ in load_slices(bench.server):
+                pass
+        assert not (bench.server.loader.is_loading or bench.server.statistics.internal_errors), " | ".join(log)
         return state_of(bench)

@@ -1,0 +1,233 @@
+"""What a replica does when it cannot apply a write of its master, and what a node logs before it exits for one."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.keyspace.database import Database
+from cluster.late_imports import LATE_IMPORTS
+from cluster.node.replication import master_stream
+from cluster.persistence.dump_payload import checksum
+from cluster.replication.effects import SendToMaster
+from tests.support.fake_clock import FakeClock
+from tests.support.replay import LaggingReplica
+from tests.support.sessions import NodeExited, ServerHarness
+from tests.support.wire import decode, encode
+from tests.write_failures.nodes import Master, requests_of, state_after_restart
+
+_LIBRARY = "'#!lua name=lib\\nredis.register_function(\"f\", function() end)'"
+
+
+def stream_of(script: str) -> bytes:
+    return b"".join(encode(*request) for request in requests_of(script))
+
+
+def acknowledged(replica: LaggingReplica) -> int:
+    (effect,) = replica.server.replication.engine.send_ack()
+    assert isinstance(effect, SendToMaster)
+    return int(decode(effect.data)[2])
+
+
+@pytest.fixture
+def replica() -> Iterator[LaggingReplica]:
+    with LaggingReplica() as harness:
+        yield harness
+
+
+_TRANSACTIONS = pytest.mark.parametrize(
+    "script",
+    ["MULTI; INCR k; SET b 1; EXEC", "MULTI; INCR k; PUBLISH c m; SET b 1; EXEC"],
+    ids=["without checks", "with checks"],
+)
+
+
+@_TRANSACTIONS
+def test_an_error_in_a_transaction_is_reported(replica: LaggingReplica, script: str) -> None:
+    replica.apply(stream_of(f"RPUSH k x; {script}"))
+
+    assert [line for line in replica.log if "WRONGTYPE" in line and "'INCR'" in line]
+    assert replica.server.replication.state.failed_command == b"INCR"
+    assert replica.server.statistics.internal_errors == 1
+    assert replica.connect().ask("GET", "b") == b"$1\r\n1\r\n"
+
+
+@_TRANSACTIONS
+@pytest.mark.parametrize("behavior", ["panic", "panic-on-replicas"])
+def test_an_error_in_a_transaction_panics(script: str, behavior: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with LaggingReplica(propagation_error_behavior=behavior) as replica, pytest.raises(NodeExited):
+        monkeypatch.setattr(master_stream, "panic", lambda *_: replica._exit())
+        replica.apply(stream_of(f"RPUSH k x; {script}"))
+
+
+@pytest.mark.parametrize("failing", ["INCR k", "MULTI; INCR k; EXEC", "NOSUCH k", "SELECT 20; SET k 1; SELECT 0"])
+def test_nothing_after_a_failed_write_is_acknowledged(replica: LaggingReplica, failing: str) -> None:
+    replica.apply(earlier := stream_of("RPUSH k x"))
+    assert acknowledged(replica) == len(earlier)
+
+    replica.apply(stream_of(failing))
+    replica.apply(stream_of("SET later 1"))
+
+    assert acknowledged(replica) == len(earlier)
+    assert replica.connect().ask("EXISTS", "later") == b":1\r\n"
+
+
+def test_a_subcommand_for_a_missing_database_runs_in_no_other(replica: LaggingReplica) -> None:
+    replica.apply(stream_of("SELECT 20; XGROUP CREATE s g 0 MKSTREAM"))
+
+    assert replica.connect().ask("DBSIZE") == b":0\r\n"
+
+
+def test_a_failure_that_changes_no_data_is_acknowledged(replica: LaggingReplica) -> None:
+    replica.apply(data := stream_of("PUBLISH c"))
+
+    assert acknowledged(replica) == len(data)
+
+
+def test_a_full_replica_refuses_no_write_of_its_master() -> None:
+    with LaggingReplica(maxmemory=1, replica_ignore_maxmemory=False) as replica:
+        replica.apply(stream_of(f"MULTI; SET a 1; PUBLISH c m; EXEC; FUNCTION LOAD {_LIBRARY}"))
+
+        assert replica.server.statistics.error_replies == 0
+        assert replica.connect().ask("EXISTS", "a") == b":1\r\n"
+
+
+def test_a_replica_repairs_a_payload_that_its_master_has_repaired() -> None:
+    body = b"\x0b\x0c" + struct.pack("<IIhh", 2, 2, 7, 5) + b"\x0a\0"  # An intset in the wrong order.
+    with LaggingReplica(sanitize_dump_payload="yes") as replica:
+        replica.apply(encode("RESTORE", "k", 0, body + checksum(body).to_bytes(8, "little")))
+
+        assert replica.connect().ask("SMEMBERS", "k") == encode(5, 7)
+
+
+def break_imports(patch: pytest.MonkeyPatch) -> None:
+    import_module = importlib.import_module
+
+    def failing(name: str) -> Any:
+        if name in ("cluster.documents.writing", "cluster.search.vectors"):
+            raise OSError("Too many open files")
+        return import_module(name)
+
+    patch.setattr(LATE_IMPORTS, "_imported", set())
+    patch.setattr(importlib, "import_module", failing)
+    patch.setattr("cluster.scripting.engine.lua51", None)
+
+
+_NEED_CODE = {
+    "JSON": "JSON.SET doc $ 1",
+    "transaction": "MULTI; INCR b; JSON.SET doc $ 1; EXEC",
+    "Lua": f"FUNCTION LOAD {_LIBRARY}",
+}
+_VECTOR_INDEX = "FT.CREATE index SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
+
+
+@pytest.mark.parametrize("script", [*_NEED_CODE.values(), _VECTOR_INDEX], ids=[*_NEED_CODE, "numpy"])
+def test_a_replica_stops_before_a_write_whose_code_is_missing(
+    replica: LaggingReplica, script: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    break_imports(monkeypatch)
+    replica.apply(stream_of(f"SET a 1; {script}; INCR b"))
+
+    state = replica.server.replication.state
+    assert state.master is None and state.cached_master is not None
+    assert state.cached_master.applied_offset == len(stream_of("SET a 1"))
+    assert not state.failed_command
+    assert replica.connect().ask("KEYS", "*") == encode("a")
+    assert [line for line in replica.log if "cannot load the code of" in line]
+
+
+def test_a_field_named_vector_needs_no_numpy(replica: LaggingReplica, monkeypatch: pytest.MonkeyPatch) -> None:
+    break_imports(monkeypatch)
+    replica.apply(data := stream_of("FT.CREATE index SCHEMA vector TEXT"))
+
+    assert acknowledged(replica) == len(data)
+
+
+@pytest.mark.parametrize("script", _NEED_CODE.values(), ids=list(_NEED_CODE))
+def test_an_aof_whose_code_is_missing_does_not_load(
+    tmp_path: Path, script: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    break_imports(monkeypatch)
+    with pytest.raises(AssertionError, match=r"FATAL: This server cannot load the code.*offset 27 of"):
+        state_after_restart(tmp_path, stream_of(f"SET a 1; {script}"))
+
+
+# The log before an exit -----------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def bad_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let changes of the key ``bad`` raise an exception after they have begun."""
+    changed = Database.changed
+
+    def failing(database: Database, key: bytes, count: int = 1) -> None:
+        if key == b"bad\n":
+            raise RuntimeError
+        changed(database, key, count)
+
+    monkeypatch.setattr(Database, "changed", failing)
+
+
+@pytest.mark.usefixtures("bad_key")
+@pytest.mark.parametrize(
+    "script",
+    [
+        r"SET 'bad\n' secret",
+        r"MULTI; SET a 1; SET 'bad\n' secret; EXEC",
+        r"""EVAL 'redis.call("set", ARGV[1], "secret")' 0 'bad\n'""",
+    ],
+    ids=["command", "transaction", "script"],
+)
+def test_the_log_names_the_client_and_the_key(tmp_path: Path, still_time: FakeClock, script: str) -> None:
+    with Master(tmp_path, still_time) as master:
+        with contextlib.suppress(NodeExited):  # Lua catches it, and the script goes on.
+            master.perform(f"CLIENT SETNAME worker; SELECT 3; {script}")
+
+        assert master.has_exited
+        session = master.client.session
+        client = f'id={session.id} addr={session.address} name="worker" user="default"'
+        assert f"The request came from the client {client}." in master.log
+        assert r'Keys in database 3: "bad\n"' in master.log
+        assert not [line for line in master.log if "secret" in line]
+
+
+@pytest.mark.usefixtures("bad_key")
+def test_the_log_can_hide_user_data(tmp_path: Path, still_time: FakeClock) -> None:
+    with Master(tmp_path, still_time, hide_user_data_from_log=True) as master:
+        with pytest.raises(NodeExited):
+            master.perform(r"CLIENT SETNAME worker; SET 'bad\n' 1")
+
+        assert f"addr={master.client.session.address}." in master.log[-2]
+
+
+@pytest.mark.usefixtures("bad_key")
+def test_the_log_of_a_replica_names_its_master_and_the_key(replica: LaggingReplica) -> None:
+    replica.apply(stream_of("SET a 1"))
+    with pytest.raises(NodeExited):
+        replica.apply(stream_of(r"SET 'bad\n' 1"))
+
+    assert "from the master at" in replica.log[-3] and replica.log[-3].endswith("offset 27.")
+    assert replica.log[-2] == r'Keys in database 0: "bad\n"'
+
+
+@pytest.mark.usefixtures("bad_key")
+@pytest.mark.parametrize("script", [r"SET 'bad\n' 1", r"MULTI; SET b 1; SET 'bad\n' 1; EXEC"])
+def test_the_log_names_the_file_and_offset_of_an_aof(tmp_path: Path, script: str) -> None:
+    with pytest.raises(AssertionError, match=r"begins at offset 27 of the file appendonly.aof.1.incr.aof.*Exiting"):
+        state_after_restart(tmp_path, stream_of(f"SET a 1; {script}"))
+
+
+def test_a_string_beyond_the_address_space_is_refused() -> None:
+    with ServerHarness(proto_max_bulk_len=2**63 - 1) as bench:
+        client = bench.connect()
+        client.ask("SET", "k", "v")
+        for key in ("k", "new"):
+            for request in (("SETRANGE", key, 2**63 - 2, "x"), ("SETBIT", key, 2**63 - 1, 1)):
+                assert client.ask(*request).startswith(b"-ERR string exceeds maximum allowed size")
+        assert client.ask("MGET", "k", "new") == b"*2\r\n$1\r\nv\r\n$-1\r\n"
