@@ -26,15 +26,14 @@ def describe_failed_work(server: Server, session: Session | None, argv: list[byt
     cmd = server.commands.resolve_replicated(argv) if argv else None
     if not keys and cmd is not None and cmd.accepts(len(argv)):
         keys = keys_of(cmd, argv)
-    hides = server.settings.hide_user_data_from_log
     lines = []
     if client is not None and client.is_master_link:
         offset = server.replication.state.master_repl_offset
         lines.append(f"The request came from the master at {client.address}, after replication offset {offset}.")
     elif client is not None:
-        names = "" if hides else f" name={_shown(client.name)} user={_shown(client.user.name)}"
-        lines.append(f"The request came from the client id={client.id} addr={client.address}{names}.")
-    if keys and not hides:
+        names = f"name={_shown(client.name)} user={_shown(client.user.name)}"
+        lines.append(f"The request came from the client id={client.id} addr={client.address} {names}.")
+    if keys:
         owner = session or client
         database = "" if owner is None else f" in database {owner.db.index}"
         lines.append(f"Keys{database}: {' '.join(map(_shown, keys[:_KEYS_MAX]))}{' ...' * (len(keys) > _KEYS_MAX)}")

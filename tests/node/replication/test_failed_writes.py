@@ -198,15 +198,6 @@ def test_the_log_names_the_client_and_the_key(tmp_path: Path, still_time: FakeCl
 
 
 @pytest.mark.usefixtures("bad_key")
-def test_the_log_can_hide_user_data(tmp_path: Path, still_time: FakeClock) -> None:
-    with Master(tmp_path, still_time, hide_user_data_from_log=True) as master:
-        with pytest.raises(NodeExited):
-            master.perform(r"CLIENT SETNAME worker; SET 'bad\n' 1")
-
-        assert f"addr={master.client.session.address}." in master.log[-2]
-
-
-@pytest.mark.usefixtures("bad_key")
 def test_the_log_of_a_replica_names_its_master_and_the_key(replica: LaggingReplica) -> None:
     replica.apply(stream_of("SET a 1"))
     with pytest.raises(NodeExited):
