@@ -13,12 +13,12 @@ EXAMPLES = REPOSITORY / "examples" / "faults"
 
 
 def output_of(directory: str, runner: str) -> str:
-    (line,) = re.findall(rf"^.*redis-cluster-cli run .* -- {runner} .*", (EXAMPLES / "README.md").read_text(), re.M)
-    command = line.replace("redis-cluster-cli", f'"$0" "{REPOSITORY}/tools/redis_cluster_cli.py"')
+    (line,) = re.findall(rf"^(?:.* -- )?{runner} test.*", (EXAMPLES / "README.md").read_text(), re.M)
+    path = os.pathsep.join([os.path.dirname(sys.executable), *os.get_exec_path()])
     done = subprocess.run(
-        ["sh", "-c", command, sys.executable],
+        ["sh", "-c", line],
         cwd=EXAMPLES / directory,
-        env={**os.environ, "NODE_OPTIONS": "--test-reporter=tap", "CGO_ENABLED": "0"},
+        env={**os.environ, "PATH": path, "NODE_OPTIONS": "--test-reporter=tap", "CGO_ENABLED": "0"},
         capture_output=True,
         text=True,
         check=False,
@@ -31,7 +31,13 @@ def output_of(directory: str, runner: str) -> str:
 def test_javascript() -> None:
     output = output_of("node", "npm")
 
-    assert re.findall(r"^ *(ok|not ok) \d+ - (bug|fix)$", output, re.M) == [("not ok", "bug"), ("ok", "fix")], output
+    results = re.findall(r"^ *(ok|not ok) \d+ - (\w+): (bug|fix)$", output, re.M)
+    assert sorted(results) == [
+        (result, example, case)
+        for result, case in (("not ok", "bug"), ("ok", "fix"))
+        for example in ("seats", "wallet")
+    ], output
+    assert "the seat belongs to bob" in output
     assert "actual: '1900'" in output
 
 
