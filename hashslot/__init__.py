@@ -34,7 +34,16 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from hashslot.clock import Clock
     from hashslot.clusters import Cluster
-    from hashslot.errors import LeakedState, ReplyError, StartError, UnrepeatableRun, Unsupported, UnusedFault
+    from hashslot.errors import (
+        FaultError,
+        LeakedState,
+        ReplyError,
+        StartError,
+        UnrepeatableRun,
+        Unsupported,
+        UnusedFault,
+    )
+    from hashslot.faults import Fault
     from hashslot.record import Record
     from hashslot.replicated import Replication, Sentinel
     from hashslot.server import Server
@@ -50,6 +59,8 @@ __version__ = "0.6.0"
 _MODULES = {
     "Clock": "clock",
     "Cluster": "clusters",
+    "Fault": "faults",
+    "FaultError": "errors",
     "LeakedState": "errors",
     "Node": "single",
     "Record": "record",
@@ -70,6 +81,8 @@ _MODULES = {
 __all__ = [
     "Clock",
     "Cluster",
+    "Fault",
+    "FaultError",
     "LeakedState",
     "Node",
     "Record",

@@ -35,6 +35,7 @@ from hashslot.connection import socket_address
 from hashslot.control_port import ControlPort
 from hashslot.errors import ReplyError, Unsupported, UnusedFault
 from hashslot.listening import with_addresses
+from hashslot.local_commands import command_of
 from hashslot.persistent import PersistentCluster, PersistentNode, PersistentSentinel, PersistentShard
 from hashslot.ports import BUS_PORT_OFFSET, PortsTaken
 from hashslot.processes import python_command
@@ -139,8 +140,6 @@ class Keeper:
         self._warnings: list[str] = []
         """The faults that never matched, until a client is told about them."""
         self._record: Record | None = None
-        self._traffic = contextlib.ExitStack()
-        """The slots that move back and forth."""
         self._queue: deque[tuple[socket.socket, dict[str, Any]]] = deque()
         """The requests that wait for their turn, each with its connection."""
 
@@ -175,9 +174,8 @@ class Keeper:
         try:
             self.servers.find_ended()
             do, needs_status = request.pop("do"), request.pop("needs_status", True)
-            if do in ("heal", "reset", "down"):
-                with contextlib.suppress(OSError, ReplyError):  # Another fault has interrupted the migrations.
-                    self._traffic.close()
+            self.servers._follow_failovers()
+            before = {fault: fault.state for fault in self.servers.faults}
             match do:
                 case "status" | "down" | "report":
                     pass
@@ -192,7 +190,9 @@ class Keeper:
                     return {"result": self._use_record(request["action"])}
                 case _:
                     self._call(do, **request)
-            return {"result": self.status() if needs_status else {}}
+            changed = [fault for fault in self.servers.faults if before.get(fault) != fault.state]
+            hit = list(dict.fromkeys(server.name for fault in changed for server in fault.servers))
+            return {"result": {**self.status(), "hit": hit} if needs_status else {}}
         except _FAILURES as failure:
             return {"error": str(failure.args[0] if isinstance(failure, LookupError) else failure)}
         except Exception as bug:  # No request may end the servers.
@@ -200,21 +200,31 @@ class Keeper:
             return {"error": f"{bug!r}; see {_directory() / 'keepers.log'}"}
 
     def _call(self, method: str, words: list[Any], node_of: str | None = None, **options: Any) -> None:
-        """Call a method of the set. With ``node_of``, its server is the master of this key, or a replica of that."""
-        servers = self.servers
-        if not hasattr(servers, method):
+        """Call a method of the set. With ``node_of``, this key chooses its server."""
+        if not hasattr(self.servers, method):
             raise ValueError(f"{NAMES[self.kind]} does not have this fault.")
         if node_of is not None:
-            node = servers.master_of(node_of)
-            if method == "lagging":
-                replicas = servers.replicas_of(node) if isinstance(servers, Cluster) else servers.replicas
-                if not replicas:
-                    raise ValueError(f"{node!r} has no running replica")
-                node = replicas[0]
-            words = [node, *words[1:]]
-        result = getattr(servers, method)(*words, **options)
-        if method == "moving_slot":
-            self._traffic.enter_context(result)
+            words = [self._server_for(method, node_of), *words[1:]]
+        getattr(self.servers, method)(*words, **options)
+
+    def _server_for(self, method: str, key: str) -> Server:
+        """Return the master of a key, or a replica of it for ``lagging``.
+
+        A command that brings a server back means the master that a fault has stopped, not its healthy successor.
+        """
+        servers = self.servers
+        former = servers.former_master_of(key)
+        if method == "resume" and not (former and former.is_paused):
+            raise ValueError("No master of this key is paused.")
+        if method in ("restart", "resume") and former is not None:
+            return former
+        master = servers.master_of(key)
+        if method != "lagging":
+            return master
+        replicas = servers.replicas_of(master) if isinstance(servers, Cluster) else servers.replicas
+        if not replicas:
+            raise ValueError(f"{master!r} has no running replica")
+        return replicas[0]
 
     def _use_record(self, action: str) -> dict[str, Any]:
         if action != "show" and self._record is not None:
@@ -265,7 +275,20 @@ class Keeper:
         login = Login(None, self._control.login.password)
         environment["HASHSLOT_CONTROL_URL"] = f"redis://{login.in_url}{host}:{self._control.port}"
         ports = {"port": self.servers.nodes[0].port, "control_port": self._control.port}
-        return {"kind": self.kind, **ports, "environment": environment, "nodes": nodes}
+        faults = [
+            {
+                "fault": command_of(fault.name),
+                "nodes": [server.name for server in fault.servers],
+                "state": fault.state,
+                "slot": fault.slot,
+                "error": fault.error or None,
+            }
+            for fault in self.servers.faults
+        ]
+        status = {"kind": self.kind, **ports, "environment": environment, "nodes": nodes, "faults": faults}
+        if isinstance(self.servers, Cluster) and self.servers._has_open_bus:
+            status["has_open_bus"] = True
+        return status
 
     def serve(self, listener: socket.socket) -> None:
         """Answer requests until one of them stops the set."""
@@ -295,8 +318,8 @@ class Keeper:
     def _yield_to_reset(self, listener: socket.socket, current: str) -> None:
         """Raise RuntimeError if a request for ``reset`` or ``down`` is waiting behind the current one.
 
-        ``fail-over`` to a lagging replica, for example, waits for minutes. The test that sent it times out long before,
-        and the next test's ``reset`` must not wait for it.
+        ``fail-over --real`` without a majority of masters, for example, waits for minutes. The test that sent it times
+        out long before, and the next test's ``reset`` must not wait for it.
         """
         if current in _UNINTERRUPTED:
             return

@@ -5,18 +5,22 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from inspect import signature
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
+from hashslot.cluster_views import View, first_slot, master_of_slots, views_of
 from hashslot.connection import as_bytes
-from hashslot.directives import word_of
-from hashslot.errors import ReplyError, StartError
+from hashslot.directives import values_of, word_of
+from hashslot.errors import FaultError, ReplyError, StartError
+from hashslot.faults import Fault
 from hashslot.lifecycle import Options
-from hashslot.server import Server, ask_all, fields, successors_among
-from hashslot.server_set import AnyServer, ServerSet
-from hashslot.slot_moves import SlotMove, SlotTraffic
+from hashslot.listening import LOOPBACK
+from hashslot.migrations import Migrations, SlotTraffic
+from hashslot.server import Server, ask_all, fields
+from hashslot.server_set import AnyServer, ServerSet, exclusive, setting_of
+from hashslot.slot_moves import SlotMove
 from hashslot.slots import SLOT_COUNT, key_slot
 from hashslot.snapshots import empty_snapshot
 
@@ -45,6 +49,11 @@ class Cluster(ServerSet):
         self.replica_count = replicas
         self._ids: dict[str, str] = {}
         self._histories: list[str] = []
+        self._token = os.urandom(32).hex()
+
+    def _forget_faults(self) -> None:
+        super()._forget_faults()
+        self._migrations = Migrations(self)
 
     def _names(self) -> list[str]:
         names = [f"master-{number + 1}" for number in range(self.master_count)]
@@ -61,8 +70,22 @@ class Cluster(ServerSet):
 
     def _own_directives(self, server: Server) -> dict[str, Any]:
         # Without a crash timeout, a master can restart without a failover.
-        ours = {"cluster-crash-timeout": 0} if self.is_hashslot else {}
+        ours: dict[str, Any] = {"cluster-crash-timeout": 0} if self.is_hashslot else {}
+        if self.is_hashslot and self._needs_token and "cluster-token-file" not in self.directives:
+            ours["cluster-token"] = self._token
         return {"cluster-enabled": True, "cluster-config-file": "nodes.conf", **ours}
+
+    @property
+    def _needs_token(self) -> bool:
+        """True if the nodes have a password, which does not protect the bus, and do not listen on the usual address."""
+        addresses = values_of(self.directives, "bind") or [self.host]
+        return addresses != [LOOPBACK] and bool(self.nodes[0].first_access.operator.password)
+
+    @property
+    def _has_open_bus(self) -> bool:
+        """True if the bus needs a token and lacks one. With TLS, the bus demands a certificate."""
+        tokens = " ".join(values_of(self.directives, "cluster-token")).split()
+        return self._needs_token and not self._uses_tls and (not self.is_hashslot or "none" in tokens)
 
     def _check_directives(self, count: int) -> None:
         super()._check_directives(count)
@@ -121,28 +144,41 @@ class Cluster(ServerSet):
         """Return the hash slot of a key."""
         return key_slot(as_bytes(key))
 
+    @exclusive
     def master_of(self, key: str | bytes | int) -> Server:
         """Return the master that serves a key or a slot, according to the running nodes."""
-        slot = key if isinstance(key, int) else self.slot_of(key)
-        best: tuple[int, Server] | None = None
-        for node, view in self._views(self._reachable()).items():
-            epoch, slots = view.own
-            if "master" in view.flags and slot in slots and (best is None or epoch > best[0]):
-                best = (epoch, node)
-        if best is None:
-            raise LookupError(f"no running master serves slot {slot}")
-        return best[1]
+        return master_of_slots(views_of(self._reachable()), 1 << self._slot(key))
+
+    def _slot(self, key: str | bytes | int) -> int:
+        if isinstance(key, int) and not 0 <= key < SLOT_COUNT:
+            raise LookupError(f"no running master serves slot {key}")
+        return key if isinstance(key, int) else self.slot_of(key)
+
+    def _executor_of(self, key: str | bytes) -> Server:
+        if self.slot_of(key) not in self._migrations.open:
+            return self.master_of(key)
+        move, _ = self._migrations.open[self.slot_of(key)]
+        move.locate(views_of(self._reachable()))
+        return move.source if as_bytes(key) in move.keys() else move.target  # noqa: SIM118
+
+    def _served_slots(self, server: Server) -> int:
+        """Read them from nodes.conf, because the server may not answer."""
+        with contextlib.suppress(OSError, ValueError):
+            lines = (server.directory / "nodes.conf").read_text().splitlines()
+            return View("\n".join(line for line in lines if "myself" in line)).slots
+        return 0
 
     def replicas_of(self, node: Server | str | int) -> list[Server]:
         """Return the running replicas of a master."""
         node_id = self._ids[self.node(node).name]
-        return [other for other, view in self._views(self._reachable()).items() if view.master == node_id]
+        return [other for other, view in views_of(self._reachable()).items() if view.master == node_id]
 
     def _time_to_live(self, server: Server, key: bytes) -> int:
         return int(ask_all([server], ("ASKING",), ("TTL", key))[0][1])  # The key's slot may be half migrated.
 
     # States -------------------------------------------------------------------------------------------------
 
+    @exclusive
     def fail_over(self, node: AnyServer, *, real: bool = False) -> Server:
         """Fail a master over to a replica, and return the replica when all nodes agree on it.
 
@@ -150,68 +186,172 @@ class Cluster(ServerSet):
         other nodes detect this, which takes a second or two.
         """
         master = self._disturb(node)
-        if not self.replicas_of(master):
+        replicas = self.replicas_of(master)
+        if not replicas:
             raise ValueError(f"{master!r} has no running replica")
-        slot = min(self._views([master])[master].own[1])
+        if not master.is_reachable:
+            raise ValueError(f"{master!r} is killed or paused")
+        slots = views_of([master])[master].slots
 
         def is_replaced() -> bool:
-            return self.master_of(slot) is not master
+            return master_of_slots(views_of(self._reachable()), slots) is not master
 
+        if not slots or is_replaced():
+            raise ValueError(f"{master!r} serves no slots")
         what = f"a replica to take over from {master!r}"
         if real:
-            for other in self._reachable():
-                self._set_until_healed(other, "cluster-node-timeout", _REAL_TIMEOUT_MS)
-            self.kill(master, noticed=False)
-            self.wait_for(is_replaced, what)
+            with self._faults.during(Fault("fail_over", [master])), self._short_node_timeout():
+                self.kill(master, noticed=False)
+                self.wait_for(is_replaced, what)
+                self._noticed.update(self._faults.active("kill", on=master))
+                self._wait_for_agreement(master, slots)
         else:
-            successor = _by_priority(successors_among(self.replicas_of(master)))[0]
-            self._command_and_wait(lambda: successor.call("CLUSTER", "FAILOVER"), is_replaced, what)
-        self.wait_until_ok()
-        return self.master_of(slot)
+            successor = _by_priority(self._successors(master, replicas))[0]
+            self._require_voters(master)
+            with self._faults.during(Fault("fail_over", [master])):
+                self._command_and_wait(lambda: successor.call("CLUSTER", "FAILOVER"), is_replaced, what)
+                self._wait_for_agreement(master, slots)
+        return master_of_slots(views_of(self._reachable()), slots)
 
+    def _require_voters(self, master: Server) -> None:
+        views = views_of(node for node in self._side_of(master) if node.is_reachable)
+        voters = views[master].voters
+        if not self._is_durable and 2 * len(voters & {view.id for view in views.values()}) <= len(voters):
+            raise ValueError(f"{master!r} cannot reach a majority of the masters, which a failover needs")
+
+    def _wait_for_agreement(self, former: Server, slots: int) -> None:
+        """Wait for the end of a failover. While other faults last, the cluster may never become healthy."""
+        others = [fault for fault in self._faults.active("kill", "pause", "partition") if fault.servers != [former]]
+        if not others and not self._sides and not self._faults.active("loading", "refuse_connections", "lagging"):
+            self.wait_until_ok()
+            return
+        nodes = [node for node in self._side_of(former) if node.is_reachable]
+
+        def agree() -> bool:
+            self._follow_failovers()
+            owners = {view.owner_of(first_slot(slots)) for view in views_of(nodes).values()}
+            return len(owners) == 1 and self._ids[former.name] not in owners
+
+        self.wait_for(agree, f"the nodes to agree on the successor of {former!r}")
+        self._wait_for_role(former if former.is_reachable else nodes[0])
+
+    @contextlib.contextmanager
+    def _short_node_timeout(self) -> Iterator[None]:
+        """Shorten the node timeout for one failover. If it stayed, a busy machine would cause further failovers."""
+        before = {node: setting_of(node, "cluster-node-timeout") for node in self._reachable()}
+        try:
+            ask_all(list(before), ("CONFIG", "SET", "cluster-node-timeout", _REAL_TIMEOUT_MS))
+            yield
+        finally:
+            for node, value in before.items():
+                if node.is_reachable:
+                    node.call_with_retry("CONFIG", "SET", "cluster-node-timeout", value)
+
+    @exclusive
     def half_migrate(self, key: str | bytes | int, to: AnyServer | None = None) -> Server:
         """Move half of a slot's keys to another master, and return this master. ``key`` is a key or a slot.
 
         A given key is one of the moved ones, so its old master answers ASK. A command with keys on both masters gets
-        TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish the move. Durable shards refuse this with ReplyError.
+        TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish the move, also after a failover of either master. Durable
+        shards refuse this with ReplyError.
         """
-        move = self._begin_move(key, to)
-        move.open()
+        move = self._plan_move(key, to)
+        views = self._migrations.locate(move, self._reachable())
+        fault = Fault("half_migrate", [move.source, move.target], slot=move.slot)
+        self._take_over_move(move)
+        self._migrations.begin(move, fault)
+        self._faults.add(fault)
         name = b"" if isinstance(key, int) else as_bytes(key)
         others = sorted(set(move.keys()) - {name})
         chosen = others[: len(others) // 2]
         move.move([name, *chosen] if name else chosen)
-        self._undo_actions.append(move.finish)
+        self._migrations.wait_for_replicas(move, views)
         return move.target
 
-    def move_slot(self, key: str | bytes | int, to: AnyServer | None = None) -> Server:
-        """Move a slot with all its keys to another master, and return this master. ``key`` is a key or a slot."""
-        move = self._begin_move(key, to)
-        if move.finish in self._undo_actions:
-            self._undo_actions.remove(move.finish)
-        move.run()
+    @exclusive
+    def move_slot(self, key: str | bytes | int, to: AnyServer | None = None, *, back_and_forth: bool = False) -> Server:
+        """Move a slot with all its keys to another master, and return this master. ``key`` is a key or a slot.
+
+        With ``back_and_forth=True``, keep moving it as :meth:`moving_slot` does, until :meth:`heal`.
+        """
+        if back_and_forth:
+            return self._start_traffic(key, to, ends_with_heal=True).fault.servers[1]
+        move = self._plan_move(key, to)
+        fault = Fault("move_slot", [move.source, move.target], slot=move.slot)
+        with self._faults.during(fault):
+            self._take_over_move(move)
+            self._migrations.complete(move, fault, self._reachable())
         return move.target
 
     @contextlib.contextmanager
     def moving_slot(self, key: str | bytes | int, to: AnyServer | None = None) -> Iterator[SlotTraffic]:
-        """Keep moving a slot to another master and back until the block ends."""
-        traffic = SlotTraffic(self._begin_move(key, to))
-        traffic.start()
+        """Keep moving a slot to another master and back until the block ends.
+
+        The slot rests between two moves until clients have followed their redirections, and while other faults obstruct
+        it. The end of the block raises FaultError if a move has failed.
+        """
+        traffic = self._start_traffic(key, to, ends_with_heal=False)
         try:
             yield traffic
         finally:
             traffic.stop()
 
-    def _begin_move(self, key: str | bytes | int, to: AnyServer | None) -> SlotMove:
-        self._expect_faults()
-        slot = key if isinstance(key, int) else self.slot_of(key)
-        source = self.master_of(slot)
-        masters = self._writable()
-        others = [node for node in masters if node is not source]
-        if not others:
-            raise ValueError("there is no other master")
-        return SlotMove(slot, source, others[0] if to is None else self.node(to), self._ids, masters)
+    @exclusive
+    def _start_traffic(self, key: str | bytes | int, to: AnyServer | None, *, ends_with_heal: bool) -> SlotTraffic:
+        move = self._plan_move(key, to)
+        fault = self._faults.add(Fault("moving_slot", [move.source, move.target], slot=move.slot))
+        traffic = SlotTraffic(self._migrations, move, fault, ends_with_heal=ends_with_heal)
+        try:
+            self._take_over_move(move)
+            traffic.start()
+        except BaseException as failure:
+            fault.state, fault.error = "failed", str(failure)
+            raise
+        return traffic
 
+    def _plan_move(self, key: str | bytes | int, to: AnyServer | None) -> SlotMove:
+        """Return the move that has the slot open, or else a new one, as soon as it may begin."""
+        self._expect_faults()
+        slot, target, migrations = self._slot(key), None if to is None else self.node(to), self._migrations
+        if any(traffic.fault.slot == slot and traffic.fault.state == "active" for traffic in migrations.traffic):
+            raise ValueError(f"slot {slot} is moving back and forth")
+        if slot in migrations.open:
+            move, _ = migrations.open[slot]
+            migrations.locate(move, self._reachable())
+            if target not in (None, move.target):
+                raise ValueError(f"slot {slot} is half migrated to {move.target!r}: finish that move first")
+            return move
+        move = migrations.plan(slot, target)
+        migrations.wait_for_clients(move)
+        return move
+
+    def _take_over_move(self, move: SlotMove) -> None:
+        """End the fault that has opened a slot, because another one continues its move."""
+        if move.slot in self._migrations.open:
+            self._faults.end(self._migrations.open[move.slot][1])
+
+    def _stop_threads(self, *, only_until_heal: bool = False) -> None:
+        for traffic in list(self._migrations.traffic):
+            if traffic.ends_with_heal or not only_until_heal:
+                traffic.halt()
+
+    def _follow_failovers(self) -> None:
+        super()._follow_failovers()
+        self._migrations.follow_failovers()
+
+    def _finish_migrations(self) -> list[str]:
+        problems = []
+        running = [traffic.fault for traffic in self._migrations.traffic if traffic.fault.state == "active"]
+        for slot, (_, fault) in list(self._migrations.open.items()):
+            if fault not in running:
+                try:
+                    self._migrations.finish(slot)
+                    self.wait_until_ok()
+                except FaultError as problem:
+                    problems.append(str(problem))
+        return problems
+
+    @exclusive
     def without_quorum(self, node: AnyServer | None = None) -> None:
         """Disconnect a node, or all nodes, from all others. It answers CLUSTERDOWN until :meth:`heal`."""
         self._require_hashslot("without_quorum")
@@ -226,41 +366,44 @@ class Cluster(ServerSet):
 
     # Faults -------------------------------------------------------------------------------------------------
 
-    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
-        """Have servers mark others as failed, and the best replica of each failed master request votes.
-
-        Without a majority of masters, no node can be marked as failed (FAIL), only as possibly failed (PFAIL).
-        """
-        nodes = [node for node in (self.nodes if among is None else among) if node.is_reachable and node not in lost]
+    def _report_lost(self, lost: list[Server], among: Sequence[Server]) -> None:
+        """Have servers mark others as failed, and the best replica of each failed master request votes."""
+        nodes = [node for node in among if node.is_reachable and node not in lost]
         if not nodes:
             return
         if self._is_durable:
             self._elect_in_shards(lost, nodes)
-        views = self._views(nodes)
-        voters = next(iter(views.values())).voters
-        ids = [self._ids[node.name] for node in lost]
-        has_quorum = len(voters.difference(ids)) > len(voters) // 2
-        self._debug_fault(nodes, "FAIL" if has_quorum else "SUSPECT", *ids)
-        if not has_quorum or self._is_durable:
+        views = views_of(nodes)
+        if not self._mark_lost(lost, views) or self._is_durable:
             return
         replaced = set()
-        for failed in voters.intersection(ids):
-            replicas = [node for node in nodes if views[node].master == failed]
+        for failed in next(iter(views.values())).voters.intersection(self._ids[node.name] for node in lost):
+            replicas = [node for node in nodes if views[node].master == failed and _may_take_over(node)]
             if replicas:
                 # A replica that has already won its election reports no such offset, and needs no request.
                 offsets = {node: int(node.info("replication").get("slave_repl_offset", -1)) for node in replicas}
                 if -1 not in offsets.values():
                     self._elect(max(_by_priority(replicas), key=offsets.__getitem__), failed)
                 replaced.add(failed)
+
+        def are_replaced() -> bool:
+            self._follow_failovers()
+            return all(replaced.isdisjoint(view.voters) for view in views_of(nodes).values())
+
         # Wait for the new master, because many clients refresh once immediately and then not for a second.
-        with contextlib.suppress(TimeoutError):
-            self.wait_for(
-                lambda: all(replaced.isdisjoint(view.voters) for view in self._views(nodes).values()),
-                "a replica to take over",
-                _ELECTION_S,
-            )
-            # In the first two seconds after its start, a new master would answer CLUSTERDOWN.
-            self._debug_fault([node for node in nodes if views[node].master in replaced], "TRUST")
+        self.wait_for(are_replaced, f"a replica to take over from {', '.join(map(repr, lost))}", _ELECTION_S)
+        # In the first two seconds after its start, a new master would answer CLUSTERDOWN.
+        self._debug_fault([node for node in nodes if views[node].master in replaced], "TRUST")
+
+    def _mark_lost(self, lost: list[Server], views: dict[Server, View]) -> bool:
+        """Have servers mark others as failed (FAIL), and return True, if a majority of the masters is among them.
+
+        Without that majority, a node can only be marked as possibly failed (PFAIL).
+        """
+        voters = next(iter(views.values())).voters
+        has_quorum = 2 * len(voters & {view.id for view in views.values()}) > len(voters)
+        self._debug_fault(list(views), "FAIL" if has_quorum else "SUSPECT", *(self._ids[node.name] for node in lost))
+        return has_quorum
 
     @property
     def _is_durable(self) -> bool:
@@ -268,7 +411,7 @@ class Cluster(ServerSet):
 
     def _elect_in_shards(self, lost: list[Server], nodes: list[Server]) -> None:
         """Have the best replica of each lost master take over, if a majority of its durable shard is left."""
-        views = self._views(nodes)
+        views = views_of(nodes)
         for master in lost:
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
             if len(replicas) > (1 + self.replica_count) // 2:
@@ -281,7 +424,7 @@ class Cluster(ServerSet):
 
     def _has_master(self, shard: list[Server]) -> bool:
         """Return whether a node of a durable shard serves as its master, and the others follow."""
-        masters = [node for node, view in self._views(shard).items() if "master" in view.flags]
+        masters = [node for node, view in views_of(shard).items() if "master" in view.flags]
         return len(masters) == 1 and all(_durable_field(node, "state") == "ok" for node in shard)
 
     def _elect(self, replica: Server, master_id: str) -> None:
@@ -290,17 +433,21 @@ class Cluster(ServerSet):
         else:
             self._command_and_wait(
                 lambda: replica.call("CLUSTER", "FAILOVER", "FORCE"),
-                lambda: self._views([replica])[replica].master != master_id,
+                lambda: views_of([replica])[replica].master != master_id,
                 f"{replica!r} to take over",
             )
 
     def _agrees_on_roles(self) -> bool:
-        return len({frozenset(view.voters) for view in self._views(self._reachable()).values()}) == 1
+        return len({frozenset(view.voters) for view in views_of(self._reachable()).values()}) == 1
 
     def _needs_killed_servers(self) -> bool:
-        """Return whether a killed master has no replica left, or too few masters run to elect one."""
+        """Return whether a killed master has no replica left, or too few nodes run to elect a master."""
         nodes = self._reachable()
-        views = self._views(nodes).values()
+        if self._is_durable:
+            shards = [self.nodes[first :: self.master_count] for first in range(self.master_count)]
+            if any(2 * sum(node in nodes for node in shard) <= len(shard) for shard in shards):
+                return True
+        views = views_of(nodes).values()
         running = {self._ids[node.name] for node in nodes}
         with_successor = running | {view.master for view in views}
         needs_all_slots = any(b"yes" in node.call("CONFIG", "GET", "cluster-require-full-coverage") for node in nodes)
@@ -311,19 +458,17 @@ class Cluster(ServerSet):
         )
 
     def _rejoin(self) -> None:
-        nodes = self._reachable()
-        self._debug_fault(nodes, "FORGIVE", *(self._ids[node.name] for node in nodes))
+        """Clear the marks of the nodes that are back, and tell these nodes of the losses that the others know."""
+        for side in self._sides or [self.nodes]:
+            nodes = [node for node in side if node.is_reachable]
+            self._debug_fault(nodes, "FORGIVE", *(self._ids[node.name] for node in nodes))
+            if nodes and self.is_hashslot and (lost := self._known_losses(side)):
+                self._mark_lost(lost, views_of(nodes))
 
     def _debug_fault(self, nodes: Sequence[Server], *arguments: str) -> None:
         """Notify Hashslot nodes so that they skip a timeout, which other servers have to wait for."""
         if self.is_hashslot:
             ask_all(nodes, ("DEBUG", "FAULT", *arguments))
-
-    def _views(self, nodes: Iterable[Server]) -> dict[Server, _View]:
-        """Return the view of each server. All are asked at the same time."""
-        asked = list(nodes)
-        replies = ask_all(asked, ("CLUSTER", "NODES"))
-        return {node: _View(text.decode()) for node, (text,) in zip(asked, replies, strict=True)}
 
     def _is_ok(self) -> bool:
         """Return whether the servers are connected to the others and to their masters, and agree on the slots.
@@ -339,7 +484,7 @@ class Cluster(ServerSet):
         views = {}
         replies = ask_all(nodes, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"), ("INFO", "replication"))
         for node, (state, text, replication) in zip(nodes, replies, strict=True):
-            view = views[node] = _View(text.decode())
+            view = views[node] = View(text.decode())
             slots.add(view.owners)
             info = fields(state)
             if info["cluster_state"] != "ok":
@@ -361,7 +506,7 @@ class Cluster(ServerSet):
             self._announce(unlisted)
         return not not_serving and not unlisted
 
-    def _unlisted_replicas(self, views: dict[Server, _View]) -> list[Server]:
+    def _unlisted_replicas(self, views: dict[Server, View]) -> list[Server]:
         """Return the replicas that CLUSTER SLOTS leaves out on some server, which has seen only their offset 0.
 
         Clients forget the nodes that are not listed. After the loss of a single master, they would know no node.
@@ -379,54 +524,12 @@ class Cluster(ServerSet):
         self._debug_fault(replicas, "ANNOUNCE")
 
 
-class _View:
-    """One node's view of the cluster, from its CLUSTER NODES."""
-
-    def __init__(self, text: str) -> None:
-        self.flags: frozenset[str] = frozenset()
-        """The node's own flags."""
-        self.master = ""
-        """The id of its master."""
-        self.own: tuple[int, _Slots] = (0, _Slots([]))
-        self.missing: set[str] = set()
-        """The ids of the nodes that are neither connected nor marked as failed."""
-        self.voters: set[str] = set()
-        """The ids of the masters with slots."""
-        owners = []
-        masters_of_replicas = {}
-        for line in text.splitlines():
-            node_id, _address, flags, master, _ping, _pong, epoch, link, *slots = line.split(" ")
-            names = frozenset(flags.split(","))
-            if "master" in names and slots:
-                self.voters.add(node_id)
-            if "slave" in names and "fail" not in names:
-                masters_of_replicas[node_id] = master
-            if "myself" in names:
-                self.flags, self.master, self.own = names, master, (int(epoch), _Slots(slots))
-            elif link != "connected" and "fail" not in names:
-                self.missing.add(node_id)
-            if "fail?" in names or "handshake" in names:
-                self.missing.add(node_id)
-            owners.append((node_id, master, *(slot for slot in slots if not slot.startswith("["))))
-        self.owners = tuple(sorted(owners))
-        self.replicas = {node_id for node_id, master in masters_of_replicas.items() if master in self.voters}
-        """The ids of the replicas of masters with slots, without those that are marked as failed."""
-
-
-class _Slots:
-    """The slots in a line of CLUSTER NODES."""
-
-    def __init__(self, texts: list[str]) -> None:
-        self._ranges = [
-            (int(first), int(last or first))
-            for first, _, last in (text.partition("-") for text in texts if not text.startswith("["))
-        ]
-
-    def __iter__(self) -> Iterator[int]:
-        return (slot for first, last in self._ranges for slot in range(first, last + 1))
-
-    def __contains__(self, slot: int) -> bool:
-        return any(first <= slot <= last for first, last in self._ranges)
+def _may_take_over(replica: Server) -> bool:
+    """Return False for a replica that is forbidden to take over, or has not had its master's data since its start."""
+    with contextlib.suppress(ReplyError, IndexError):
+        if setting_of(replica, "cluster-replica-no-failover") == b"yes":
+            return False
+    return replica.info("replication").get("master_link_down_since_seconds") != "-1"
 
 
 def _durable_field(node: Server, name: str) -> str:

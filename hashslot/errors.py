@@ -21,12 +21,19 @@ class ReplyError(Exception):
         self.text = text
 
 
+class FaultError(RuntimeError):
+    """Raised when a fault has failed after its injection, or when ``heal`` cannot end one."""
+
+
 class Unsupported(unittest.SkipTest):
     """Raised when the chosen server does not support a fault. Pytest and unittest skip the test."""
 
 
 class UnusedFault(UserWarning):
-    """Warns that an injected fault matched no command. Also raised by a simulated test that sends no requests."""
+    """Warns that an injected fault matched no command, or has failed and no ``heal`` has reported it.
+
+    Also raised by a simulated test that sends no requests.
+    """
 
 
 class UnrepeatableRun(UserWarning):

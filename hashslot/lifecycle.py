@@ -23,6 +23,7 @@ from hashslot.aliases import alias_of
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
 from hashslot.errors import ReplyError, StartError, Unsupported
+from hashslot.listening import LOOPBACK
 from hashslot.ports import PortRange, is_free, lease_ports
 from hashslot.processes import ForkServer, fork_server
 from hashslot.server import LOG_FILE, Server
@@ -123,8 +124,6 @@ class Lifecycle(ABC):
         self._inherited_ports: dict[str, int] = {}
         """The ports of the set that this one replaces, by the server's name."""
         self._processes: ForkServer | None = None
-        self._undo_actions: list[Callable[[], object]] = []
-        """Functions that end the faults that were caused by changes of settings."""
         self.is_disturbed = False
         """A test has caused a fault or a change of roles, so that emptying the servers is not enough."""
 
@@ -268,7 +267,6 @@ class Lifecycle(ABC):
             self._write_configuration(node)
             for name, content in self._files(node).items():
                 (node.directory / name).write_bytes(content if isinstance(content, bytes) else content.encode())
-        self._undo_actions.clear()
         self.is_disturbed = False
         self._launch_all(_AGREEMENT_S if self.directives else PATIENCE_S)
 
@@ -302,6 +300,8 @@ class Lifecycle(ABC):
             "bind": node.host,
             **node.first_access.directives(node.port),
             **_COMMON,
+            # Linux would connect from 127.0.0.1, and the other nodes would then look for this one there.
+            **({"bind-source-addr": node.host} if node.host.startswith("127.") and node.host != LOOPBACK else {}),
             **self._own_directives(node),
             **{name: value for name, value in self.directives.items() if name not in LOGIN_DIRECTIVES},
             "unixsocket": quoted(node.socket_name),

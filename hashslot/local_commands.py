@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 _METHODS: Final = {"refuse": "refuse_connections", "lag": "lagging"}
 """The methods whose names differ from those of their commands."""
+_OPTIONS: Final = ("noticed", "real", "to", "node", "count", "back_and_forth")
 
 
 def request_of(name: str, arguments: argparse.Namespace) -> dict[str, Any]:
@@ -27,11 +28,17 @@ def request_of(name: str, arguments: argparse.Namespace) -> dict[str, Any]:
     return _method_call(name, arguments)
 
 
+def command_of(method: str) -> str:
+    """Return the command that injects the same fault as a method."""
+    commands = {"moving_slot": "move-slot", **{name: command for command, name in _METHODS.items()}}
+    return commands.get(method, method.replace("_", "-"))
+
+
 def _method_call(name: str, arguments: argparse.Namespace) -> dict[str, Any]:
     """Return the request that calls the method of the set that has the command's name."""
     method = _METHODS.get(name, name.replace("-", "_"))
     given = vars(arguments)
-    options = {name: given[name] for name in ("noticed", "real", "to", "node", "count") if given.get(name) is not None}
+    options = {name: given[name] for name in _OPTIONS if given.get(name) is not None}
     words: list[Any] = list(arguments.words)
     if method in ("delay", "slow_next"):
         options["seconds"] = _number(words.pop(), "milliseconds") / 1000
@@ -39,8 +46,6 @@ def _method_call(name: str, arguments: argparse.Namespace) -> dict[str, Any]:
         options["seconds"] = _number(words.pop(), "seconds")
     elif method == "partition":
         words = [group.split(",") for group in words]
-    elif given.get("back_and_forth"):
-        method = "moving_slot"
     if "node_of" in given:
         if words and arguments.node_of is not None:
             raise ValueError("Give a node or --key, not both.")

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from hashslot import directories
 from hashslot.clusters import Cluster
-from hashslot.directives import write_private
+from hashslot.directives import text_of, write_private
 from hashslot.errors import ReplyError
 from hashslot.replicated import Sentinel
 from hashslot.server import Server
@@ -24,6 +26,10 @@ from hashslot.single import Node
 _SAVE_S: Final = 60.0
 _SAVED_AFTER: Final = "60 1"
 _ACCESS_FILE: Final = "access.json"
+_LISTENING: Final = ("bind", "bind-source-addr", "port", "tls-port", "protected-mode", "metrics-port", "include")
+"""The directives that decide who can connect to a server."""
+_PEER_ADDRESS: Final = re.compile(r"^((?:replicaof|sentinel (?:monitor|known-\w+) \S+) )\S+ (\d+)\b")
+_NODE_ADDRESS: Final = re.compile(r"^(\w{40} )[^ ,]*:(\d+)@(\d+)", re.MULTILINE)
 
 
 class _PersistentSet(ServerSet):
@@ -93,9 +99,17 @@ class PersistentCluster(_PersistentSet, Cluster):
                 raise ValueError(
                     f"{self.directory} holds the data of other servers: {node.directory} has no nodes.conf"
                 )
-            lines = (node.directory / "nodes.conf").read_text().splitlines()
-            self._ids[node.name] = next(line.split()[0] for line in lines if "myself" in line)
+        for node in self.nodes:
+            text = (node.directory / "nodes.conf").read_text()
+            self._ids[node.name] = next(line.split()[0] for line in text.splitlines() if "myself" in line)
+            if (moved := _NODE_ADDRESS.sub(self._with_current_host, text)) != text:
+                _replace_file(node.directory / "nodes.conf", moved)
             self._write_configuration(node)
+
+    def _with_current_host(self, found: re.Match[str]) -> str:
+        """Return the start of a line of nodes.conf. The set may have listened on another address before."""
+        is_own = any(int(found[3]) == node.bus_port for node in self.nodes)
+        return f"{found[1]}{self.host}:{found[2]}@{found[3]}" if is_own else found[0]
 
 
 class PersistentShard(PersistentCluster, Shard):
@@ -103,7 +117,7 @@ class PersistentShard(PersistentCluster, Shard):
 
 
 class PersistentSentinel(_PersistentSet, Sentinel):
-    """A Sentinel set that keeps its data. The configuration files are used unchanged, because they name the master."""
+    """A Sentinel set that keeps its data. The configuration files name the master, so only their addresses change."""
 
     def _write_configuration(self, node: Server) -> None:
         super()._write_configuration(node)
@@ -121,9 +135,30 @@ class PersistentSentinel(_PersistentSet, Sentinel):
             raise ValueError(
                 f"{self.directory} holds servers with a different user, password, service name or TLS setting"
             )
+        for node in self.nodes:
+            self._update_addresses(node)
+
+    def _update_addresses(self, node: Server) -> None:
+        """Make a server listen as the current options say, and look for the others there."""
+        path = node.directory / "redis.conf"
+        ports = {str(other.port) for other in self.nodes}
+        lines: list[str] = []
+        for line in os.fsdecode(path.read_bytes()).splitlines():
+            if (found := _PEER_ADDRESS.match(line)) and found[2] in ports:
+                line = f"{found[1]}{self.host} {found[2]}{line[found.end() :]}"
+            if line.partition(" ")[0].lower() not in _LISTENING and not (found and line in lines):
+                lines.append(line)
+        current = {name: value for name, value in self._directives_of(node).items() if name in _LISTENING}
+        _replace_file(path, "".join(f"{line}\n" for line in lines) + text_of(current))
 
     def _access_text(self) -> str:
         """Return the options that both the configuration files and the URLs depend on."""
         return json.dumps(
             [*self.nodes[0].access.application, self.sentinel_password, self.service_name, self._uses_tls]
         )
+
+
+def _replace_file(path: Path, text: str) -> None:
+    draft = path.with_suffix(".new")
+    write_private(draft, text)
+    draft.replace(path)

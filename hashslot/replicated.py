@@ -5,12 +5,13 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from hashslot.access import Access, Login
 from hashslot.directives import quoted, values_of, word_of
 from hashslot.errors import ReplyError
+from hashslot.faults import Fault
 from hashslot.libraries import Endpoint, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server, ask_all, fields, successors_among
@@ -95,16 +96,36 @@ class Replication(ServerSet):
         ``node`` can only be the master, and exists for symmetry with other sets.
         """
         master = self._disturb(self.master if node is None else node)
-        if master not in self.masters or not self.replicas:
-            raise ValueError(f"{master!r} has no running replica")
-        self._replace(master)
-        self.wait_for(lambda: self.master is not master, f"a replica to take over from {master!r}")
-        self.wait_until_ok()
+        self._require_replica(master)
+        successors = self._successors(master, self.replicas)
+        with self._faults.during(Fault("fail_over", [master])):
+            self._replace(master, successors)
+            self._wait_for_successor(master)
         return self.master
 
-    def _replace(self, master: Server) -> None:
-        successors = successors_among(self.replicas)
-        target = () if len(successors) == len(self.replicas) else ("TO", successors[0].host, successors[0].port)
+    def _require_replica(self, master: Server) -> None:
+        if master is not self.master or not self.replicas:
+            raise ValueError(f"{master!r} has no running replica")
+
+    def _wait_for_successor(self, former: Server) -> None:
+        """Wait for the end of a failover. While other faults last, the set may never become healthy."""
+        self.wait_for(lambda: self.master is not former, f"a replica to take over from {former!r}")
+        if self._faults.active("partition", "pause", "loading", "refuse_connections", "lagging"):
+            self._wait_for_role(former if former.is_reachable else self.master)
+        else:
+            self.wait_until_ok()
+
+    def _successors(self, master: Server, replicas: Sequence[Server]) -> list[Server]:
+        # The other servers must connect to the new master.
+        accepting = [node for node in replicas if not self._faults.active("refuse_connections", on=node)]
+        if not accepting:
+            raise ValueError(f"every replica of {master!r} refuses connections")
+        return super()._successors(master, accepting)
+
+    def _replace(self, master: Server, successors: list[Server]) -> None:
+        is_any = len(successors) == self.replica_count
+        target = () if is_any else ("TO", successors[0].host, successors[0].port)
+        self.wait_for(lambda: not self._is_syncing(successors[0]), f"{successors[0]!r} to connect to its master")
         master.call("FAILOVER", *target)
         self.wait_for(lambda: self.master is not master, "the failover")
         successor = self._successor = self.master
@@ -113,7 +134,13 @@ class Replication(ServerSet):
             if node is not successor and node.is_reachable:
                 node.call("REPLICAOF", successor.host, successor.port)  # Otherwise it would follow the old master.
 
-    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
+    def _bring_up_to_date(self, server: Server) -> None:
+        super()._bring_up_to_date(server)
+        if self._successor not in (None, server):  # It may have been paused during a failover.
+            assert self._successor is not None
+            server.call_with_retry("REPLICAOF", self._successor.host, self._successor.port)
+
+    def _report_lost(self, lost: list[Server], among: Sequence[Server]) -> None:
         """Do nothing. The servers notice closed connections by themselves, and no replica takes over."""
 
     def _rejoin(self) -> None:
@@ -228,23 +255,48 @@ class Sentinel(Replication):
 
         With ``real=True``, kill the master and wait until the Sentinels detect this, which takes a second or two.
         """
-        if real:
-            for sentinel in self.sentinels:
-                sentinel.call("SENTINEL", "SET", self.service_name, "down-after-milliseconds", _REAL_DOWN_AFTER_MS)
-            master = self.kill(self.master if node is None else node, noticed=False)
-            self.wait_for(lambda: self.master is not master, f"a replica to take over from {master!r}")
-            self.wait_until_ok()
-            return self.master
-        return super().fail_over(node)
+        if not real:
+            return super().fail_over(node)
+        master = self._disturb(self.master if node is None else node)
+        self._require_replica(master)
+        with self._faults.during(Fault("fail_over", [master])), self._short_down_after():
+            self.kill(master, noticed=False)
+            self._free_a_successor([master], self.nodes)
+            self._wait_for_successor(master)
+        return self.master
 
-    def _replace(self, master: Server) -> None:
-        for replica in self.replicas:
+    @contextlib.contextmanager
+    def _short_down_after(self) -> Iterator[None]:
+        """Shorten the timeout for one failover. If it stayed, a busy machine would cause further failovers."""
+        sentinels = [node for node in self.sentinels if node.is_reachable]
+        before = [report[b"down-after-milliseconds"] for report in self._reports()]
+        command = ("SENTINEL", "SET", self.service_name, "down-after-milliseconds")
+        try:
+            ask_all(sentinels, (*command, _REAL_DOWN_AFTER_MS))
+            yield
+        finally:
+            for sentinel, value in zip(sentinels, before, strict=True):
+                sentinel.call_with_retry(*command, value)
+
+    def _successors(self, master: Server, replicas: Sequence[Server]) -> list[Server]:
+        for replica in replicas:
             successors_among([replica])  # The Sentinels may choose any replica.
-        sentinel = next(node for node in self.sentinels if node.is_reachable)
+        if not self._sentinels_beside(master):
+            raise ValueError(f"no Sentinel can reach {master!r}")
+        return super()._successors(master, replicas)
+
+    def _sentinels_beside(self, server: Server) -> list[Server]:
+        return [node for node in self.sentinels if node.is_reachable and node in self._side_of(server)]
+
+    def _replace(self, master: Server, successors: list[Server]) -> None:
+        self._fail_over_with(self._sentinels_beside(master)[0], master.port)
+
+    def _fail_over_with(self, sentinel: Server, port: int) -> None:
+        """Have a Sentinel replace the master on a port, and wait until the failover can no longer be undone."""
         self._command_and_wait(
             lambda: self._request_failover(sentinel),
-            lambda: self._master_port(sentinel) != master.port,  # Until then, the failover can still be undone.
-            f"a replica to take over from {master!r}",
+            lambda: self._master_port(sentinel) != port,
+            f"a replica to take over from {self.node(port)!r}",
         )
 
     def _master_port(self, sentinel: Server) -> int:
@@ -312,13 +364,22 @@ class Sentinel(Replication):
         else:
             super()._heal_one(node)
 
-    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
+    def _report_lost(self, lost: list[Server], among: Sequence[Server]) -> None:
         """Have a Sentinel replace a lost master at once, instead of after ``down-after-milliseconds``."""
-        sentinels = [node for node in self.sentinels if node.is_reachable and (among is None or node in among)]
+        sentinels = [node for node in self.sentinels if node.is_reachable and node in among]
         if len(sentinels) > self.sentinel_count // 2:
             port = self._master_port(sentinels[0])
-            if port in [node.port for node in lost] and any(node not in lost for node in self._reachable()):
-                self._request_failover(sentinels[0])
+            if port in [node.port for node in lost] and self._free_a_successor(lost, among):
+                self._fail_over_with(sentinels[0], port)
+
+    def _free_a_successor(self, lost: list[Server], among: Sequence[Server]) -> bool:
+        """Return whether the Sentinels have a replica to promote. If all lag, end that, because it stalls Sentinels."""
+        unfit = lost + [fault.servers[0] for fault in self._faults.active("loading", "refuse_connections")]
+        replicas = [node for node in self._following() if node in among and node not in unfit]
+        if all(self._faults.active("lagging", on=node) for node in replicas):
+            for fault in [fault for node in replicas for fault in self._faults.active("lagging", on=node)]:
+                self._faults.undo(fault)
+        return bool(replicas)
 
     def _is_ok(self) -> bool:
         if not super()._is_ok():

@@ -78,6 +78,9 @@ def run_up(context: Context, arguments: argparse.Namespace) -> bool:
                 hint=f"Stop it with: {_program()} down --port {arguments.port}\nOr choose another --port.",
             )
         status = _ask(arguments, "up")
+        if "bind" not in given and running["bind"] != LOOPBACK:
+            context.console.complain(f"[WARNING] These servers were already running, and listen on {running['bind']}.")
+    _warn_of_open_bus(context.console, status)
     _show(context.console, {"do": "up"}, status, arguments.json)
     if context.console.is_terminal and not arguments.json and "control_port" in status:
         context.console.line(f"  Control port: {status['control_port']}")
@@ -88,6 +91,7 @@ def run_program(context: Context, arguments: argparse.Namespace) -> bool:
     """Run a program while a set is up, and exit with the program's status."""
     request = _request(_given_options(arguments), arguments.port)
     with _refusals(), background.new_keeper(request, stays=False) as status, contextlib.ExitStack() as files:
+        _warn_of_open_bus(context.console, status)
         environment = {**os.environ, **status["environment"], "HASHSLOT_PORT": str(status["port"])}
         if request["tls"]:
             file = files.enter_context(tempfile.NamedTemporaryFile(prefix="hashslot-", suffix=".crt"))
@@ -213,6 +217,14 @@ def _ask(arguments: argparse.Namespace, do: str, **request: Any) -> Any:
 def _warn(console: Console, status: dict[str, Any]) -> None:
     for text in status.get("unused_faults", ()):
         console.complain(f"[WARNING] {text[0].upper()}{text[1:]}.")
+
+
+def _warn_of_open_bus(console: Console, status: dict[str, Any]) -> None:
+    if status.get("has_open_bus"):
+        console.complain(
+            "[WARNING] These servers have no cluster token, and the password does not protect the cluster bus. Anyone "
+            "who can reach its ports can join the cluster and read published messages. Use --tls or a firewall."
+        )
 
 
 def _show(console: Console, request: dict[str, Any], result: dict[str, Any], as_json: bool) -> None:

@@ -28,7 +28,7 @@ class Node(ServerSet):
     def _files(self, server: Server) -> dict[str, str | bytes]:
         return {}
 
-    def _report_lost(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
+    def _report_lost(self, lost: list[Server], among: Sequence[Server]) -> None:
         """Do nothing, because there are no other servers."""
 
     def _rejoin(self) -> None:

@@ -342,6 +342,9 @@ def _option(flag: str, text: str, **details: Any) -> Callable[[argparse.Argument
 
 
 _BY_KEY = _option("--key", "choose the node by a key that it holds", dest="node_of", metavar="KEY")
+_STOPPED_BY_KEY = _option(
+    "--key", "choose the master of this key, preferring a killed or paused one", dest="node_of", metavar="KEY"
+)
 _UNNOTICED = _option("--unnoticed", "let the other nodes detect it by timeout", dest="noticed", action="store_false")
 _NOTICED = _option("--noticed", "tell the others at once, so that a replica takes over", action="store_true")
 _REAL = _option("--real", "kill the master, and wait until the others find out", action="store_true")
@@ -610,8 +613,8 @@ COMMANDS: dict[str, Command] = {
         more="Identify a node by its port, its address, or the role it started in, such as master-2.",
     ),
     "pause": _local("[node]", "suspend a server, leaving its connections open", "pause 7001", _BY_KEY, _NOTICED),
-    "resume": _local("[node]", "resume a paused server", "resume 7001"),
-    "restart": _local("[node]", "restart a running or killed server", "restart 7001", _BY_KEY),
+    "resume": _local("[node]", "resume a paused server", "resume 7001", _STOPPED_BY_KEY),
+    "restart": _local("[node]", "restart a running or killed server", "restart 7001", _STOPPED_BY_KEY),
     "partition": _local(
         "node,node ...",
         "create a network partition between servers",

@@ -291,3 +291,23 @@ def test_only_a_control_port_that_was_asked_for_must_be_free() -> None:
         with started("--single", "--port", str(first)) as (status, control):
             assert status["port"] == first
             assert control.ping()
+
+
+@pytest.mark.parametrize("topology", ["cluster", "sentinel", "shard", "single"])
+@pytest.mark.slow
+@pytest.mark.release(except_for=["cluster", "single"])
+def test_a_key_brings_back_the_server_that_it_has_stopped(topology: str) -> None:
+    with started(f"--{topology}") as (_, control):
+        for stop, bring_back in (("KILL", "RESTART"), ("PAUSE --noticed", "RESUME")):
+            stopped = json.loads(control.execute_command(*stop.split(), "--key", "b", "--json"))
+            fault = {"fault": stop.split()[0].lower(), "nodes": stopped["hit"], "slot": None, "error": None}
+            assert stopped["faults"][-1] == {**fault, "state": "active"}
+            assert [node["name"] for node in stopped["nodes"] if node["state"] != "running"] == stopped["hit"]
+
+            back = json.loads(control.execute_command(bring_back, "--key", "b", "--json"))
+            assert back["hit"] == stopped["hit"]
+            assert {**fault, "state": "ended"} in back["faults"]
+            assert {node["state"] for node in back["nodes"]} == {"running"}
+            assert control.execute_command("HEAL") == b"OK"
+        with pytest.raises(redis.ResponseError, match="No master of this key is paused"):
+            control.execute_command("RESUME", "--key", "b")

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.ports import BUS_PORT_OFFSET, lease_ports
+from hashslot.ports import BUS_PORT_OFFSET, is_free, lease_ports
 from tests.support.processes import lives
 from tests.support.servers import REPOSITORY, hashslot_cli, redis_cli
 from tests.support.waiting import eventually
@@ -291,3 +291,38 @@ def test_ctrl_c_during_up_leaves_nothing(tmp_path: Path) -> None:
         assert not lives(int(note.read_text()))
         assert os.listdir(f"{directory}/data") == []
         assert set(os.listdir(directory)) == {"data", f"hashslot-{os.getuid()}", f"hashslot-test-ports-{os.getuid()}"}
+
+
+@pytest.mark.parametrize(
+    "server",
+    [pytest.param("hashslot", marks=pytest.mark.slow), pytest.param("redis-server", marks=pytest.mark.real_redis)],
+)
+@pytest.mark.linux
+def test_a_bound_cluster_has_a_token_or_a_warning(shell: Shell, server: str) -> None:
+    words = ("--masters", "1", "--bind", "127.0.0.2", "--password", "secret", "--server", server)
+    done = hashslot_cli("up", "--port", str(shell.port), *words)
+    with redis.Redis("127.0.0.2", shell.port, password="secret") as client:
+        info = client.execute_command("CLUSTER", "INFO")
+
+    assert (b"cluster_token:required" in info) == (server == "hashslot")
+    assert ("no cluster token" in done.stderr) == (server != "hashslot")
+    assert "listen on 127.0.0.2" in hashslot_cli("up", "--port", str(shell.port)).stderr
+
+
+@pytest.mark.parametrize("topology", ["sentinel", "cluster", "shard", "single"])
+@pytest.mark.parametrize("first", ["--bind=127.0.0.2", "--set=bind=127.0.0.1 127.0.0.2"], ids=["moved", "wider"])
+@pytest.mark.linux
+@pytest.mark.slow
+@pytest.mark.release(except_for=["wider-sentinel", "moved-cluster"])
+def test_a_set_from_a_directory_listens_as_the_new_command_says(
+    shell: Shell, tmp_path: Path, topology: str, first: str
+) -> None:
+    words = ["up", f"--{topology}", "--directory", str(tmp_path), *(["--masters", "1"] * (topology == "cluster"))]
+    with redis.from_url(shell.run(*words, first)["environment"]["REDIS_PLAIN_URL"]) as client:
+        client.set("order", "paid")
+    shell.down()
+    status = shell.run(*words)
+
+    assert [node["name"] for node in status["nodes"] if not is_free("127.0.0.2", node["port"])] == []
+    with redis.from_url(status["environment"]["REDIS_PLAIN_URL"]) as client:
+        assert client.get("order") == b"paid"

@@ -238,7 +238,7 @@ class CommandChecks:
             if not self._all_have(client, cmd, flags, Flag.STALE):
                 raise self._rejected(cmd, errors.MASTERDOWN)
         if server.loader.is_loading:
-            if not self._all_have(client, cmd, flags, Flag.LOADING):
+            if not self._all_have(client, cmd, flags, Flag.LOADING) and not server.faults.hides_load(client, cmd):
                 raise self._rejected(cmd, errors.LOADING)
         elif server.loader.progress is not None:  # A full sync loads a second data set while the first is served.
             if flags & Flag.NO_ASYNC_LOADING:

@@ -187,6 +187,10 @@ class Faults:
             self.of_commands.before(client, cmd, argv)
         return False
 
+    def hides_load(self, client: Client, cmd: Command) -> bool:
+        """Return whether a request runs despite a pretended load, because the test needs to know the nodes' roles."""
+        return self._pretends_to_load and _is_control(client) and cmd.name.startswith(b"cluster|")
+
     def _delay(self, client: Client, argv: list[bytes]) -> bool:
         """Block a client, unless its request has waited already. Return whether the client is blocked."""
         admitted = self._admitted.pop(client.id, 0)

@@ -1,0 +1,190 @@
+"""Faults that meet other faults: a set does what it confirms, and reports what it cannot do."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+import hashslot
+from hashslot.faults import MAX_PAST_FAULTS, Fault, FaultLog
+from hashslot.migrations import _REST_S
+from tests.support.waiting import eventually
+from tests.support.wire import RawConnection, ReplyError
+
+pytestmark = pytest.mark.slow
+KEYS = [f"{{b}}{number}" for number in range(4)]  # Slot 3300, on master-1.
+
+
+@pytest.fixture(scope="module", params=["hashslot", pytest.param("redis-server", marks=pytest.mark.real_redis)])
+def started(request):
+    with hashslot.Cluster(server=request.param) as servers:
+        yield servers
+
+
+@pytest.fixture
+def cluster(started):
+    started.reset()
+    for key in KEYS:
+        started.nodes[0].call("SET", key, 1)
+    started.wait_for_replicas()
+    return started
+
+
+def states(servers):
+    return [(fault.name, *(server.name for server in fault.servers), fault.state) for fault in servers.faults]
+
+
+def assert_closed(cluster):
+    assert [node for node in cluster.masters if b"[3300" in node.call("CLUSTER", "NODES")] == []
+
+
+def plant_duplicate(server, key):
+    with RawConnection(server.port) as connection:
+        connection.call("ASKING")
+        connection.call("SET", key, "planted")
+
+
+def test_a_slot_does_not_come_round_again_before_a_slow_client_has_followed_its_ask(cluster):
+    source, target = cluster.nodes[:2]
+    cluster.half_migrate(KEYS[0])
+    with RawConnection(source.port) as connection, pytest.raises(ReplyError, match=r"^ASK"):
+        connection.call("INCR", KEYS[0])
+    with cluster.moving_slot(KEYS[0]) as traffic:
+        eventually(lambda: traffic.count >= 2)
+        time.sleep(5 * _REST_S)  # This is the client's delay, in which the slot would move several times.
+        assert traffic.count == 2
+        with RawConnection(target.port) as connection, pytest.raises(ReplyError, match=r"^MOVED"):
+            connection.call("ASKING")
+            connection.call("INCR", KEYS[0])
+        eventually(lambda: traffic.count >= 4)
+    assert cluster.master_of(KEYS[0]).call("MGET", *KEYS) == [b"1"] * 4
+
+
+@pytest.mark.parametrize("end", ["master-1", "master-2"])
+@pytest.mark.parametrize("fault", ["kill", "fail_over"])
+def test_an_open_slot_outlasts_a_failover_until_heal(cluster, fault, end):
+    cluster.half_migrate(KEYS[0])
+    getattr(cluster, fault)(end)
+    target = cluster.node("replica-2" if end == "master-2" else "master-2")
+    with pytest.raises(hashslot.ReplyError, match=f"^ASK 3300 {target.address}"):
+        cluster.master_of(KEYS[0]).call("GET", KEYS[0])
+
+    cluster.heal()
+    assert_closed(cluster)
+    assert target.call("MGET", *KEYS) == [b"1"] * 4
+    assert states(cluster) == [
+        ("half_migrate", "master-1", "master-2", "ended"),
+        (fault, end, "active" if fault == "kill" else "ended"),
+    ]
+
+
+def test_heal_fails_for_as_long_as_a_slot_stays_open(cluster):
+    target = cluster.half_migrate(KEYS[0])
+    target.call("CONFIG", "SET", "maxmemory", 1)  # The set does not know of this.
+    for _ in range(2):
+        with pytest.raises(hashslot.FaultError, match=r"half_migrate of slot 3300 .* cannot be ended: .*OOM"):
+            cluster.heal()
+    assert "OOM" in cluster.faults[0].error
+
+    target.call("CONFIG", "SET", "maxmemory", 0)
+    cluster.heal()
+    assert_closed(cluster)
+    assert target.call("MGET", *KEYS) == [b"1"] * 4
+
+
+def test_heal_closes_a_slot_with_a_duplicate_key_and_names_the_key_once(cluster):
+    target = cluster.half_migrate(KEYS[0])
+    plant_duplicate(target, KEYS[3])
+    with pytest.raises(hashslot.FaultError, match=r"has failed: .*'\{b\}3'$"):
+        cluster.heal()
+    assert_closed(cluster)
+    cluster.heal()
+    assert cluster.faults[0].state == "failed"
+
+
+def test_heal_reports_a_move_that_has_failed_in_the_background(cluster):
+    cluster.move_slot(KEYS[0], back_and_forth=True)
+    cluster.nodes[0].call("CONFIG", "SET", "maxmemory", 1)
+    eventually(lambda: cluster.faults[0].state == "failed")
+    cluster.nodes[0].call("CONFIG", "SET", "maxmemory", 0)
+    with pytest.raises(hashslot.FaultError, match=r"moving_slot of slot 3300 .* has failed: .*OOM"):
+        cluster.heal()
+    assert_closed(cluster)
+    assert cluster.master_of(KEYS[0]).call("MGET", *KEYS) == [b"1"] * 4
+
+
+def test_a_slot_keeps_moving_after_a_failover_and_a_reset_stops_it(cluster):
+    with cluster.moving_slot(KEYS[0]) as traffic:
+        cluster.kill("master-2")
+        goal = traffic.count + 2
+        eventually(lambda: traffic.count >= goal)
+        cluster.reset()
+    assert (cluster.faults, cluster.master_of(KEYS[0])) == ([], cluster.nodes[0])
+
+
+def test_a_fault_that_cannot_have_its_effect_is_refused(cluster):
+    cluster.out_of_memory("master-2")
+    cluster.lagging("replica-1")
+    cluster.half_migrate(KEYS[0])  # It goes to master-3.
+    before = states(cluster)
+    for inject, error in (
+        (lambda: cluster.move_slot("a", to="master-2"), "master-2 has the fault out_of_memory"),
+        (lambda: cluster.move_slot("a", to="master-3"), "already serves"),
+        (lambda: cluster.move_slot("a", to="replica-2"), "not a running master"),
+        (lambda: cluster.move_slot(KEYS[0], to="master-2"), "half migrated to <master-3"),
+        (lambda: cluster.fail_over("master-1"), "is lagging"),
+        (lambda: cluster.lagging("master-1"), "not a replica"),
+    ):
+        with pytest.raises((ValueError, RuntimeError), match=error):
+            inject()
+    assert states(cluster) == before
+
+
+def test_a_lagging_replica_that_takes_over_accepts_writes(cluster):
+    cluster.lagging("replica-1")
+    cluster.kill("master-1")
+    assert cluster.former_master_of(KEYS[0]) is cluster.nodes[0]
+    assert cluster.former_master_of("a") is None
+    assert states(cluster) == [("lagging", "replica-1", "ended"), ("kill", "master-1", "active")]
+    assert cluster.master_of(KEYS[0]).call("INCR", KEYS[0]) == 2
+
+
+def test_a_partition_outlasts_a_restart_and_a_pause():
+    with hashslot.Replication(1) as servers:
+        master, replica = servers.nodes
+        with pytest.raises(ValueError, match="both sides"):
+            servers.partition(servers.nodes)
+        servers.pause(replica)
+        servers.partition(replica)
+        for bring_back in (servers.resume, servers.restart):
+            bring_back(replica)
+            master.call("INCR", "writes")
+            assert master.call("WAIT", 1, 1500) == 0  # A replica reconnects once a second.
+        servers.heal()
+        assert replica.call("GET", "writes") == b"2"
+
+
+def test_a_restart_keeps_the_data_of_a_loading_server_and_no_memory_limit():
+    with hashslot.Node() as node:
+        node.call("SET", "order", "paid")
+        node.out_of_memory()
+        node.call("CONFIG", "REWRITE")  # As a Sentinel does in a failover.
+        node.loading()
+        node.restart()
+        assert node.call("APPEND", "order", "!") == 5
+        assert {fault.state for fault in node.faults} == {"ended"}
+
+
+def test_the_record_keeps_active_faults_beyond_its_limit():
+    log = FaultLog()
+    first = log.add(Fault("kill", []))
+    for _ in range(MAX_PAST_FAULTS + 5):
+        log.end(log.add(Fault("delay", [])))
+    assert (log.active(), len(log.entries)) == ([first], MAX_PAST_FAULTS + 1)
+
+
+def test_a_loading_node_does_not_hide_the_roles():
+    with hashslot.Cluster(2, 0) as cluster:
+        cluster.loading("master-1")
+        assert [cluster.master_of(key) for key in "ba"] == cluster.nodes
