@@ -8,9 +8,7 @@ import gc
 import importlib
 import os
 import pkgutil
-import sys
 import tempfile
-import time
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any
@@ -20,14 +18,10 @@ from hypothesis import HealthCheck, settings
 
 import cluster.lazy_attrs
 import hashslot
-from cluster import clock
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.persistence.added_types import met_types
 from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
-from tests.support import processes
+from tests.support import fake_clock, processes
 from tests.support.command_tables import copied_table
-from tests.support.fake_clock import FakeClock
 from tests.support.real_servers import in_ci, require_newer_servers, require_real_redis
 from tests.support.servers import OurNode, RealRedis
 from tests.support.sessions import HarnessClient, ServerHarness
@@ -58,7 +52,7 @@ processes.hear_interrupts()
 processes.raise_open_files_limit()
 os.environ["REDISCLI_HISTFILE"] = os.devnull  # On a terminal, redis-cli would write into the user's home.
 
-pytest_plugins = ["tests.support.tiers", "tests.support.order"]
+pytest_plugins = [f"tests.support.{name}" for name in ("tiers", "order", "budget", "isolation", "global_state")]
 collect_ignore = ["clients"]  # make test-clients installs the libraries that these tests need, and runs them.
 
 # Only .ci/test-platforms lacks the libraries of JSON and search. Elsewhere, a failed import ends the run.
@@ -73,7 +67,7 @@ for _package in (cluster, hashslot):
 cluster.lazy_attrs.generate_all()  # Otherwise the memory and calls that a test measures depend on the tests before it.
 
 
-@pytest.fixture(scope="module", params=["Python", "C"])
+@pytest.fixture(scope="module", params=["Python", pytest.param("C", marks=pytest.mark.ci)])
 def each_build(request: pytest.FixtureRequest) -> Iterator[str]:
     """Run the tests of a module with the functions in Python, and then with those in C."""
     with with_kernel() if request.param == "C" else contextlib.nullcontext():
@@ -87,11 +81,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="which servers the cluster stories run on: ours, real or both, comma-separated. A story that fails on "
         "`real` is a wrong story.",
     )
-    parser.addoption("--quick", action="store_true", help="skip tests that start a server")
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    processes.are_allowed = not config.getoption("--quick")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -121,15 +110,6 @@ def _copied_tables() -> Iterator[None]:
         for module in ("cluster.node.server", "cluster.node.sentinel.command_table"):
             patch.setattr(f"{module}.load_command_table", copied_table)
         yield
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _without_old_objects() -> None:
-    """Free the previous file's garbage. Hide all other objects, such as the collected tests, from the collector."""
-    gc.collect()
-    RECLAIMER.drain(60_000_000)  # All servers of a process share these two.
-    met_types.clear()
-    gc.freeze()
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -185,25 +165,9 @@ def short_tmp_path() -> Iterator[Path]:
 
 
 @pytest.fixture
-def still_time(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
-    """Replace the clock of this process by one that the test advances."""
-    still = FakeClock()
-    monkeypatch.setattr(clock.SOURCE, "monotonic_ns", still.monotonic_ns)
-    monkeypatch.setattr(clock.SOURCE, "unix_ns", still.time_ns)
-    monkeypatch.setattr(clock.SOURCE, "sleep", still.sleep)
-    return still
-
-
-@pytest.fixture
-def own_reclaimer() -> Iterator[None]:
-    """Keep the large values of earlier tests out of RECLAIMER, which all servers of a process share.
-
-    The garbage collector is off, because it would add the values of earlier servers at any moment.
-    """
-    gc.disable()
-    RECLAIMER.drain(60_000_000)
-    yield
-    gc.enable()
+def still_time(request: pytest.FixtureRequest) -> fake_clock.FakeClock:
+    """Freeze the clock of this process, if no `ServerHarness` has done so, and let the test advance it."""
+    return fake_clock.freeze(request.node)
 
 
 @pytest.fixture
@@ -245,29 +209,3 @@ def real() -> Iterator[RealRedis]:
     """Start Debian's redis-server without cluster mode."""
     with RealRedis() as server:
         yield server
-
-
-@pytest.fixture
-def uninterrupted() -> Iterator[None]:
-    """Let other threads run only while the test blocks, for tests that make allocations fail.
-
-    The failures affect all threads. If one hits the thread that talks to pytest-xdist, the worker ends.
-    The garbage collector is off too, or a failure could hit its callbacks or the finalizers of earlier tests.
-    """
-    collects = gc.isenabled()
-    gc.disable()
-    interval_s = sys.getswitchinterval()
-    sys.setswitchinterval(300)
-    time.sleep(0)  # Wakes a thread that already waits with the old interval.
-    yield
-    sys.setswitchinterval(interval_s)
-    if collects:
-        gc.enable()
-
-
-@pytest.fixture(autouse=True)
-def _no_simulation_stays() -> Iterator[None]:
-    """End the threads of a test's simulated processes."""
-    yield
-    if (world := sys.modules.get("cluster.simulation.world")) is not None:
-        world.close_worlds()

@@ -48,6 +48,7 @@ def test_no_request_of_an_advisory_causes_an_internal_error(mode: str) -> None:
             assert not bench.server.statistics.internal_errors, subject
 
 
+@pytest.mark.slow
 def test_a_function_survives_that_it_resets_its_replica() -> None:
     world = World(1, compatible_with="valkey-9.1")
     world.start_cluster(1, 1)

@@ -16,6 +16,8 @@ import pytest
 
 from tests.laptop.imitation import LINUX_DIRECTORIES, LINUX_FUNCTIONS, LINUX_ONLY
 
+pytestmark = pytest.mark.ci
+
 PACKAGE = Path(__file__).resolve().parents[1] / "cluster"
 ENGINES = ("bootstrap", "durability", "failover", "gossip", "replication", "sentinel", "sharing", "slots")
 SHELLS = (

@@ -5,7 +5,11 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 import cluster
+
+pytestmark = pytest.mark.ci
 
 READERS = {
     "commands/connection.py": "the overflow of a timeout",

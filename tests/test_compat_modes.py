@@ -117,6 +117,7 @@ def test_formats_of_the_log(tmp_path: Path) -> None:
     assert second.endswith("level=warning message=\"a 'b' c\"")
 
 
+@pytest.mark.slow
 def test_an_unknown_group_for_the_socket_ends_the_start() -> None:
     with OurNode(compatible_with=VALKEY_9_1, unixsocket="s", unixsocketgroup=grp.getgrgid(os.getgid()).gr_name) as node:
         node.stop()

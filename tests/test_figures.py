@@ -5,6 +5,8 @@ from __future__ import annotations
 import shlex
 import statistics
 
+import pytest
+
 from benchmarks import headlines, other_tools, report
 from benchmarks.chart import chart
 from benchmarks.command_cases import COMMAND_CASES
@@ -30,6 +32,7 @@ def test_the_comparison_of_tools_shows_the_saved_figures() -> None:
     assert page == other_tools.updated(page), ADVICE
 
 
+@pytest.mark.slow
 def test_the_results_show_the_saved_figures() -> None:
     assert (DIRECTORY / "RESULTS.md").read_text() == report.results(), ADVICE
     assert (RESULTS / "results.svg").read_text() == chart(), ADVICE

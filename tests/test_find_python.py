@@ -33,6 +33,7 @@ def make_python(directory: Path, traits: str) -> None:
     (directory / "python3").chmod(0o755)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pythons", "best"),
     [

@@ -28,6 +28,8 @@ from tests.support.cluster_bus import HELLO_BYTES, ME
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode as encode_request
 
+pytestmark = pytest.mark.ci
+
 
 def _request_in_pieces(size: int) -> Callable[[], object]:
     data = b"*%d\r\n" % size + b"$3\r\nabc\r\n" * (size - 1)

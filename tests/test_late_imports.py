@@ -363,6 +363,7 @@ Loop().run(main)
 """
 
 
+@pytest.mark.slow
 def test_an_import_is_not_limited_to_the_small_thread_stacks_of_musl() -> None:
     ended = subprocess.run(
         [sys.executable, "-c", _DEEP_THREAD], capture_output=True, text=True, check=False, timeout=60

@@ -30,6 +30,7 @@ def test_every_row_is_tried() -> None:
     assert sorted(TRIES) == sorted(ROWS)
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize("name", ROWS)
 def test_beyond_the_limit(name: str) -> None:
     """A try that needs much preparation measures only its refusal. Any other one is measured as a whole."""

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.servers import REPOSITORY
 
-pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
+pytestmark = [pytest.mark.ci, pytest.mark.skipif(shutil.which("make") is None, reason="needs make")]
 
 
 @pytest.mark.parametrize("target", ["release", "bench", "six-node"])

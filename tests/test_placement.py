@@ -117,6 +117,7 @@ def test_score_counts_replicas_beside_their_master_and_beside_each_other() -> No
     assert affinity_score([ReplicaChoice(a2, a1), ReplicaChoice(b1, a1), ReplicaChoice(b2, a1)]) == 10002
 
 
+@pytest.mark.slow
 @given(HOSTS, st.integers(0, 3), st.integers(0, 99))
 def test_any_plan_is_whole(hosts: list[str], replicas: int, seed: int) -> None:
     if master_count(len(hosts), replicas) < 1:
@@ -209,6 +210,7 @@ def test_a_single_zone_changes_no_plan() -> None:
     assert without == within
 
 
+@pytest.mark.isolated
 def test_a_thousand_nodes_are_spread_with_few_calls() -> None:
     nodes = nodes_in(*(f"{'abc'[index % 3]}{index % 60}" for index in range(1000)))
     with counted_calls() as calls:

@@ -75,6 +75,7 @@ def run(checkout: Path, script: str, *words: str, **variables: str) -> tuple[int
     return done.returncode, (checkout / "calls").read_text().splitlines(), done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_a_release_has_every_target_for_its_first_python_and_no_earlier_wheel(checkout: Path) -> None:
     (checkout / "dist" / "earlier.whl").touch()
     status, calls, output = run(checkout, "make-wheels", "--release", "first", "second")
@@ -84,6 +85,7 @@ def test_a_release_has_every_target_for_its_first_python_and_no_earlier_wheel(ch
     assert [path.name for path in (checkout / "dist").iterdir()] == ["new-musllinux_1_2_x86_64.whl"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "variables"),
     [(["--release", "first"], {}), ([], {"CI": "true"}), ([], {"TARGETS": "native aarch64-linux-gnu"})],
@@ -96,12 +98,14 @@ def test_a_compiler_that_cannot_be_installed_is_an_error_before_any_build(
     assert (status, calls) == (1, ["install gcc-aarch64-linux-gnu"])
 
 
+@pytest.mark.slow
 def test_make_wheels_names_the_target_that_it_leaves_out(checkout: Path) -> None:
     status, calls, output = run(checkout, "make-wheels")
     assert (status, calls) == (0, [f"first {NATIVE}", f"first {MUSL}"])
     assert "Left out: aarch64-linux-gnu" in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("words", "is_built"), [([], True), (["--release", "first"], False)])
 def test_only_make_wheels_uses_a_compiler_for_arm_with_musl(checkout: Path, words: list[str], is_built: bool) -> None:
     status, calls, output = run(checkout, "make-wheels", *words, ARM_MUSL_STATUS="0")
@@ -109,12 +113,14 @@ def test_only_make_wheels_uses_a_compiler_for_arm_with_musl(checkout: Path, word
     assert ("first .cpython-311-aarch64-linux-musl.so cheap" in calls) is is_built
 
 
+@pytest.mark.slow
 def test_an_unknown_target_is_an_error(checkout: Path) -> None:
     status, calls, output = run(checkout, "make-wheels", TARGETS="arm")
     assert (status, calls) == (2, [])
     assert "not arm" in output
 
 
+@pytest.mark.slow
 def test_the_kit_drives_the_server_of_a_wheel_that_has_passed(checkout: Path) -> None:
     for name in (KIT_WHEEL, OWN_WHEEL):
         (checkout / "dist" / name).touch()
@@ -124,6 +130,7 @@ def test_the_kit_drives_the_server_of_a_wheel_that_has_passed(checkout: Path) ->
     assert calls == [installation, "check --compiled ", installation, "check --compiled redis-cluster-node"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("wheel", "variables", "reason"),
     [
@@ -145,6 +152,7 @@ def test_a_wheel_that_has_not_passed_is_a_failure(
     assert reason in output
 
 
+@pytest.mark.slow
 def test_no_wheel_is_a_failure(checkout: Path) -> None:
     status, _, output = run(checkout, "test-wheels")
     assert status == 1

@@ -3,6 +3,8 @@
 import ast
 import re
 
+import pytest
+
 from tests.support.pages import REPOSITORY
 
 RETIRED = re.compile(
@@ -28,6 +30,7 @@ def test_only_messages_are_searched() -> None:
     assert sorted(retired_terms(source)) == ["folder", "whole move"]
 
 
+@pytest.mark.ci
 def test_messages_use_no_retired_term() -> None:
     paths = [path for package in ("cluster", "hashslot", "tools") for path in (REPOSITORY / package).rglob("*.py")]
     found = {

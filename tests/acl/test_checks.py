@@ -148,6 +148,7 @@ def test_a_later_rule_applies_to_a_request_that_was_allowed() -> None:
         assert (found and found.reason) == reason, rules
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compat_mode", COMPAT_MODES)
 def test_a_forbidden_key_is_refused_at_every_position_of_every_command(compat_mode: str) -> None:
     """The shortcut for users with full access to the keys must find the same keys as the key specs."""

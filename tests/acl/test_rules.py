@@ -154,6 +154,7 @@ def test_an_open_parenthesis_is_named() -> None:
     assert refusal.value.message == b"Unmatched parenthesis in acl selector starting at '(+get'."
 
 
+@pytest.mark.slow
 @given(st.lists(user_rules, max_size=8))
 def test_a_description_leads_back_to_the_same_user(rules: list[bytes]) -> None:
     user = User.create(b"someone", CATALOG)

@@ -110,6 +110,7 @@ _MODES = {
 }
 
 
+@pytest.mark.slow
 @given(st.sampled_from(list(_MODES)), _TEXTS, st.lists(_RULES | _SELECTORS, max_size=8))
 def test_all_accepted_rules_are_restored_or_not_saved(mode: str, name: bytes, rules: list[bytes]) -> None:
     acl = _MODES[mode]
@@ -164,6 +165,7 @@ _LINES = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(_LINES)
 def test_any_bytes_are_users_or_are_refused(lines: list[bytes]) -> None:
     acl = AccessControl(Settings(), read_records, key_positions_or_none)

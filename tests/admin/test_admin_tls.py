@@ -53,6 +53,7 @@ def credentials(**options: Any) -> Credentials:
     return Credentials(tls=tls_options(**options))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"cacert": AUTHORITY}, {"insecure": True}, {"cacert": AUTHORITY, "sni": "node"}])
 def test_a_trusted_node_is_asked(node: Address, options: dict[str, Any]) -> None:
     connection = connect(node, credentials(**options))
@@ -61,6 +62,7 @@ def test_a_trusted_node_is_asked(node: Address, options: dict[str, Any]) -> None
     connection.close()
 
 
+@pytest.mark.slow
 def test_an_unknown_authority_is_refused_with_advice(node: Address) -> None:
     with pytest.raises(CannotConnect) as failed:
         connect(node, credentials())
@@ -69,6 +71,7 @@ def test_an_unknown_authority_is_refused_with_advice(node: Address) -> None:
     assert failed.value.hint.endswith("Give the CA certificate with --cacert.")
 
 
+@pytest.mark.ci
 def test_a_node_without_tls() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
@@ -85,6 +88,7 @@ def test_a_node_without_tls() -> None:
         thread.join()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suite", ["TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256"])
 def test_the_cipher_suite_of_tls_1_3_can_be_chosen(node: Address, suite: str) -> None:
     options = tls_options(cacert=AUTHORITY, tls_ciphersuites=suite)
@@ -113,6 +117,7 @@ def test_options_that_cannot_be_used(node: Address, options: dict[str, str], rea
     assert str(failed.value) == f"TLS Error: {reason}"
 
 
+@pytest.mark.slow
 def test_a_certificate_and_its_key_can_be_one_file(node: Address, tmp_path: Path) -> None:
     both = tmp_path / "both.pem"
     both.write_text(shared_certificates().certificate.read_text() + shared_certificates().key.read_text())

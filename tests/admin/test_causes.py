@@ -11,6 +11,8 @@ from tests.support.ports import lease_port
 from tests.support.servers import OurNode
 from tools.redis_cluster_cli import main
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[dict[str, str]]:

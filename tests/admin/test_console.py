@@ -88,6 +88,7 @@ def test_the_bar_is_gone_before_anything_else_is_printed() -> None:
     assert err.getvalue() == ""
 
 
+@pytest.mark.slow
 @given(
     st.text("abc ", max_size=30),
     st.integers(0, 50),
@@ -171,6 +172,7 @@ def printed_on_terminal(**environment: str) -> str:
         return text.decode()
 
 
+@pytest.mark.slow
 def test_a_process_on_a_terminal() -> None:
     text = printed_on_terminal()
 
@@ -179,6 +181,7 @@ def test_a_process_on_a_terminal() -> None:
     assert "Bar  [" in text
 
 
+@pytest.mark.slow
 def test_no_color_is_respected() -> None:
     text = printed_on_terminal(NO_COLOR="1")
 
@@ -186,6 +189,7 @@ def test_no_color_is_respected() -> None:
     assert re.findall(r"\x1b\[[0-9;]*m", text) == []
 
 
+@pytest.mark.slow
 def test_a_dumb_terminal_gets_neither_colours_nor_a_bar() -> None:
     text = printed_on_terminal(TERM="dumb")
 

@@ -54,6 +54,7 @@ def test_a_request_connects_again_with_the_login_the_database_and_the_name(node:
     assert {b"user=tool", b"db=3", b"name=mover"} <= set(call(link, "CLIENT", "INFO").split())
 
 
+@pytest.mark.slow
 def test_pipelines_keep_their_replies_and_an_open_connection_stays(node: OurNode, link: Connection) -> None:
     link.send_all([("CLIENT", "ID"), ("INCR", "n")])
     link.send_all([("INCR", "n"), ("CLIENT", "ID")])
@@ -64,6 +65,7 @@ def test_pipelines_keep_their_replies_and_an_open_connection_stays(node: OurNode
     assert call(link, "INCR", "n") == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("MULTI",), ("WATCH", "k"), ("REPLCONF", "capa", "eof")])
 def test_state_that_a_new_connection_lacks_is_not_lost_silently(
     node: OurNode, link: Connection, command: tuple[str, ...]
@@ -77,6 +79,7 @@ def test_state_that_a_new_connection_lacks_is_not_lost_silently(
     assert node.call("EXISTS", "k") == 0
 
 
+@pytest.mark.slow
 def test_a_request_without_its_reply_is_a_lost_connection(node: OurNode, link: Connection) -> None:
     call(link, "PING")
     link.send("BLPOP", "jobs", 0)
@@ -87,6 +90,7 @@ def test_a_request_without_its_reply_is_a_lost_connection(node: OurNode, link: C
         call(link, "PING")
 
 
+@pytest.mark.slow
 def test_a_restarted_node_is_a_lost_connection(node: OurNode, link: Connection) -> None:
     call(link, "SET", "k", "v")
     node.restart()

@@ -48,6 +48,7 @@ def test_commands_are_printed_without_passwords(command: str, shown: str) -> Non
     assert " ".join(shown_command(command.split())) == shown
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_ps_does_not_show_the_password() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:  # The CLI waits for its answer.

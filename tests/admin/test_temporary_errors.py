@@ -75,6 +75,7 @@ def with_index(answer: Answer) -> ModelCluster:
     return cluster
 
 
+@pytest.mark.slow
 def test_a_hand_over_accepts_a_new_node_that_can_search_but_has_not_synced(answer: Answer) -> None:
     cluster = with_index(answer)
     answer(cluster.nodes[6], "FT.", DOWN)
@@ -101,6 +102,7 @@ def test_the_master_tells_the_indexes_of_an_old_replica_that_has_not_synced(answ
         run(cluster, f"{OLD[3]}={NEW[0]}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("asked", "start"), [(0, "ACL LIST"), (0, "CONFIG GET *"), (6, "FUNCTION LIST")])
 def test_a_hand_over_does_not_skip_a_comparison_with_a_busy_node(answer: Answer, asked: int, start: str) -> None:
     cluster = six_nodes()
@@ -111,6 +113,7 @@ def test_a_hand_over_does_not_skip_a_comparison_with_a_busy_node(answer: Answer,
     assert len(cluster.nodes[0].known) == 6
 
 
+@pytest.mark.slow
 def test_a_hand_over_between_nodes_that_can_search_needs_no_list_of_indexes(answer: Answer) -> None:
     """A durable master without a majority lists none, and the hand-over may be meant to replace its bad replica."""
     cluster = with_index(answer)
@@ -121,6 +124,7 @@ def test_a_hand_over_between_nodes_that_can_search_needs_no_list_of_indexes(answ
     assert run(cluster, f"{OLD[3]}={NEW[0]}")[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [BUSY, ErrorReply("ERR cannot load the code of FT._LIST")])
 def test_only_allow_differences_passes_over_indexes_that_are_not_listed(answer: Answer, error: ErrorReply) -> None:
     cluster = six_nodes()
@@ -143,6 +147,7 @@ def with_vector_index(answer: Answer) -> ModelCluster:
     return cluster
 
 
+@pytest.mark.slow
 def test_a_new_node_that_has_left_out_an_index_takes_over_only_with_allow_differences(answer: Answer) -> None:
     cluster = with_vector_index(answer)
     with pytest.raises(Refused, match="has synced, but lacks search indexes"):
@@ -152,6 +157,7 @@ def test_a_new_node_that_has_left_out_an_index_takes_over_only_with_allow_differ
     assert run(cluster, f"{OLD[0]}={NEW[0]}", allow_differences=True)[0]
 
 
+@pytest.mark.slow
 def test_a_hand_over_waits_for_an_index_that_has_just_been_created(answer: Answer) -> None:
     cluster = with_vector_index(answer)
     info = cluster.nodes[6].do_info([])
@@ -182,6 +188,7 @@ def test_a_hand_over_refuses_a_new_node_with_libraries_that_it_may_not_list(answ
 # reshard, add-node and doctor
 
 
+@pytest.mark.slow
 def test_a_reshard_waits_for_the_libraries_of_its_source(answer: Answer) -> None:
     scene = Scene.make()
     scene.nodes[0].libraries[b"lib"] = b"lib code"
@@ -191,6 +198,7 @@ def test_a_reshard_waits_for_the_libraries_of_its_source(answer: Answer) -> None
     assert scene.nodes[1].libraries == {b"lib": b"lib code"}
 
 
+@pytest.mark.slow
 def test_no_slot_moves_while_the_source_does_not_tell_its_libraries(answer: Answer) -> None:
     scene = Scene.make()
     answer(scene.nodes[0], "FUNCTION LIST", DOWN)
@@ -200,6 +208,7 @@ def test_no_slot_moves_while_the_source_does_not_tell_its_libraries(answer: Answ
     assert scene.sent(b"MIGRATESLOTS") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 1])
 def test_a_reshard_reports_libraries_that_its_user_may_not_list(answer: Answer, count: int) -> None:
     scene = Scene.make()

@@ -12,6 +12,8 @@ from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("compat_mode", COMPAT_MODES)
 def test_each_setting_has_the_commands_with_the_permissions_of_an_administrator(compat_mode: str) -> None:

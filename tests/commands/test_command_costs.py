@@ -22,8 +22,6 @@ from cluster.keyspace.reclaim import RECLAIMER
 from tests.support.costs import allocated_bytes, counted_calls
 from tests.support.sessions import HarnessClient, ServerHarness
 
-pytestmark = pytest.mark.usefixtures("own_reclaimer")
-
 SMALL, LARGE = 600, 9_600
 """The numbers of elements in the two values. A string has STRING_FACTOR times as many bytes."""
 STRING_FACTOR = 100
@@ -358,6 +356,7 @@ def _cost(client: HarnessClient, request: Request) -> tuple[int, int]:
     return calls.count, allocated_bytes([lambda: client.ask(*request)])
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize(("fill", "requests"), _REQUESTS, ids=[fill.__name__[1:] for fill, _ in _REQUESTS])
 @pytest.mark.slow
 def test_no_cost_grows_that_does_not_grow_in_redis(

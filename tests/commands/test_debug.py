@@ -54,6 +54,7 @@ def test_the_digest_of_a_value_by_hand() -> None:
     assert mix_value(EMPTY_DIGEST, b"x", expires=False) == mixed(mixed(bytes(20), bytes(4)), b"x")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "number"),
     [
@@ -105,6 +106,7 @@ def test_a_restart_that_cannot_save_is_refused() -> None:
         assert node.call("PING") == b"PONG"
 
 
+@pytest.mark.slow
 def test_populate_is_not_replicated(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica:
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
@@ -116,6 +118,7 @@ def test_populate_is_not_replicated(node: OurNode) -> None:
         assert replica.call("DBSIZE") == 1
 
 
+@pytest.mark.slow
 def test_populate_leaves_what_is_there(node: OurNode) -> None:
     node.call("SET", "key:1", "mine")
     node.call("DEBUG", "POPULATE", 3)
@@ -124,6 +127,7 @@ def test_populate_leaves_what_is_there(node: OurNode) -> None:
     assert node.call("GET", "padded:0") == b"value:0\0\0\0\0\0"
 
 
+@pytest.mark.slow
 def test_active_expiry_can_be_stopped(node: OurNode) -> None:
     node.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
     node.call("SET", "k", "v", "PX", 1)
@@ -134,6 +138,7 @@ def test_active_expiry_can_be_stopped(node: OurNode) -> None:
     assert node.info("stats")["expired_keys"] == "1"
 
 
+@pytest.mark.slow
 def test_object_tells_where_a_value_is(node: OurNode) -> None:
     node.call("SET", "n", 20000)
     before = node.call("DEBUG", "OBJECT", "n").split()
@@ -144,6 +149,7 @@ def test_object_tells_where_a_value_is(node: OurNode) -> None:
     assert after[2:4] == [b"refcount:1", b"encoding:int"]
 
 
+@pytest.mark.slow
 def test_replicate_reaches_replicas_alone(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica:
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
@@ -152,12 +158,14 @@ def test_replicate_reaches_replicas_alone(node: OurNode) -> None:
         assert node.call("EXISTS", "only there") == 0
 
 
+@pytest.mark.slow
 def test_a_reload_of_a_file_that_is_not_there_is_refused(node: OurNode) -> None:
     with pytest.raises(ReplyError, match=r"^ERR Error trying to load the RDB dump$"):
         node.call("DEBUG", "RELOAD", "NOSAVE")
     assert node.info("persistence")["loading"] == "0"
 
 
+@pytest.mark.slow
 def test_the_statistics_of_a_hash_table(node: OurNode) -> None:
     node.call("SADD", "set", *(f"m:{number}" for number in range(1000)))
     node.call("HSET", "hash", "f", "v" * 100)

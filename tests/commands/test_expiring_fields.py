@@ -170,7 +170,7 @@ def test_times_count_as_memory(client: HarnessClient, count: int) -> None:
     assert ask(client, "MEMORY", "USAGE", "h") < with_times - 8 * count
 
 
-@pytest.mark.usefixtures("own_reclaimer")
+@pytest.mark.slow
 def test_eviction_takes_hashes_out_of_the_schedule(bench: ServerHarness, client: HarnessClient) -> None:
     used_bytes = int(parse_info(ask(client, "INFO", "memory"))["used_memory"])
     client.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", used_bytes + 1_000_000)

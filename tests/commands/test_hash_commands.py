@@ -150,6 +150,7 @@ def test_every_changed_field_counts_and_is_notified(
     assert events == [("h", name) for name in names] + [("g", b"del")]
 
 
+@pytest.mark.slow
 def test_a_walk_of_a_big_hash_finds_each_field_and_filters_by_name(client: HarnessClient) -> None:
     for first in range(0, 3000, 100):
         client.ask("HSET", "big", *[word for n in range(first, first + 100) for word in (f"f{n}", f"v{n}")])

@@ -11,6 +11,7 @@ NOT_ONE = b"-WRONGTYPE Key is not a valid HyperLogLog string value.\r\n"
 CORRUPTED = b"-INVALIDOBJ Corrupted HLL object detected\r\n"
 
 
+@pytest.mark.slow
 def test_adding_counting_and_merging(client: HarnessClient) -> None:
     assert client.ask("PFCOUNT", "h") == b":0\r\n"
     assert client.ask("PFADD", "h") == b":1\r\n"

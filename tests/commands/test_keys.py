@@ -25,6 +25,7 @@ _NAMES = st.integers(0, 60).map(lambda number: b"key:%d" % number)
 _CHANGES = st.lists(st.tuples(st.sampled_from(["SET", "DEL", "EXPIRED"]), _NAMES), max_size=12)
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture])
 @given(
     at_first=st.sets(_NAMES, max_size=60),

@@ -61,6 +61,7 @@ def test_the_way_back_is_the_one_through_the_table(first: bytes, second: bytes) 
     assert _walk_back(first, second, _rows(first, second)) == matches_by_table(first, second)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "reply"),
     [
@@ -76,6 +77,7 @@ def test_the_example_of_the_documentation(node: OurNode, options: list[str], rep
     assert node.call("LCS", "key1", "key2", *options) == reply
 
 
+@pytest.mark.slow
 def test_numbers_have_digits_and_missing_keys_are_empty(node: OurNode) -> None:
     node.call("SET", "n", 10)
     node.call("INCRBY", "n", 12335)
@@ -85,6 +87,7 @@ def test_numbers_have_digits_and_missing_keys_are_empty(node: OurNode) -> None:
     assert node.call("LCS", "missing", "n", "IDX") == [b"matches", [], b"len", 0]
 
 
+@pytest.mark.slow
 def test_what_would_need_too_much_memory_is_refused(node: OurNode) -> None:
     node.call("CONFIG", "SET", "proto-max-bulk-len", 1024 * 1024)
     node.call("MSET", "a", "x" * 600, "b", "y" * 600)
@@ -92,6 +95,7 @@ def test_what_would_need_too_much_memory_is_refused(node: OurNode) -> None:
         node.call("LCS", "a", "b")
 
 
+@pytest.mark.slow
 def test_long_strings_do_not_hold_up_the_server(node: OurNode) -> None:
     first, second = b"ab" * 5000, b"ba" * 5000
     node.call("MSET", "a", first, "b", second)

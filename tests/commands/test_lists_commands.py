@@ -87,6 +87,7 @@ def test_a_list_keeps_its_time_to_live(client: HarnessClient, still_time: FakeCl
     assert client.ask("TTL", "k") == b":-1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", ["-1", "-2", "-5", "1", "7", "0", "100000"])
 def test_payloads_in_nodes_of_any_size(bench: ServerHarness, client: HarnessClient, size: str) -> None:
     elements = [b"%d" % (number * 37) + b"x" * (number % 50) for number in range(2000)]

@@ -70,6 +70,7 @@ def test_import_mode_evicts_no_key(client: HarnessClient) -> None:
     assert client.ask("DBSIZE") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_a_cancelled_save_is_no_failure() -> None:
     with OurNode(compatible_with="valkey-9.1", rdb_key_save_delay=60_000_000) as node:
         node.call("MSET", "a", 1, "b", 2)
@@ -79,6 +80,7 @@ def test_a_cancelled_save_is_no_failure() -> None:
         assert b"rdb_last_bgsave_status:ok" in node.call("INFO")
 
 
+@pytest.mark.slow
 def test_flushall_cancels_a_save_and_saves_the_empty_data_set() -> None:
     with OurNode(save="900 1") as node:
         node.call("MSET", "a", 1, "b", 2)
@@ -91,6 +93,7 @@ def test_flushall_cancels_a_save_and_saves_the_empty_data_set() -> None:
         assert node.call("DBSIZE") == 0
 
 
+@pytest.mark.slow
 def test_a_safe_shutdown_leaves_no_slot_without_a_master() -> None:
     with OurNode(compatible_with="valkey-9.1", cluster=True) as node, node.raw() as operator:
         operator.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)

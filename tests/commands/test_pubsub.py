@@ -44,6 +44,7 @@ def test_channels_and_patterns_are_counted_together_and_shard_channels_apart(ben
     assert client.ask("SUNSUBSCRIBE") == told(b"sunsubscribe", b"a", 0)
 
 
+@pytest.mark.isolated
 def test_publishing_looks_closely_only_at_patterns_that_could_match(bench: ServerHarness) -> None:
     client = bench.connect()
     client.ask("PSUBSCRIBE", *(f"news.{number}.*" for number in range(1000)))

@@ -42,6 +42,7 @@ def test_a_digest_guards_a_counter(client: HarnessClient) -> None:
     assert client.ask("DELEX", "k", "IFDEQ", "7ecd2e572c949f74") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_only_a_file_or_a_master_may_trim_slots(tmp_path: Path) -> None:
     trim = (b"TRIMSLOTS", b"RANGES", b"2", b"0", b"9", b"3299", b"3300")
     writes = [encode(b"SET", key, b"1") for key in (b"b", b"f")]  # In the slots 3300 and 3168.

@@ -9,6 +9,7 @@ import pytest
 from tests.support.sessions import ServerHarness
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_complete", [True, False])
 def test_a_replica_whose_load_failed_is_handed_no_mastership(is_complete: bool) -> None:
     """The replica still has the replication id of its old data."""

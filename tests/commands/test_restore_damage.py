@@ -58,6 +58,7 @@ def refuse(node: OurNode, damaged: bytes) -> None:
     assert node.call("EXISTS", "k") == 0
 
 
+@pytest.mark.slow
 def test_damage_inside_a_trusted_payload_is_repaired(node: OurNode) -> None:
     before = node.log_text().count(WARNING)
     assert node.call("RESTORE", "k", 0, TWICE) == b"OK"
@@ -69,6 +70,7 @@ def test_damage_inside_a_trusted_payload_is_repaired(node: OurNode) -> None:
     assert WARNING + "listpack with dup elements" in log
 
 
+@pytest.mark.slow
 def test_a_stream_without_a_readable_entry_is_empty(node: OurNode) -> None:
     assert node.call("RESTORE", "k", 0, UNREADABLE_STREAM) == b"OK"
     assert node.call("XLEN", "k") == 0
@@ -76,10 +78,12 @@ def test_a_stream_without_a_readable_entry_is_empty(node: OurNode) -> None:
     assert line.endswith("can end with ASSERTION FAILED or Guru Meditation.")
 
 
+@pytest.mark.slow
 def test_a_wrong_frame_is_no_matter_of_trust(node: OurNode) -> None:
     refuse(node, WRONG_FRAME)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sanitize", ["yes", "clients"])
 def test_what_is_not_trusted_is_refused(node: OurNode, sanitize: str) -> None:
     node.call("CONFIG", "SET", "sanitize-dump-payload", sanitize)
@@ -87,6 +91,7 @@ def test_what_is_not_trusted_is_refused(node: OurNode, sanitize: str) -> None:
     refuse(node, WRONG_LENGTH)
 
 
+@pytest.mark.slow
 def test_clients_whose_payloads_need_no_check_are_trusted(node: OurNode) -> None:
     node.call("CONFIG", "SET", "sanitize-dump-payload", "clients")
     node.call("ACL", "SETUSER", "default", "skip-sanitize-payload")

@@ -20,6 +20,8 @@ from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 from tests.support.wire import Argument, RawConnection, ReplyError, encode
 
+pytestmark = pytest.mark.slow
+
 Request = tuple[Argument, ...]
 
 
@@ -174,7 +176,6 @@ _WRITES_TO_A_COLLECTION: dict[str, Callable[[str, list[bytes], list[bytes]], lis
     writes=st.permutations([*_WRITES_TO_A_COLLECTION, "RESTORE", "HPEXPIRE"]),
     others=st.lists(st.sampled_from(_OTHER_MEMBERS), min_size=1, max_size=5),
 )
-@pytest.mark.slow
 def test_a_member_that_stays_is_returned_once(
     connection: RawConnection, command: str, size: int, steps: int, writes: list[str], others: list[list[bytes]]
 ) -> None:

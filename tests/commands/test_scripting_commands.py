@@ -241,6 +241,7 @@ def test_restoring_replaces_all_or_nothing(client: HarnessClient) -> None:
     assert client.ask(b"FUNCTION", b"RESTORE", damaged) == b"-ERR DUMP payload version or checksum are wrong\r\n"
 
 
+@pytest.mark.slow
 def test_flushing_scripts_frees_their_memory_and_keeps_the_interpreter(
     bench: ServerHarness, client: HarnessClient
 ) -> None:
@@ -268,6 +269,7 @@ def test_flushing_scripts_forgets_them(client: HarnessClient) -> None:
     assert client.ask(b"EVALSHA", sha, b"0") == b":5\r\n"
 
 
+@pytest.mark.slow
 def test_info_shows_the_memory_that_lua_has_in_use(client: HarnessClient) -> None:
     def used_bytes(field: str) -> int:
         return int(parse_info(client.ask("INFO", "memory"))[field])
@@ -293,6 +295,7 @@ def test_cached_scripts_do_not_make_every_info_collect_garbage(client: HarnessCl
 
 
 @pytest.mark.usefixtures("without_replay")
+@pytest.mark.slow
 def test_loading_many_libraries_leaves_little_garbage(bench: ServerHarness) -> None:
     store, most_bytes = bench.server.scripting.functions, 0
     for number in range(4000):
@@ -303,6 +306,7 @@ def test_loading_many_libraries_leaves_little_garbage(bench: ServerHarness) -> N
     assert most_bytes < 1.3 * store.used_bytes()
 
 
+@pytest.mark.slow
 def test_script_flush_frees_the_buffers_of_lua(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("EVAL", "local t = {} for i = 1, 50000 do t[i] = 'x' .. i end return #(string.rep('x', 4e6) .. 'y')", 0)
     client.ask("SCRIPT", "FLUSH")

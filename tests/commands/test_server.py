@@ -25,6 +25,7 @@ from tests.support.wire import RawConnection, ReplyError
 # What CONFIG SET changes at once -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_new_port_is_served_and_the_old_one_is_not(node: OurNode) -> None:
     lease = lease_port()
     try:
@@ -42,6 +43,7 @@ def test_a_new_port_is_served_and_the_old_one_is_not(node: OurNode) -> None:
         lease.release()
 
 
+@pytest.mark.slow
 def test_a_port_in_use_is_refused_and_nothing_changes(node: OurNode) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -54,6 +56,7 @@ def test_a_port_in_use_is_refused_and_nothing_changes(node: OurNode) -> None:
         assert node.call("PING") == b"PONG"
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_new_addresses_are_bound(node: OurNode) -> None:
     assert node.call("CONFIG", "SET", "bind", "127.0.0.1 127.0.0.2") == b"OK"
@@ -67,6 +70,7 @@ def test_new_addresses_are_bound(node: OurNode) -> None:
             RawConnection(node.port, "127.0.0.2").close()
 
 
+@pytest.mark.slow
 def test_maxclients_holds_for_the_next_connection(node: OurNode) -> None:
     with node.raw() as client:
         client.call("CONFIG", "SET", "maxclients", 1)
@@ -79,6 +83,7 @@ def test_maxclients_holds_for_the_next_connection(node: OurNode) -> None:
         assert client.call("CONFIG", "GET", "maxclients") == [b"maxclients", b"2"]
 
 
+@pytest.mark.slow
 def test_a_password_is_asked_of_new_clients(node: OurNode) -> None:
     with node.raw() as client:
         client.call("CONFIG", "SET", "requirepass", "secret")
@@ -91,6 +96,7 @@ def test_a_password_is_asked_of_new_clients(node: OurNode) -> None:
     assert node.call("PING") == b"PONG"
 
 
+@pytest.mark.slow
 def test_the_longest_bulk_string(node: OurNode) -> None:
     with node.raw() as client:
         client.call("CONFIG", "SET", "proto-max-bulk-len", 1024 * 1024)
@@ -99,6 +105,7 @@ def test_the_longest_bulk_string(node: OurNode) -> None:
         assert client.recv_until_closed() == b"-ERR Protocol error: invalid bulk length\r\n"
 
 
+@pytest.mark.slow
 def test_the_slow_log_gets_shorter() -> None:
     with OurNode(slowlog_log_slower_than=-1) as node, node.raw() as client:  # Any earlier command could be slow.
         client.call("CONFIG", "SET", "slowlog-log-slower-than", 0)
@@ -112,6 +119,7 @@ def test_the_slow_log_gets_shorter() -> None:
         assert client.call("SLOWLOG", "GET") == []
 
 
+@pytest.mark.slow
 def test_an_announced_hostname_is_told_at_once() -> None:
     with OurNode(cluster=True) as node:
         node.call("CONFIG", "SET", "cluster-announce-hostname", "here.example.com")
@@ -120,6 +128,7 @@ def test_an_announced_hostname_is_told_at_once() -> None:
         assert b" 192.0.2.7:" in node.call("CLUSTER", "NODES")
 
 
+@pytest.mark.slow
 def test_the_backlog_is_resized(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica:
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
@@ -130,6 +139,7 @@ def test_the_backlog_is_resized(node: OurNode) -> None:
         assert int(node.info("replication")["repl_backlog_histlen"]) <= 20_000 + 16_384
 
 
+@pytest.mark.slow
 def test_a_master_is_in_the_rewritten_file(node: OurNode) -> None:
     with OurNode() as replica:
         replica.call("REPLICAOF", "127.0.0.1", node.port)
@@ -165,6 +175,7 @@ def test_a_title_may_be_left_alone() -> None:
 # Loading, saving, ending ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_clients_are_told_that_data_is_being_loaded() -> None:
     with OurNode(save="3600 100000") as node:
         node.call("DEBUG", "POPULATE", 20_000)
@@ -188,6 +199,7 @@ def test_clients_are_told_that_data_is_being_loaded() -> None:
         assert node.wait_exit() == 0
 
 
+@pytest.mark.slow
 def test_background_saves_one_at_a_time(node: OurNode) -> None:
     with node.raw() as client:
         client.call("DEBUG", "POPULATE", 1000)
@@ -202,6 +214,7 @@ def test_background_saves_one_at_a_time(node: OurNode) -> None:
     assert not list(node.directory.glob("temp-*"))
 
 
+@pytest.mark.slow
 def test_a_shutdown_that_cannot_save_is_refused_unless_forced() -> None:
     with OurNode(save="3600 1") as node, node.raw() as client:
         (node.directory / "dump.rdb").mkdir()
@@ -212,6 +225,7 @@ def test_a_shutdown_that_cannot_save_is_refused_unless_forced() -> None:
         assert node.wait_exit() == 0
 
 
+@pytest.mark.slow
 def test_no_request_runs_after_the_last_save() -> None:
     with OurNode(save="3600 1") as node:
         with node.raw() as other, node.raw() as client:
@@ -235,6 +249,7 @@ def test_only_a_cluster_has_a_failover_at_a_shutdown(client: HarnessClient) -> N
     assert client.ask("SHUTDOWN", "FAILOVER", "ABORT") == b"-ERR syntax error\r\n"
 
 
+@pytest.mark.slow
 def test_a_shutdown_waits_for_replicas_and_can_be_aborted(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica, node.raw() as client, node.raw() as other:
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
@@ -333,6 +348,7 @@ def test_ages(seconds: int, text: str) -> None:
     assert _age(seconds) == text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("columns", "nodes"), [(1, 3), (2, 64), (44, 7), (1000, 3)])
 def test_a_drawing_fits_its_columns(columns: int, nodes: int) -> None:
     lines = _draw_mesh(columns, nodes).splitlines()
@@ -347,6 +363,7 @@ def test_quoting_as_monitor_does() -> None:
 # Modules, memory -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_modules_cannot_be_loaded() -> None:
     with OurNode(enable_module_command="yes") as node, node.raw() as client:
         assert [module[1] for module in client.call("MODULE", "LIST")] == [b"ReJSON", b"search"]
@@ -354,6 +371,7 @@ def test_modules_cannot_be_loaded() -> None:
         assert "Module /lib/x.so failed to load" in node.log_text()
 
 
+@pytest.mark.slow
 def test_the_doctors_speak(node: OurNode) -> None:
     with node.raw() as client:
         assert client.call("MEMORY", "DOCTOR").startswith(b"Hi Sam, this instance is empty")
@@ -373,6 +391,7 @@ def test_the_doctor_of_latencies_speaks(still_time: FakeClock) -> None:
 # Signals -------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_signal_can_be_taken_back_before_it_is_obeyed(node: OurNode) -> None:
     with node.raw() as client:
         client.call("DEBUG", "PAUSE-CRON", 1)
@@ -384,6 +403,7 @@ def test_a_signal_can_be_taken_back_before_it_is_obeyed(node: OurNode) -> None:
         assert str(client.ask("SHUTDOWN", "ABORT")) == "ERR No shutdown in progress."
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGPIPE])
 def test_the_terminal_may_go_away(node: OurNode, number: int) -> None:
@@ -393,6 +413,7 @@ def test_the_terminal_may_go_away(node: OurNode, number: int) -> None:
     assert node.call("PING") == b"PONG"
 
 
+@pytest.mark.slow
 def test_a_second_interrupt_ends_the_last_save(node: OurNode) -> None:
     with node.raw() as client:
         client.call("DEBUG", "POPULATE", 100)
@@ -405,6 +426,7 @@ def test_a_second_interrupt_ends_the_last_save(node: OurNode) -> None:
     assert not list(node.directory.glob("temp-*.rdb"))
 
 
+@pytest.mark.slow
 def test_flushall_with_save_points_leaves_nothing_to_save() -> None:
     with OurNode(save="3600 1000") as node:
         node.call("MSET", "a", 1, "b", 2)

@@ -214,6 +214,7 @@ def test_time_is_over_with_nothing(bench: ServerHarness) -> None:
 # Size -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_walk_finds_what_is_there_throughout(client: HarnessClient) -> None:
     """This holds while members are added, removed and get other scores."""
     client.ask("ZADD", "z", *(word for n in range(1000) for word in (str(n), f"keep{n}")))
@@ -232,6 +233,7 @@ def test_a_walk_finds_what_is_there_throughout(client: HarnessClient) -> None:
     assert {b"keep%d" % n for n in range(1000)} <= found and step > 10
 
 
+@pytest.mark.isolated
 @pytest.mark.slow
 @pytest.mark.scaled
 def test_a_large_one_answers_at_once(bench: ServerHarness, client: HarnessClient) -> None:
@@ -256,6 +258,7 @@ def test_a_large_one_answers_at_once(bench: ServerHarness, client: HarnessClient
     assert allocated_bytes(functools.partial(requests, number) for number in range(times)) < 200_000 * times
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize("long_member", ["", "x" * 100], ids=["compact", "with a long member"])
 @pytest.mark.parametrize(
     "line", ["ZADD z GT 0 m5", "ZREVRANK z m7", "ZMSCORE z m1 m2", "ZLEXCOUNT z [m10 (m12", "ZRANGE z 3 4 WITHSCORES"]

@@ -7,6 +7,7 @@ import pytest
 from tests.support.servers import OurNode
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("compat_mode", "commands"), [("redis-7.0", 1025), ("redis-8.0", 2)])
 def test_popped_members_travel_together(compat_mode: str, commands: int) -> None:
     with OurNode(compatible_with=compat_mode, appendonly="yes", appendfsync="always") as node:

@@ -215,13 +215,8 @@ def test_changes_after_a_busy_script_do_not_count_as_those_of_its_caller(bench: 
     client, other = bench.connect(), bench.connect()
     client.ask("HELLO", "3")
     client.ask("CONFIG", "SET", "busy-reply-threshold", "1")
-    becomes_busy = """
-        local function now() local time = redis.call('TIME') return time[1] * 1e6 + time[2] end
-        local began = now()
-        repeat until now() - began > 2000
-        for _ = 1, 2e5 do end
-    """
-    assert client.ask("EVAL", becomes_busy, "0") == b"_\r\n"
+    bench.clock.per_look_ms = 1
+    assert client.ask("EVAL", "for _ = 1, 4e5 do end", "0") == b"_\r\n"
     client.ask("CLIENT", "TRACKING", "ON", "BCAST", "NOLOOP")
 
     other.ask("SET", "theirs", "1")
@@ -301,6 +296,7 @@ def test_caching_has_its_conditions(bench: ServerHarness) -> None:
 # The table --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_table_is_kept_to_its_limit(bench: ServerHarness) -> None:
     table = bench.server.tracking
     client = tracking_client(bench)

@@ -61,7 +61,8 @@ class Trial:
     def run(self) -> bool:
         """Find the survivors. Return False if the tests fail without a mutant."""
         files = sorted({name for names in self._tests.values() for name in names})
-        return pytest.main(["-q", "--capture=no", "-p", "no:cacheprovider", *files], plugins=[self]) == 0
+        options = ["-q", "--capture=no", "-p", "no:cacheprovider", "-p", "no:tests.support.isolation"]
+        return pytest.main([*options, *files], plugins=[self]) == 0
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:

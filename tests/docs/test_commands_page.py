@@ -10,6 +10,8 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Iterable
 
+import pytest
+
 from cluster.compat.table import COMPAT_MODES, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
@@ -133,6 +135,7 @@ def updated(document: str) -> str:
     return with_generated(document, f"{supported()}\n\n{of_sentinels()}")
 
 
+@pytest.mark.slow
 def test_the_document_lists_the_table_as_it_is() -> None:
     document = DOCUMENT.read_text()
 

@@ -12,6 +12,7 @@ import textwrap
 from collections.abc import Iterator
 
 import attrs
+import pytest
 
 from cluster.compat.table import COMPAT_MODES
 from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect, Flag
@@ -113,6 +114,7 @@ def test_every_field_has_a_meaning() -> None:
     assert described == [field.name for field in attrs.fields(Settings) if field.init]
 
 
+@pytest.mark.slow
 def test_what_is_said_to_work_is_read_somewhere() -> None:
     """A field that no other module uses cannot have an effect."""
     words = words_of_the_server()
@@ -120,6 +122,7 @@ def test_what_is_said_to_work_is_read_somewhere() -> None:
     assert [row.name for row in TABLE if row.effect is Effect.WORKS and row.attribute not in words] == []
 
 
+@pytest.mark.ci
 def test_what_is_said_to_have_no_effect_is_read_nowhere() -> None:
     words = words_of_the_server()
 

@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from tests.support.pages import REPOSITORY
 
 _NOT_SOURCES = {"build", "dist", "node_modules", "__pycache__"}
@@ -51,6 +53,7 @@ def broken_links(root: Path) -> list[str]:
     return broken
 
 
+@pytest.mark.slow
 def test_all_links_resolve() -> None:
     assert REPOSITORY / "docs" / "reference" / "commands.md" in pages(REPOSITORY)
     assert broken_links(REPOSITORY) == []

@@ -254,6 +254,7 @@ def test_an_open_document_keeps_its_change_when_others_need_the_room(monkeypatch
     assert first.text.endswith(b'x",1]')
 
 
+@pytest.mark.slow
 def test_a_replica_has_the_same_documents() -> None:
     with OurNode() as master, OurNode() as replica:
         follow(replica, master)

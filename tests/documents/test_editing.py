@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import patch
 
 import jsonpath_rfc9535
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ def rebuilt(tree: Any, places: set[tuple[Any, ...]], command: str, new: Any, at:
     return change(tree, copy.deepcopy(new)) if at in places and type(tree) in kinds else tree
 
 
+@pytest.mark.slow
 @given(TREES, st.booleans(), st.data())
 @settings(max_examples=examples(100))
 def test_changes_give_the_document_of_the_model(start: Any, is_open: bool, data: st.DataObject) -> None:

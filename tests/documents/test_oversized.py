@@ -77,6 +77,7 @@ def test_a_full_document_is_not_parsed_to_refuse_a_small_value(client: HarnessCl
         assert client.ask("JSON.ARRAPPEND", "k", "$..*", json.dumps("x" * 20)) == _REFUSAL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("tree", "indent"), [([{"a": "x y"}] * 24_000, 4), (["\u044f" * 100] * 1400, None)])
 def test_indentation_and_escapes_do_not_count(client: HarnessClient, tree: object, indent: int | None) -> None:
     text = json.dumps(tree, indent=indent)

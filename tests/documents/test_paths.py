@@ -67,6 +67,7 @@ def test_the_deepest_path_fits_on_the_stack(opening: str, closing: str) -> None:
     assert len(compile_path(path.encode()).find(tree)) <= 1
 
 
+@pytest.mark.slow
 @given(TREES, PATHS)
 @settings(max_examples=examples(200))
 def test_a_path_of_the_rfc_finds_what_the_library_finds(tree: Any, path: str) -> None:
@@ -82,6 +83,7 @@ PATTERNS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(PATTERNS, st.text("ab ", max_size=6))
 @settings(max_examples=examples(200))
 def test_a_regular_expression_matches_as_in_python(pattern: str, text: str) -> None:

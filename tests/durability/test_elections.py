@@ -50,6 +50,7 @@ def plain_shard() -> World:
     return world
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("away_ms", [0, 2 * TIMEOUT_MS], ids=["unnoticed", "noticed"])
 def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable(away_ms: int) -> None:
     world = plain_shard()
@@ -81,6 +82,7 @@ def test_takeover_replaces_a_master_that_died_before_other_shards_heard_of_the_e
     shard.until(lambda: voter.state.owners[0] is voter.state.nodes[replica.shard.my_id])
 
 
+@pytest.mark.ci
 def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
     shard = ShardHarness(2, shards=2)
     master, voter = shard.nodes[:2]
@@ -96,6 +98,7 @@ def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
 # -- a master without a majority ----------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_master_whose_replicas_reach_only_its_bus_is_replaced_after_a_node_timeout() -> None:
     shard = ShardHarness()
     master, *replicas = shard.nodes
@@ -108,6 +111,7 @@ def test_a_master_whose_replicas_reach_only_its_bus_is_replaced_after_a_node_tim
     assert [node.shard.term for node in shard.nodes] == [2] * 3
 
 
+@pytest.mark.ci
 def test_a_master_that_has_resigned_goes_on_when_its_replicas_return_empty() -> None:
     shard = in_memory()
     master, *replicas = shard.nodes
@@ -119,6 +123,7 @@ def test_a_master_that_has_resigned_goes_on_when_its_replicas_return_empty() -> 
     assert master.shard.term == 1 and [shard.values(node) for node in replicas] == [[1], [1]]
 
 
+@pytest.mark.ci
 def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
     shard = ShardHarness(4)
     master, *members, forgotten = shard.nodes
@@ -131,6 +136,7 @@ def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
     assert forgotten.replication.state.link_up
 
 
+@pytest.mark.ci
 def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
     shard = in_memory(2)
     master, replica = shard.nodes
@@ -148,6 +154,7 @@ def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
 # -- after an election --------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_master_outbids_the_config_epoch_of_its_predecessor() -> None:
     """Only a minority has heard of that epoch. The predecessor is a replica before its claim reaches the new master."""
     shard = ShardHarness(5)
@@ -165,6 +172,7 @@ def test_a_master_outbids_the_config_epoch_of_its_predecessor() -> None:
     shard.until(lambda: witness.state.owners[0] is witness.state.nodes[master.shard.my_id])
 
 
+@pytest.mark.ci
 def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_change_of_slots() -> None:
     shard = in_memory(2)
     master, replica = shard.nodes
@@ -179,6 +187,7 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
     assert shard.values(replica) == [1]
 
 
+@pytest.mark.ci
 def test_a_replica_that_has_changed_its_replication_id_counts_again() -> None:
     shard = in_memory(2)
     master, replica = shard.nodes
@@ -203,6 +212,7 @@ def test_a_master_that_was_reset_begins_no_shard_with_its_former_members(ranges:
     assert shard.elected(others).state.myself.slot_count
 
 
+@pytest.mark.ci
 def test_a_master_whose_online_replica_is_unresponsive_sends_a_snapshot_without_delay() -> None:
     shard = ShardHarness(cluster_node_timeout=10 * TIMEOUT_MS, repl_diskless_sync_delay=5)
     master, replica, silent = shard.nodes
@@ -212,6 +222,7 @@ def test_a_master_whose_online_replica_is_unresponsive_sends_a_snapshot_without_
     assert master.replication.state.replicas_needed > len(master.replication.feed.replicas)
 
 
+@pytest.mark.ci
 def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_follows_its_successor() -> None:
     shard = ShardHarness()
     former, successor, _other = shard.nodes
@@ -227,6 +238,7 @@ def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_
     assert successor.state.myself.is_master
 
 
+@pytest.mark.ci
 def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
     shard = ShardHarness(2, appendfsync="always")
     former, successor = shard.nodes
@@ -282,6 +294,7 @@ def test_the_master_is_elected_again_after_a_shutdown_of_the_shard(
     _writes_within_a_second(harness, harness.nodes[0])
 
 
+@pytest.mark.ci
 def test_replicas_that_have_stopped_alone_do_not_wait_for_their_master() -> None:
     harness = ShardHarness(appendonly=True, appendfsync="always", cluster_node_timeout=2 * TIMEOUT_MS)
     master, *replicas = harness.nodes
@@ -296,6 +309,7 @@ def test_replicas_that_have_stopped_alone_do_not_wait_for_their_master() -> None
     _writes_within_a_second(harness)
 
 
+@pytest.mark.ci
 def test_a_master_that_does_not_return_from_a_shutdown_is_replaced() -> None:
     harness = ShardHarness(appendonly=True, appendfsync="always")
     _shut_down_together(harness)

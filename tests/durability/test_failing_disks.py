@@ -71,6 +71,7 @@ def test_a_master_with_a_failing_disk_is_replaced_and_returns_as_a_member(
     shard.until(lambda: reply.has_left)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [2, 3])
 def test_no_role_changes_without_a_majority_of_working_disks(count: int) -> None:
     shard = ShardHarness(3, appendfsync="always", **LONG)
@@ -101,6 +102,7 @@ def test_a_restarted_member_joins_a_master_with_a_failing_disk_and_helps_to_repl
     shard.until(lambda: any(node.leads and node.admits_clients() for node in (successor, late)))
 
 
+@pytest.mark.ci
 def test_a_member_with_a_failing_disk_is_no_candidate() -> None:
     shard = ShardHarness(3, appendonly=False, **LONG)
     master, member, _ = shard.nodes
@@ -112,6 +114,7 @@ def test_a_member_with_a_failing_disk_is_no_candidate() -> None:
     assert master.leads
 
 
+@pytest.mark.ci
 def test_with_appendfsync_always_no_client_gets_a_reply_for_a_write_that_no_disk_has() -> None:
     shard = ShardHarness(2, appendfsync="always", durable_writes="on-request")
     shard.nodes[0].disk.is_failing = True
@@ -146,6 +149,7 @@ def test_a_file_beyond_retries_is_replaced_before_its_member_counts_again(
     assert shard.values(member) == [1]
 
 
+@pytest.mark.ci
 def test_a_member_whose_new_file_has_often_lacked_room_returns_within_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = ShardHarness(2, **LONG)
     master, member = shard.nodes
@@ -159,6 +163,7 @@ def test_a_member_whose_new_file_has_often_lacked_room_returns_within_seconds(mo
     shard.until(lambda: reply.has_left, 3000)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("fails_again", [False, True])
 def test_a_rewrite_that_has_failed_before_a_full_copy_is_no_disk_error(fails_again: bool) -> None:
     shard = ShardHarness(3, **LONG)
@@ -176,6 +181,7 @@ def test_a_rewrite_that_has_failed_before_a_full_copy_is_no_disk_error(fails_aga
     assert member.has_logged("my disk is failing") is fails_again
 
 
+@pytest.mark.ci
 def test_no_rewrite_begins_while_no_file_takes_the_waiting_writes() -> None:
     """The base and the next file would both have them."""
     shard = ShardHarness(2, **LONG)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.durability.held import HeldMessages, HeldQueue, Publication
 from cluster.durability.records import MessageKind
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
+
+pytestmark = pytest.mark.ci
 
 FIRST, SECOND = Publication(b"c", b"1", False), Publication(b"c", b"2", False)
 

@@ -10,6 +10,8 @@ from cluster.replication.replica import Announcement, Replica
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_iteration
 
+pytestmark = pytest.mark.ci
+
 
 def link_of(master: Node, node: Node) -> Replica:
     return next(replica for replica in master.replication.feed.replicas if replica.host == node.ip)

@@ -41,6 +41,7 @@ def test_a_false_invariant_ends_a_simulation(defect: str) -> None:
         finish_iteration(master)
 
 
+@pytest.mark.ci
 def test_a_shard_config_that_changes_two_members_ends_a_simulation(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = ShardHarness()
     monkeypatch.setattr(ShardConfigs, "_next_members", lambda *_: (shard.nodes[0].shard.my_id,))
@@ -48,6 +49,7 @@ def test_a_shard_config_that_changes_two_members_ends_a_simulation(monkeypatch: 
         shard.run(200)
 
 
+@pytest.mark.ci
 def test_a_halted_master_gives_no_reply_and_is_replaced() -> None:
     shard = ShardHarness()
     master, *replicas = shard.nodes
@@ -60,6 +62,7 @@ def test_a_halted_master_gives_no_reply_and_is_replaced() -> None:
     assert len(reported) == 1
 
 
+@pytest.mark.ci
 def test_a_halted_replica_gives_no_reply_and_no_acknowledgement_until_its_restart() -> None:
     shard = ShardHarness(2, appendonly=True, appendfsync="always")
     master, replica = shard.nodes
@@ -73,6 +76,7 @@ def test_a_halted_replica_gives_no_reply_and_no_acknowledgement_until_its_restar
     shard.settle()
 
 
+@pytest.mark.ci
 def test_no_message_marker_or_acknowledgement_makes_an_invariant_false() -> None:
     shard, rng = ShardHarness(), random.Random(1)
     shard.cut_all()

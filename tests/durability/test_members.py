@@ -34,6 +34,7 @@ def with_spare(size: int) -> tuple[ShardHarness, Node]:
     return shard, spare
 
 
+@pytest.mark.ci
 def test_a_new_replica_waits_for_an_unresponsive_member_and_then_takes_its_place() -> None:
     shard, spare = with_spare(3)
     master, replica, dead, _ = shard.nodes
@@ -47,6 +48,7 @@ def test_a_new_replica_waits_for_an_unresponsive_member_and_then_takes_its_place
     shard.until(lambda: members(master) == ids(*shard.nodes))
 
 
+@pytest.mark.ci
 def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
     shard, spare = with_spare(4)
     master, dead, *_ = shard.nodes
@@ -55,6 +57,7 @@ def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
     shard.until(lambda: members(master) == ids(*shard.nodes))
 
 
+@pytest.mark.ci
 def test_an_unresponsive_member_stays_without_a_new_replica_and_the_log_names_the_remedy_once() -> None:
     shard = ShardHarness(3)
     master, _, dead = shard.nodes
@@ -66,6 +69,7 @@ def test_an_unresponsive_member_stays_without_a_new_replica_and_the_log_names_th
     assert dead.shard.my_id in line and "failure of 0 more" in line
 
 
+@pytest.mark.ci
 def test_a_member_that_has_left_is_removed_only_when_the_others_can_commit_that() -> None:
     shard = ShardHarness(3)
     master, leaving, away = shard.nodes
@@ -86,6 +90,7 @@ ORDERS: dict[str, Callable[[ShardHarness, Node], object]] = {
 }
 
 
+@pytest.mark.ci
 def test_no_command_takes_away_a_member_that_the_majority_needs() -> None:
     shard, _ = with_spare(3)
     master, needed, dead, _ = shard.nodes
@@ -104,6 +109,7 @@ def test_no_command_takes_away_a_member_that_the_majority_needs() -> None:
     shard.until(lambda: reply.has_left)
 
 
+@pytest.mark.ci
 def test_without_a_majority_forget_names_the_remedy_and_a_replica_can_be_reset() -> None:
     shard = ShardHarness(5)
     master, replica, *dead = shard.nodes
@@ -117,6 +123,7 @@ def test_without_a_majority_forget_names_the_remedy_and_a_replica_can_be_reset()
     assert not replica.shard.is_active
 
 
+@pytest.mark.ci
 def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
     shard = ShardHarness(4)
     master, _, *dead = shard.nodes
@@ -128,6 +135,7 @@ def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
     shard.until(lambda: reply.has_left)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("follows", [False, True])
 def test_a_member_follows_its_master_to_another_id_only_if_it_has_stored_the_end(follows: bool) -> None:
     shard = ShardHarness(3)

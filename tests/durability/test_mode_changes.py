@@ -38,6 +38,7 @@ def test_the_switch_is_refused_until_an_absent_node_is_removed(mode: str) -> Non
     assert switch(master, mode) == b"OK"
 
 
+@pytest.mark.ci
 def test_a_member_refuses_any_value_but_that_of_its_master() -> None:
     master, replica, _ = ShardHarness().nodes
     for mode in ("no", "on-request"):
@@ -78,10 +79,12 @@ def test_a_value_without_effect_is_shown_also_after_a_promotion_until_a_command_
     assert (successor.shard.is_active, ignored_by(successor)) == (order == "yes", b"")
 
 
+@pytest.mark.ci
 def test_the_replicas_of_a_new_durable_shard_warn_of_no_ignored_value() -> None:
     assert not [line for line in ShardHarness(shards=2).logs() if "has no effect" in line]
 
 
+@pytest.mark.ci
 def test_at_the_ok_of_yes_all_nodes_have_stored_one_shard_config_under_a_new_id() -> None:
     shard = ordinary_shard()
     master, *replicas = shard.nodes
@@ -94,6 +97,7 @@ def test_at_the_ok_of_yes_all_nodes_have_stored_one_shard_config_under_a_new_id(
     shard.until(shard.elected(replicas).admits_clients)
 
 
+@pytest.mark.ci
 def test_no_takes_effect_only_when_all_members_have_stored_it() -> None:
     shard = ShardHarness()
     master, replica, absent = shard.nodes
@@ -107,6 +111,7 @@ def test_no_takes_effect_only_when_all_members_have_stored_it() -> None:
     shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
 
 
+@pytest.mark.ci
 def test_a_successor_completes_the_no_of_a_master_that_has_died() -> None:
     shard = ShardHarness(appendfsync="always")
     master, replica, other = shard.nodes
@@ -123,6 +128,7 @@ def test_a_successor_completes_the_no_of_a_master_that_has_died() -> None:
     assert [node for node in shard.nodes if node.state.myself.is_master] == [successor]
 
 
+@pytest.mark.ci
 def test_members_that_do_not_hear_of_the_end_elect_a_master_and_leave_one_later() -> None:
     shard = ShardHarness()
     master, *replicas = shard.nodes
@@ -140,6 +146,7 @@ def test_members_that_do_not_hear_of_the_end_elect_a_master_and_leave_one_later(
     shard.until(lambda: [node for node in shard.nodes if node.state.myself.is_master] == [successor])
 
 
+@pytest.mark.ci
 def test_a_node_that_was_removed_before_no_and_yes_is_told_so() -> None:
     shard = ShardHarness(appendfsync="always")
     master, replica, removed = shard.nodes
@@ -151,6 +158,7 @@ def test_a_node_that_was_removed_before_no_and_yes_is_told_so() -> None:
     shard.until(lambda: removed.shard.fence_reason is FenceReason.REMOVED)
 
 
+@pytest.mark.ci
 def test_a_member_acknowledges_no_markers_of_the_next_shard_before_it_has_joined() -> None:
     """Both shards are in term 1, and share a stream."""
     shard = ShardHarness()
@@ -162,6 +170,7 @@ def test_a_member_acknowledges_no_markers_of_the_next_shard_before_it_has_joined
     assert not shard.marker(replica, 1, 102, 1)
 
 
+@pytest.mark.ci
 def test_the_record_of_an_end_wins_over_the_configuration_file() -> None:
     shard = ordinary_shard()
     master = shard.nodes[0]
@@ -171,6 +180,7 @@ def test_the_record_of_an_end_wins_over_the_configuration_file() -> None:
     assert master.settings.durable_writes == "no"
 
 
+@pytest.mark.ci
 def test_yes_replaces_the_record_of_an_end_also_on_a_master_without_replicas() -> None:
     shard = ordinary_shard()
     master, *replicas = shard.nodes
@@ -184,6 +194,7 @@ def test_yes_replaces_the_record_of_an_end_also_on_a_master_without_replicas() -
     assert master.settings.durable_writes == "yes"
 
 
+@pytest.mark.ci
 def test_a_replica_ignores_its_own_setting_also_after_its_promotion() -> None:
     shard = ordinary_shard()
     replica = shard.nodes[1]

@@ -49,6 +49,7 @@ def restart(shard: ShardHarness) -> None:
     shard.settle()
 
 
+@pytest.mark.ci
 def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the_load() -> None:
     shard = written_shard()
     master, *replicas = shard.nodes
@@ -64,6 +65,7 @@ def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the
     assert shard.values(shard.elected(replicas)) == [1]
 
 
+@pytest.mark.ci
 def test_replicas_without_keys_elect_one_after_a_broken_load_into_an_empty_database() -> None:
     shard = ShardHarness(3, repl_diskless_load="on-empty-db")
     master, *replicas = shard.nodes
@@ -75,6 +77,7 @@ def test_replicas_without_keys_elect_one_after_a_broken_load_into_an_empty_datab
     shard.until(shard.elected(replicas).admits_clients)
 
 
+@pytest.mark.ci
 def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
     shard = written_shard()
     master, *replicas = shard.nodes
@@ -184,6 +187,7 @@ def test_a_former_master_with_an_uncommitted_write_gets_a_copy(is_torn: bool) ->
     assert shard.values(master) == [1]
 
 
+@pytest.mark.ci
 def test_a_copy_does_not_wait_while_the_shard_cannot_serve() -> None:
     shard = written_shard()
     master = shard.nodes[0]
@@ -194,6 +198,7 @@ def test_a_copy_does_not_wait_while_the_shard_cannot_serve() -> None:
     shard.until(lambda: reply.has_left, limit_ms=1000)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_file", [True, False])
 def test_a_restored_backup_is_not_intact(has_file: bool) -> None:
     shard = written_shard(appendonly=has_file)
@@ -210,6 +215,7 @@ def test_a_restored_backup_is_not_intact(has_file: bool) -> None:
     assert replica.shard.integrity is LogIntegrity.LOST
 
 
+@pytest.mark.ci
 def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the_shard() -> None:
     shard = written_shard()
     master, replica, _ = shard.nodes
@@ -219,6 +225,7 @@ def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the
     assert replica.replication.state.last_write != master.replication.state.last_write
 
 
+@pytest.mark.ci
 def test_a_node_that_joins_names_its_data_by_no_earlier_place() -> None:
     """The stream need not show all that has happened to the data set outside the shard."""
     shard = written_shard()
@@ -230,6 +237,7 @@ def test_a_node_that_joins_names_its_data_by_no_earlier_place() -> None:
     assert state.last_write == ResumePoint(state.replid, state.master_repl_offset)
 
 
+@pytest.mark.ci
 def test_the_saved_position_of_an_earlier_release_gives_a_position_but_no_history() -> None:
     shard = written_shard()
     before = copies(shard)

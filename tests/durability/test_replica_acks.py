@@ -11,6 +11,8 @@ from cluster.durability.replica_acks import ReplicaAcks
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.simulation.world import World
 
+pytestmark = pytest.mark.ci
+
 TIMEOUT_MS = 1000
 
 

@@ -38,6 +38,7 @@ def make_candidate(shard: ShardHarness, node: Node, supporters: list[Node]) -> N
 # -- acknowledgements -------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_member_acknowledges_only_the_master_of_the_greatest_term_that_it_knows() -> None:
     shard = without_promises()
     _, replica, other = shard.nodes
@@ -47,6 +48,7 @@ def test_a_member_acknowledges_only_the_master_of_the_greatest_term_that_it_know
     assert shard.marker(replica, term, index + 2, index) == []
 
 
+@pytest.mark.ci
 def test_a_vote_ends_the_acknowledgements_to_the_older_master() -> None:
     shard = without_promises()
     _, replica, candidate = shard.nodes
@@ -55,6 +57,7 @@ def test_a_vote_ends_the_acknowledgements_to_the_older_master() -> None:
     assert shard.marker(replica, term, index + 1, index) == []
 
 
+@pytest.mark.ci
 def test_a_master_counts_only_acknowledgements_of_its_own_term() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
@@ -66,6 +69,7 @@ def test_a_master_counts_only_acknowledgements_of_its_own_term() -> None:
     assert reply.has_left
 
 
+@pytest.mark.ci
 def test_a_replica_takes_markers_only_from_the_history_that_an_elected_master_has_named() -> None:
     shard = without_promises()
     master, replica, _ = shard.nodes
@@ -79,6 +83,7 @@ def test_a_replica_takes_markers_only_from_the_history_that_an_elected_master_ha
 # -- votes ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_member_votes_once_in_a_term() -> None:
     shard = without_promises(4)
     _, voter, first, second = shard.nodes
@@ -89,6 +94,7 @@ def test_a_member_votes_once_in_a_term() -> None:
     assert shard.votes(voter, second, term=term + 1)
 
 
+@pytest.mark.ci
 def test_a_member_votes_only_for_a_position_that_is_not_behind_its_own() -> None:
     shard = without_promises()
     _, voter, candidate = shard.nodes
@@ -98,6 +104,7 @@ def test_a_member_votes_only_for_a_position_that_is_not_behind_its_own() -> None
     assert votes == [False, False, True, True, True]
 
 
+@pytest.mark.ci
 def test_a_member_votes_only_for_a_shard_config_that_is_not_behind_its_own() -> None:
     shard = without_promises()
     _, voter, candidate = shard.nodes
@@ -107,6 +114,7 @@ def test_a_member_votes_only_for_a_shard_config_that_is_not_behind_its_own() -> 
     assert shard.votes(voter, candidate, term=term + 1)
 
 
+@pytest.mark.ci
 def test_term_and_vote_are_on_disk_before_the_vote_leaves() -> None:
     shard = without_promises()
     _, voter, candidate = shard.nodes
@@ -120,6 +128,7 @@ def test_term_and_vote_are_on_disk_before_the_vote_leaves() -> None:
     assert (voter.shard.term, voter.shard.voted_for) == (term, candidate.shard.my_id)
 
 
+@pytest.mark.ci
 def test_a_shard_config_is_on_disk_before_an_acknowledgement_depends_on_it() -> None:
     shard = without_promises()
     master, replica, _ = shard.nodes
@@ -134,6 +143,7 @@ def test_a_shard_config_is_on_disk_before_an_acknowledgement_depends_on_it() -> 
     assert shard.marker(replica, term, index + 1, index) == []
 
 
+@pytest.mark.ci
 def test_a_winner_has_the_votes_of_a_majority() -> None:
     shard = without_promises(4)
     _, candidate, first, second = shard.nodes
@@ -145,6 +155,7 @@ def test_a_winner_has_the_votes_of_a_majority() -> None:
     assert candidate.shard.leads
 
 
+@pytest.mark.ci
 def test_a_winner_needs_a_voter_with_intact_memory_from_each_majority() -> None:
     shard = without_promises()
     master, candidate, other = shard.nodes
@@ -155,6 +166,7 @@ def test_a_winner_needs_a_voter_with_intact_memory_from_each_majority() -> None:
     assert candidate.shard.leads
 
 
+@pytest.mark.ci
 def test_a_pre_vote_changes_no_term() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
@@ -170,6 +182,7 @@ def test_a_pre_vote_changes_no_term() -> None:
 # -- a new master -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_new_master_serves_no_client_before_an_entry_of_its_term_is_committed() -> None:
     shard = ShardHarness()
     master, *replicas = shard.nodes
@@ -187,6 +200,7 @@ def test_a_new_master_serves_no_client_before_an_entry_of_its_term_is_committed(
     assert shard.values(successor) == [1]
 
 
+@pytest.mark.ci
 def test_a_former_master_drops_what_was_never_committed_and_never_answers_it() -> None:
     shard = ShardHarness()
     master, *replicas = shard.nodes
@@ -200,6 +214,7 @@ def test_a_former_master_drops_what_was_never_committed_and_never_answers_it() -
     assert [shard.values(node) for node in shard.nodes] == [[2]] * 3 and not lost.has_left
 
 
+@pytest.mark.ci
 def test_a_reply_of_an_earlier_term_is_dropped_when_its_index_is_committed_in_a_later_one() -> None:
     shard = without_promises()
     _, replica, _ = shard.nodes
@@ -227,6 +242,7 @@ def test_a_reply_is_held_until_a_majority_has_the_write(members: int, needed: in
     assert reply.has_left
 
 
+@pytest.mark.ci
 def test_a_read_is_held_until_the_writes_before_it_are_committed() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
@@ -239,6 +255,7 @@ def test_a_read_is_held_until_the_writes_before_it_are_committed() -> None:
     assert reply.has_left
 
 
+@pytest.mark.ci
 def test_a_replica_holds_a_read_until_the_master_reports_the_commit() -> None:
     shard = without_promises()
     replica = shard.nodes[1]
@@ -250,6 +267,7 @@ def test_a_replica_holds_a_read_until_the_master_reports_the_commit() -> None:
     assert reply.has_left
 
 
+@pytest.mark.ci
 def test_messages_wait_for_the_writes_before_them_and_keep_their_order() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
@@ -267,6 +285,7 @@ def test_messages_wait_for_the_writes_before_them_and_keep_their_order() -> None
 # -- the lease --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_master_answers_reads_by_itself_only_within_its_lease() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
@@ -279,6 +298,7 @@ def test_a_master_answers_reads_by_itself_only_within_its_lease() -> None:
     assert reply.has_left
 
 
+@pytest.mark.ci
 def test_a_member_gives_no_vote_while_a_lease_depends_on_its_acknowledgement() -> None:
     shard = without_promises()
     _, voter, candidate = shard.nodes
@@ -290,6 +310,7 @@ def test_a_member_gives_no_vote_while_a_lease_depends_on_its_acknowledgement() -
     assert shard.votes(voter, candidate, term=term + 1)
 
 
+@pytest.mark.ci
 def test_a_member_keeps_the_promise_of_its_previous_process() -> None:
     shard = ShardHarness(3, **ALWAYS)
     master, voter, candidate = shard.nodes
@@ -315,6 +336,7 @@ def add_replica(shard: ShardHarness, master: Node) -> Node:
     return node
 
 
+@pytest.mark.ci
 def test_members_change_one_at_a_time_and_only_after_the_previous_shard_config_is_committed() -> None:
     shard = ShardHarness(5)
     master, first, second, *leaving = shard.nodes
@@ -330,6 +352,7 @@ def test_members_change_one_at_a_time_and_only_after_the_previous_shard_config_i
     shard.until(lambda: len(master.shard.shard_config.members) == 3, LEASE_MS)
 
 
+@pytest.mark.ci
 def test_a_new_replica_counts_after_its_first_complete_synchronisation() -> None:
     shard = ShardHarness()
     master = shard.nodes[0]
@@ -342,6 +365,7 @@ def test_a_new_replica_counts_after_its_first_complete_synchronisation() -> None
     shard.until(lambda: node.shard.my_id in master.shard.shard_config.members)
 
 
+@pytest.mark.ci
 def test_a_member_that_fails_stays_a_member_until_it_is_forgotten() -> None:
     shard = ShardHarness()
     master, _, failed = shard.nodes
@@ -352,6 +376,7 @@ def test_a_member_that_fails_stays_a_member_until_it_is_forgotten() -> None:
     shard.until(lambda: failed.shard.my_id not in master.shard.shard_config.members, TIMEOUT_MS)
 
 
+@pytest.mark.ci
 def test_a_shard_config_is_one_word_of_nodes_conf() -> None:
     shard_config = ShardHarness(2).nodes[0].shard.shard_config
     migrations = (("a" * 40, (SlotRange(1, 2), SlotRange(5, 5))), ("b" * 40, (SlotRange(7, 7),)))
@@ -363,6 +388,7 @@ def test_a_shard_config_is_one_word_of_nodes_conf() -> None:
 # -- restarts and files -----------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidate() -> None:
     shard = ShardHarness(3, **IN_MEMORY)
     master, empty, other = shard.nodes
@@ -377,6 +403,7 @@ def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidat
     assert empty.shard.term == term and shard.acks_of(empty) == acks
 
 
+@pytest.mark.ci
 def test_a_member_that_drops_its_data_for_a_synchronisation_still_votes_by_its_position() -> None:
     shard = without_promises()
     _, voter, candidate = shard.nodes
@@ -387,6 +414,7 @@ def test_a_member_that_drops_its_data_for_a_synchronisation_still_votes_by_its_p
     assert shard.votes(voter, candidate, term=term + 1)
 
 
+@pytest.mark.ci
 def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
     shard = ShardHarness(3, shards=1, cluster_allow_reads_when_down=True, **ALWAYS)
     master, *replicas = shard.nodes
@@ -400,6 +428,7 @@ def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
     assert shard.elected([master, *replicas]).shard.term > term
 
 
+@pytest.mark.ci
 def test_with_appendfsync_always_a_member_acknowledges_only_what_is_on_its_disk() -> None:
     shard = ShardHarness(2, **ALWAYS)
     master, replica = shard.nodes
@@ -416,6 +445,7 @@ def test_with_appendfsync_always_a_member_acknowledges_only_what_is_on_its_disk(
     assert shard.values(replica) == [1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
 def test_a_member_counts_only_for_what_its_file_has(index: int) -> None:
     shard = ShardHarness(2, appendfsync="everysec")
@@ -428,6 +458,7 @@ def test_a_member_counts_only_for_what_its_file_has(index: int) -> None:
     shard.until(lambda: reply.has_left)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
 def test_with_appendfsync_always_a_member_whose_disk_fails_goes_on_and_does_not_count(index: int) -> None:
     shard = ShardHarness(2, **ALWAYS)
@@ -439,6 +470,7 @@ def test_with_appendfsync_always_a_member_whose_disk_fails_goes_on_and_does_not_
     shard.until(lambda: reply.has_left)
 
 
+@pytest.mark.ci
 def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
     shard = ShardHarness(2, appendonly=False)
     master, replica = shard.nodes
@@ -450,6 +482,7 @@ def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
 # -- slots and config epochs ------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_new_master_has_the_slots_and_the_open_migrations_of_the_shard_config() -> None:
     shard = ShardHarness(2, shards=2)
     source, target, successor, _ = shard.nodes
@@ -463,6 +496,7 @@ def test_a_new_master_has_the_slots_and_the_open_migrations_of_the_shard_config(
     assert successor.state.migrating[SLOT].node_id == target.shard.my_id
 
 
+@pytest.mark.ci
 def test_a_shard_answers_a_claim_to_its_slot_with_a_greater_config_epoch_in_the_same_term() -> None:
     shard = ShardHarness(2, shards=2)
     owner, claimant, *_ = shard.nodes
@@ -477,6 +511,7 @@ def test_a_shard_answers_a_claim_to_its_slot_with_a_greater_config_epoch_in_the_
     assert owner.shard.leads and owner.shard.term == term
 
 
+@pytest.mark.ci
 def test_a_slot_leaves_a_shard_by_a_shard_config_that_a_majority_commits() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
@@ -489,6 +524,7 @@ def test_a_slot_leaves_a_shard_by_a_shard_config_that_a_majority_commits() -> No
     assert replies == [b"OK"]
 
 
+@pytest.mark.ci
 def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
     shard = ShardHarness(2, shards=2)
     former, observer, successor, _ = shard.nodes
@@ -502,6 +538,7 @@ def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
     )
 
 
+@pytest.mark.ci
 def test_without_durable_writes_the_engine_sends_saves_and_draws_nothing() -> None:
     world = World(1, durable_writes="no")
     master, replica = world.add_node(), world.add_node()

@@ -34,6 +34,7 @@ def restart(shard: ShardHarness, node: Node) -> None:
     shard.until(lambda: not node.is_loading)
 
 
+@pytest.mark.ci
 def test_members_acknowledge_during_the_first_rewrite_and_promise_nothing_until_it_ends() -> None:
     shard = ShardHarness(appendfsync="always")
     for node in shard.nodes:
@@ -46,6 +47,7 @@ def test_members_acknowledge_during_the_first_rewrite_and_promise_nothing_until_
     shard.until(lambda: {node.shard.storage for node in shard.nodes} == {LogIntegrity.INTACT})
 
 
+@pytest.mark.ci
 def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = ShardHarness(appendfsync="always")
     replica = shard.nodes[1]
@@ -64,6 +66,7 @@ def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch:
         assert replica.shard.has_data and replica.shard.integrity is LogIntegrity.LOST
 
 
+@pytest.mark.ci
 def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
     shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
     replica = shard.nodes[1]
@@ -88,6 +91,7 @@ def test_a_member_saves_its_state_in_both_directories_after_a_change_of_dir() ->
     assert before != replica.disk.read(first, is_synced=True) == replica.disk.read("/elsewhere/nodes.conf")
 
 
+@pytest.mark.ci
 def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchronisation() -> None:
     shard = ShardHarness(appendfsync="always")
     _, replica, other = shard.nodes
@@ -114,6 +118,7 @@ def test_the_pause_before_a_full_synchronisation_grows_with_each_failure() -> No
     assert all(later > earlier + 1000 for earlier, later in pairwise(pauses_ms))
 
 
+@pytest.mark.ci
 def test_no_history_names_a_data_set_with_a_gap() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
@@ -123,6 +128,7 @@ def test_no_history_names_a_data_set_with_a_gap() -> None:
     assert master.replication.state.replid not in (stream.replid, stream.replid2, stream.last_write.replid)
 
 
+@pytest.mark.ci
 def test_a_truncated_file_counts_as_not_synced() -> None:
     shard = ShardHarness(appendfsync="always")
     replica = shard.nodes[1]

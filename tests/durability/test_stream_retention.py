@@ -9,6 +9,8 @@ from cluster.replication.backlog import CHUNK_BYTES, MIN_SIZE_BYTES
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness
 
+pytestmark = pytest.mark.ci
+
 USUAL_BYTES = MIN_SIZE_BYTES + 2 * CHUNK_BYTES
 LIMIT_BYTES = 200_000
 

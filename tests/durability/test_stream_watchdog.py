@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.durability.records import MessageKind
 from cluster.durability.stream_watchdog import CONFIRM_MS, SILENCE_MS
 from cluster.replication.state import LinkState
 from tests.durability.harness import ShardHarness
+
+pytestmark = pytest.mark.ci
 
 
 def after_silence() -> ShardHarness:

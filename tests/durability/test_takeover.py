@@ -16,6 +16,7 @@ from tests.support.simulated import entry, fail_over, log_key, meet, numbers_on,
 # -- the hearing ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
     shard = ShardHarness()
     master, initiator, _ = shard.nodes
@@ -27,6 +28,7 @@ def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
     assert (initiator.shard.term, len(initiator.shard.shard_config.members)) == (2, 3)
 
 
+@pytest.mark.ci
 def test_an_initiator_that_stands_still_during_the_inquiry_does_not_go_on_alone() -> None:
     shard = ShardHarness(cluster_node_timeout=15_000)
     master, initiator, other = shard.nodes
@@ -43,6 +45,7 @@ def test_an_initiator_that_stands_still_during_the_inquiry_does_not_go_on_alone(
     assert not initiator.has_logged("taking over") and shard.values(other) == [1]
 
 
+@pytest.mark.ci
 def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:
     shard = ShardHarness()
     master, initiator, other = shard.nodes
@@ -61,6 +64,7 @@ def take_over_alone(shard: ShardHarness, *takers: Node) -> None:
     shard.until(lambda: all(node.shard.leads and not node.state.manual.end_ms for node in takers))
 
 
+@pytest.mark.ci
 def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None:
     """Each initiator is the only member of its shard configuration, so only their claims to the slots bring them
     together.
@@ -75,6 +79,7 @@ def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None
     shard.until(lambda: first.shard.leads != second.shard.leads and first.admits_clients())
 
 
+@pytest.mark.ci
 def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> None:
     shard = in_memory()
     master, initiator, other = shard.nodes
@@ -86,6 +91,7 @@ def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> N
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and not master.shard.shard_config.parents
 
 
+@pytest.mark.ci
 def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_last_writes() -> None:
     shard = ShardHarness()
     master, initiator, other = shard.nodes
@@ -100,6 +106,7 @@ def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_la
     assert shard.values(shard.elected([initiator, other])) == [1]
 
 
+@pytest.mark.ci
 def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_are_down() -> None:
     shard = ShardHarness(4)
     master, *others, initiator = shard.nodes
@@ -137,6 +144,7 @@ def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> 
     assert not numbers_on(initiator, 16000)
 
 
+@pytest.mark.ci
 def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
     shard = ShardHarness()
     initiator = shard.nodes[1]
@@ -148,6 +156,7 @@ def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
     assert initiator.shard.shard_config.members == (initiator.shard.my_id,)
 
 
+@pytest.mark.ci
 def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
     shard = in_memory()
     initiator = shard.nodes[1]
@@ -176,6 +185,7 @@ def with_laggards(members: int, laggards: int) -> ShardHarness:
     return shard
 
 
+@pytest.mark.ci
 def test_no_node_takes_over_while_the_port_of_a_member_accepts_connections() -> None:
     shard = with_laggards(3, 1)
     master, busy, initiator = shard.nodes
@@ -298,6 +308,7 @@ def test_a_master_that_restarts_empty_in_the_middle_of_yes_does_not_erase_its_re
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
 
 
+@pytest.mark.ci
 def test_a_majority_that_returns_undoes_a_takeover_that_has_not_served() -> None:
     shard = taken_over_by_laggards(3, 1)
     for node in shard.nodes[:2]:
@@ -336,6 +347,7 @@ def test_a_new_shard_that_has_served_stops_beside_a_living_majority_and_keeps_it
     assert all(node.state.owners[SLOT].node_id == master.node_id for node in shard.nodes)
 
 
+@pytest.mark.ci
 def test_a_member_that_loses_its_initiator_before_it_has_synchronised_keeps_its_data_from_a_poorer_initiator() -> None:
     shard = with_laggards(5, 1)
     *gone, initiator, joiner, laggard = shard.nodes
@@ -351,6 +363,7 @@ def test_a_member_that_loses_its_initiator_before_it_has_synchronised_keeps_its_
     assert shard.values(joiner) == [1]
 
 
+@pytest.mark.ci
 def test_a_former_master_with_a_greater_epoch_joins_the_initiator() -> None:
     shard = ShardHarness(2)
     master, initiator = shard.nodes
@@ -382,6 +395,7 @@ def test_a_member_with_more_data_stops_also_after_the_initiator_has_ended_and_be
 # -- removal ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_removed_master_redirects_takes_nothing_over_and_can_be_added_again() -> None:
     shard = ShardHarness(appendfsync="always")
     former, *others = shard.nodes
@@ -403,6 +417,7 @@ def test_a_removed_master_redirects_takes_nothing_over_and_can_be_added_again() 
     assert shard.values(former) == [1] and not master.shard.shard_config.removed
 
 
+@pytest.mark.ci
 def test_a_removal_is_remembered_through_an_end_and_a_new_beginning() -> None:
     shard = ShardHarness()
     master, other, removed = shard.nodes
@@ -430,6 +445,7 @@ def removed_before_the_end() -> ShardHarness:
     return shard
 
 
+@pytest.mark.ci
 def test_a_removal_is_remembered_after_the_end_until_the_node_is_met_again() -> None:
     shard = removed_before_the_end()
     master, _, removed = shard.nodes
@@ -439,6 +455,7 @@ def test_a_removal_is_remembered_after_the_end_until_the_node_is_met_again() -> 
     shard.until(lambda: not removed.shard.is_active and removed.replication.state.link_up)
 
 
+@pytest.mark.ci
 def test_a_removed_node_takes_nothing_over_while_only_a_replica_of_its_former_shard_runs() -> None:
     shard = removed_before_the_end()
     master, other, removed = shard.nodes

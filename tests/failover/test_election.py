@@ -190,6 +190,7 @@ def test_a_short_node_timeout_does_not_let_a_busy_master_be_replaced() -> None:
     assert bench.state.election.start_ms == bench.now_ms + 300
 
 
+@pytest.mark.ci
 def test_with_siblings_the_delay_depends_on_the_random_source_alone() -> None:
     starts = set()
     for seed in range(40):
@@ -491,6 +492,7 @@ def test_a_failover_that_takes_its_course_does_not_complain() -> None:
     assert complaints(bench.wait(TIMEOUT_MS + 5000 - 200)) == []
 
 
+@pytest.mark.ci
 def test_a_replica_that_cannot_go_on_says_why_now_and_then() -> None:
     bench = Replica(cluster_replica_validity_factor=1)
     bench.data.master_seen_ms = 0

@@ -45,6 +45,7 @@ def test_replicas_do_not_collide() -> None:
     assert bench.myself.config_epoch == 5
 
 
+@pytest.mark.ci
 def test_a_new_cluster_of_equal_epochs_ends_with_different_ones() -> None:
     """Each pair of masters resolves its own collision. In the end all epochs differ."""
     world = World(seed=3)

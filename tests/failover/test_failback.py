@@ -119,6 +119,7 @@ def test_with_a_successor_of_redis_the_time_decides(down_ms: int) -> None:
     )
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("end", ["fails", "returns"])
 def test_failback_window_outlasts_restart_and_ends_when_the_failback_master_fails_or_returns_without_a_backup(
     end: str,

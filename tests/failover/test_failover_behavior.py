@@ -12,6 +12,8 @@ from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import Node
 from cluster.simulation.story import perform
 
+pytestmark = pytest.mark.ci
+
 TIMEOUT_MS = 3000
 KEY = tag_of(0)
 

@@ -241,6 +241,7 @@ def test_a_replica_that_may_not_fail_over_says_so_at_once_and_ignores_a_request(
 # -- how long clients wait ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.isolated
 def test_the_successor_gets_all_slots_at_once() -> None:
     """Writes are paused while the old and the new master change 5461 slots."""
     bench, replica = given_master()

@@ -16,6 +16,7 @@ from tests.fuzz.targets import TARGETS
 INPUTS = 1000
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", TARGETS)
 def test_damaged_input_gives_a_value_or_the_documented_error(name: str) -> None:
     target = TARGETS[name]()
@@ -41,6 +42,7 @@ def test_a_failure_is_reported_once_and_shortened() -> None:
     assert "make fuzz ONLY=example INPUT=7879" in str(finding)
 
 
+@pytest.mark.ci
 def test_a_crash_of_the_process_is_a_finding_with_its_input(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(processes, "CRASHES_MAX", 1)
 
@@ -57,6 +59,7 @@ def test_a_crash_of_the_process_is_a_finding_with_its_input(monkeypatch: pytest.
     assert finding.failure == "the process ends with SIGKILL"
 
 
+@pytest.mark.slow
 def test_the_search_goes_on_from_input_that_leads_to_something_new() -> None:
     """By chance alone, the right five letters would take millions of inputs."""
     seen: set[int] = set()
@@ -76,6 +79,7 @@ def test_the_search_goes_on_from_input_that_leads_to_something_new() -> None:
     assert len(outcome.kept) == 5
 
 
+@pytest.mark.slow
 def test_no_input_is_tried_twice() -> None:
     inputs: list[bytes] = []
 
@@ -87,5 +91,6 @@ def test_no_input_is_tried_twice() -> None:
     assert len(set(tried)) == len(tried)
 
 
+@pytest.mark.slow
 def test_shortening_keeps_what_the_failure_needs() -> None:
     assert shortened(b"a" * 50 + b"key" + b"b" * 49, lambda data: b"key" in data) == b"key"

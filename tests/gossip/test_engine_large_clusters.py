@@ -262,6 +262,7 @@ def test_attempts_to_reach_a_dead_node_become_rare() -> None:
     assert attempts(20) <= 20
 
 
+@pytest.mark.ci
 def test_a_crashed_master_of_a_large_cluster_is_called_twice_and_then_once_in_a_node_timeout() -> None:
     bench, (crashed, *others) = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
     successor = bench.peer("h", of=crashed)

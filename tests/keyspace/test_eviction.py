@@ -129,7 +129,6 @@ def test_large_containers_are_freed_in_pieces() -> None:
     assert (reclaimer.pending_objects, reclaimer.freed_objects) == (0, 7)
 
 
-@pytest.mark.usefixtures("own_reclaimer")
 def test_a_large_value_ends_in_pieces_however_it_ends() -> None:
     for count in (2 * LARGE, 300):
         table: MemberTable[None] | None = MEMBER_TABLE()
@@ -142,7 +141,6 @@ def test_a_large_value_ends_in_pieces_however_it_ends() -> None:
         assert not RECLAIMER
 
 
-@pytest.mark.usefixtures("own_reclaimer")
 def test_unlink_counts_values_of_many_elements() -> None:
     before = RECLAIMER.freed_objects
     database = keyspace_at().databases[0]

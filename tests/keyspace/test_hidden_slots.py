@@ -60,6 +60,7 @@ def bench(still_time: FakeClock) -> Iterator[ServerHarness]:
         yield harness
 
 
+@pytest.mark.slow
 def test_commands_without_keys_show_no_hidden_key(bench: ServerHarness) -> None:
     keyspace, client = bench.server.keyspace, bench.connect()
     state = bench.server.cluster = new_state("a" * 40, 1)

@@ -153,6 +153,7 @@ def test_a_list_is_a_listpack_until_that_would_exceed_its_limit(element: bytes) 
         assert value.is_listpack is (count == fitting)
 
 
+@pytest.mark.slow
 def test_a_long_list_needs_little_more_than_its_bytes() -> None:
     count = 100_000
     value = ListValue.of([b"%010d" % number for number in range(count)])
@@ -172,6 +173,7 @@ def test_bulky_elements_are_kept_as_they_are() -> None:
     assert sys.getrefcount(bulky[500]) > 2
 
 
+@pytest.mark.isolated
 def test_a_range_in_the_middle_of_a_million_is_found_without_walking_there(monkeypatch: pytest.MonkeyPatch) -> None:
     """The nodes with the range are unpacked. Of the nodes before them, none is read."""
     value = ListValue.of([b"%d" % number for number in range(1_000_000)])

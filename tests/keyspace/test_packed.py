@@ -33,6 +33,8 @@ from tests.persistence.kernel import compiled_kernel, with_kernel
 from tests.persistence.rdb_samples import rdb
 from tests.support.sessions import ServerHarness
 
+pytestmark = pytest.mark.ci
+
 SETTINGS = Settings()
 
 texts = st.one_of(

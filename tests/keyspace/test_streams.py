@@ -206,6 +206,7 @@ def test_lag_is_known_only_where_nothing_was_deleted_ahead() -> None:
 # Costs ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_long_stream_takes_little_more_than_its_texts() -> None:
     count = 100_000
     stream = StreamValue()

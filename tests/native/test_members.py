@@ -217,7 +217,7 @@ def test_wrong_arguments(compiled: ModuleType) -> None:
     assert not table and list(ranked.items()) == [(b"m", 1.0)]
 
 
-@pytest.mark.usefixtures("uninterrupted")
+@pytest.mark.isolated
 def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
     rng = random.Random(2)
     failures = 0
@@ -233,7 +233,7 @@ def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
                 assert table.discard(member) == (model.pop(member, values) is not values)
                 continue
             try:
-                call_with_failure(rng.randrange(4), table.set, member, value)
+                call_with_failure(rng.randrange(4), table.set, member, value, refusals=rng.randrange(1, 9))
                 model[member] = value
             except MemoryError:
                 failures += 1

@@ -208,7 +208,7 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
                     assert table.find_all(b"k", LIST, word, most, True) == matches[::-1][: most or None]
 
 
-@pytest.mark.usefixtures("uninterrupted")
+@pytest.mark.isolated
 def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: ModuleType) -> None:
     table = new_table(compiled)
     table.set_fields(b"h", [b"a", b"1", b"b", b"2"], SETTINGS)

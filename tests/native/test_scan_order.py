@@ -111,6 +111,7 @@ def test_a_cursor_that_is_no_position_begins_again(new: NewTable, cursor: int) -
     assert new([]).scan(cursor, 5) == (0, [])
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize(("wrapper", "module"), [(Keys, table), (Members, members)])
 def test_the_first_step_does_not_visit_the_whole_table(wrapper: Any, module: Any) -> None:
     scanned = wrapper(module, numbered(5000))

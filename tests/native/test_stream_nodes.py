@@ -15,6 +15,8 @@ from cluster.persistence.stream_layout import node_listpack
 from tests.persistence.kernel import compiled_kernel
 from tests.support.allocations import call_with_failure
 
+pytestmark = pytest.mark.isolated
+
 TEXTS = [b"", b"f", b"7", b"-70000", b"9223372036854775807", b"007", b"x" * 70, b"y" * 5000]
 
 
@@ -27,7 +29,6 @@ def despite_failures(function: Callable[..., Any], *arguments: Any) -> Any:
 
 
 @pytest.mark.parametrize("first_ms", [0, 1_700_000_000_000, 2**63 - 2, 2**64 - 100])
-@pytest.mark.usefixtures("uninterrupted")
 def test_both_nodes_do_the_same(first_ms: int) -> None:
     rng, kind = random.Random(first_ms), compiled_kernel().StreamNode
     entry_id = master_id = make_id(first_ms, 1)
@@ -50,7 +51,6 @@ def test_both_nodes_do_the_same(first_ms: int) -> None:
         assert despite_failures(node.pack) == node_listpack(model)
 
 
-@pytest.mark.usefixtures("uninterrupted")
 def test_a_damaged_node_is_refused_or_can_be_read() -> None:
     kind = compiled_kernel().StreamNode
     node = kind(1, [b"f"])

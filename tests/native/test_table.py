@@ -388,7 +388,7 @@ def test_looking_ahead_returns_where_to_look_again(compiled: ModuleType) -> None
         table.put(b"7", b"v")
 
 
-@pytest.mark.usefixtures("uninterrupted")
+@pytest.mark.isolated
 def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
     rng = random.Random(7)
     (_, table), (_, model) = new(compiled, has_slots=True), new(reference)

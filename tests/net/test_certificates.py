@@ -12,6 +12,7 @@ from cluster.net.certificates import end_unix_s
 from tests.support.certificates import shared_certificates
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [1, 20_000])  # From 2050 on, a certificate writes the year with four digits.
 def test_the_end_is_that_of_openssl_and_a_part_has_none(days: int, tmp_path: Path) -> None:
     def openssl(*words: object) -> str:

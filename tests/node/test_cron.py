@@ -16,8 +16,6 @@ from cluster.node.cron import Cron
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 
-pytestmark = pytest.mark.usefixtures("own_reclaimer")
-
 
 @pytest.fixture(autouse=True)
 def _without_connections(bench: ServerHarness) -> None:
@@ -117,6 +115,7 @@ def test_expired_keys_go_without_anybody_asking_each_replicated_by_itself(bench:
     assert sorted(units) == [[(0, [b"DEL", b"%d" % number])] for number in range(3)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_lazy", [False, True])
 def test_what_a_large_value_leaves_is_freed_at_once_or_later(
     bench: ServerHarness, still_time: FakeClock, is_lazy: bool
@@ -135,6 +134,7 @@ def test_what_a_large_value_leaves_is_freed_at_once_or_later(
     RECLAIMER.drain(60_000_000)
 
 
+@pytest.mark.slow
 def test_a_large_value_is_freed_in_slices_before_its_key_goes(
     bench: ServerHarness, still_time: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.servers import REPOSITORY
 
 
+@pytest.mark.slow
 def test_a_wrapper_that_sets_pythonhome_causes_one_new_start(tmp_path: Path) -> None:
     starts = tmp_path / "starts"
     wrapper = tmp_path / "python"

@@ -28,6 +28,8 @@ from tests.support.sessions import ServerHarness
 from tests.support.waiting import PATIENCE
 from tests.support.wire import decode
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["in_directory"]
 
 PERSISTENCE = ("appendonly yes", "appendonly yes\naof-use-rdb-preamble no", "appendonly no")

@@ -97,6 +97,7 @@ def serve_clients(bench: ServerHarness, duration_ms: int) -> None:
     bench.server.statistics.time_iteration(duration_ms * 1_000_000, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("client_ms", "reads"), [(0, 2), (3, 3 * CATCH_UP_WEIGHT), (1000, SLICE_NS_MAX // 1_000_000)])
 def test_a_replica_that_is_behind_reads_more_the_busier_its_clients_are(
     bench: ServerHarness, link: Any, client_ms: int, reads: int
@@ -119,7 +120,7 @@ def test_a_job_that_has_caught_up_saves_up_no_time(bench: ServerHarness) -> None
     assert not share.has_time()
 
 
-@pytest.mark.usefixtures("own_reclaimer")
+@pytest.mark.slow
 def test_a_replica_frees_deleted_values_as_fast_as_the_stream_adds_data(link: Any) -> None:
     RECLAIMER.free_later([None] * 1000, size_bytes=1 << 20)
     link._socket.unread = b"".join(encode("SET", number, bytes(50_000)) for number in range(120))
@@ -181,6 +182,7 @@ def test_the_source_of_a_migration_sends_all_writes_of_an_iteration(bench: Serve
     assert connection.link.unsent_bytes == 0
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_the_child_of_a_full_sync_can_write_a_whole_read_ahead(bench: ServerHarness) -> None:
     server: Any = bench.server

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import sys
 from collections.abc import Callable, Iterator
 from types import ModuleType
@@ -23,7 +22,6 @@ from tests.support import c_modules
 from tests.support.examples import examples
 
 
-@functools.cache
 def compiled_kernel() -> ModuleType:
     """Compile the kernel, and load it."""
     kernel = c_modules.compiled_kernel()

@@ -18,6 +18,7 @@ from tests.support.wire import encode
 pytestmark = pytest.mark.usefixtures("now")
 
 
+@pytest.mark.ci
 def test_after_a_failed_sync_only_a_rewrite_is_trusted(tmp_path: Path, now: list[int]) -> None:
     """A second fsync of the same file would succeed, although the kernel may have dropped the pages."""
     bench = opened(tmp_path)
@@ -41,6 +42,7 @@ def test_after_a_failed_sync_only_a_rewrite_is_trusted(tmp_path: Path, now: list
     assert bench.host.refusals_changed == 2
 
 
+@pytest.mark.ci
 def test_a_failed_sync_of_what_a_rewrite_left_open_needs_another_rewrite(tmp_path: Path, now: list[int]) -> None:
     bench = opened(tmp_path)
     assert bench.aof.rewrites.start()
@@ -55,6 +57,7 @@ def test_a_failed_sync_of_what_a_rewrite_left_open_needs_another_rewrite(tmp_pat
     assert not bench.aof.write_error
 
 
+@pytest.mark.ci
 def test_a_rewrite_that_is_to_repair_the_file_is_tried_again(tmp_path: Path, now: list[int]) -> None:
     bench = opened(tmp_path)
     bench.slow_down(10_000_000)
@@ -188,6 +191,7 @@ def given_a_file_that_is_too_large(monkeypatch: pytest.MonkeyPatch, bench: Harne
     monkeypatch.setattr(os, "write", limited)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("room", [0, 10])
 @pytest.mark.parametrize("succeeds", [False, True])
 def test_a_rewrite_gives_the_writes_that_the_old_file_refuses_a_file_of_their_own(
@@ -258,6 +262,7 @@ def test_no_file_follows_one_that_ends_in_a_command(tmp_path: Path, monkeypatch:
     assert not bench.aof.ends_in_a_command
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_member", [False, True])
 def test_only_a_repair_begins_a_file_behind_a_failed_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_member: bool
@@ -291,6 +296,7 @@ def given_directories_that_fail_to_sync(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(os, "fsync", refuse_directories)
 
 
+@pytest.mark.ci
 def test_a_manifest_whose_name_is_not_synced_promises_nothing(tmp_path: Path) -> None:
     """After a power cut, the former manifest would not name the file with the later writes."""
     bench = opened(tmp_path, appendfsync="always")

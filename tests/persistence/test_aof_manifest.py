@@ -25,6 +25,7 @@ def manifests(draw: st.DrawFn) -> Manifest:
     return Manifest(base, tuple(history), incrs, base.number if base else 0, incr_numbers[-1] if incr_numbers else 0)
 
 
+@pytest.mark.slow
 @given(manifests())
 def test_what_is_written_is_read_back(manifest: Manifest) -> None:
     assert parse_manifest(manifest.format()) == manifest

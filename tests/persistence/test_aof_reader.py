@@ -34,6 +34,7 @@ def read(data: bytes, head_bytes: int = 0) -> tuple[list[list[bytes]], list[int]
     return commands, ends, None
 
 
+@pytest.mark.slow
 @given(st.lists(entry, max_size=30), st.integers(0, 200))
 def test_what_was_written_is_read_with_its_places(entries: list[list[bytes] | bytes], head_bytes: int) -> None:
     data = b""
@@ -49,6 +50,7 @@ def test_what_was_written_is_read_with_its_places(entries: list[list[bytes] | by
     assert read(data, min(head_bytes, len(data))) == (commands, ends, None)
 
 
+@pytest.mark.slow
 @given(st.lists(command, min_size=1, max_size=8), st.data())
 def test_a_file_that_was_cut_ends_with_its_last_whole_command(commands: list[list[bytes]], data: st.DataObject) -> None:
     whole = [encode(*each) for each in commands]

@@ -17,6 +17,7 @@ from tests.support.wire import encode
 pytestmark = pytest.mark.usefixtures("now")
 
 
+@pytest.mark.ci
 def test_a_rewrite_replaces_all_files(tmp_path: Path) -> None:
     bench = opened(tmp_path)
     database = bench.keyspace.databases[0]
@@ -39,6 +40,7 @@ def test_a_rewrite_replaces_all_files(tmp_path: Path) -> None:
     assert bench.aof.rewrites.last_ok
 
 
+@pytest.mark.ci
 def test_failures_leave_everything_in_place_and_slow_down(tmp_path: Path, now: list[int]) -> None:
     bench = opened(tmp_path, auto_aof_rewrite_min_size=0)
     bench.slow_down(10_000_000)
@@ -65,6 +67,7 @@ def test_failures_leave_everything_in_place_and_slow_down(tmp_path: Path, now: l
         bench.kill_rewrite_from_outside()
 
 
+@pytest.mark.ci
 def test_growth_starts_a_rewrite(tmp_path: Path) -> None:
     bench = opened(tmp_path, auto_aof_rewrite_min_size=2000, auto_aof_rewrite_percentage=100)
     bench.aof.loaded(1500, 1000)
@@ -77,6 +80,7 @@ def test_growth_starts_a_rewrite(tmp_path: Path) -> None:
     assert bench.finish_rewrite().success
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_scheduled", [False, True])
 @pytest.mark.parametrize("sizes", [(4, 1, 0), (1, 1)], ids=["the rest is small", "the disk does not catch up"])
 def test_a_due_rewrite_syncs_much_data_in_the_background_first(
@@ -98,6 +102,7 @@ def test_a_due_rewrite_syncs_much_data_in_the_background_first(
     assert bench.finish_rewrite().success
 
 
+@pytest.mark.ci
 def test_switched_on_while_running_it_counts_from_the_end_of_its_first_rewrite(tmp_path: Path) -> None:
     bench = make(tmp_path)
     bench.slow_down(10_000_000)
@@ -121,6 +126,7 @@ def test_switched_on_while_running_it_counts_from_the_end_of_its_first_rewrite(t
     assert bench.text() == SELECT_0 + encode("SET", "d", 4)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("reason", ["child", "in_transaction"])
 def test_switched_on_at_a_bad_time_it_waits(tmp_path: Path, reason: str) -> None:
     bench = make(tmp_path)
@@ -133,6 +139,7 @@ def test_switched_on_at_a_bad_time_it_waits(tmp_path: Path, reason: str) -> None
     assert bench.finish_rewrite().success
 
 
+@pytest.mark.ci
 def test_switched_off_it_is_complete_and_the_child_goes(tmp_path: Path) -> None:
     bench = opened(tmp_path, rdb_key_save_delay=60_000_000)
     bench.keyspace.databases[0].put(b"a", b"1")
@@ -158,6 +165,7 @@ def test_a_manifest_that_cannot_be_written_is_no_rewrite(tmp_path: Path) -> None
     assert bench.text() == SELECT_0 + encode("SET", "a", 1)
 
 
+@pytest.mark.ci
 def test_the_child_is_not_left_behind(tmp_path: Path) -> None:
     bench = opened(tmp_path, rdb_key_save_delay=60_000_000)
     for number in range(20):
@@ -172,6 +180,7 @@ def test_the_child_is_not_left_behind(tmp_path: Path) -> None:
     assert not list(tmp_path.glob("temp-*"))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("problem", [0, errno.EIO])
 def test_effects_are_synced_only_when_the_previous_file_is_too(tmp_path: Path, problem: int) -> None:
     bench = opened(tmp_path)

@@ -74,6 +74,7 @@ def test_listpack_back_lengths_at_the_limits(entry_bytes: int, back_bytes: int) 
     assert listpack.decode(blob) == entries
 
 
+@pytest.mark.slow
 def test_a_listpack_of_more_entries_than_its_header_can_count() -> None:
     entries = [b"1"] * 70_000
     blob = encode_listpack(entries)

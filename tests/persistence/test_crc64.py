@@ -38,6 +38,7 @@ def test_it_is_the_definition_in_any_pieces(data: bytes, cut: int) -> None:
     assert bulk_crc64()(memoryview(data)[cut:], bulk_crc64()(data[:cut], 0)) == expected
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [0, 1, 7, 8, 9, 23, 63, 64, 65, 95, 96, 104, 5000])
 def test_the_c_computes_the_same(size: int) -> None:
     data = random.Random(size).randbytes(size)

@@ -281,6 +281,7 @@ def test_a_pending_entry_of_nobody_goes_to_the_first_consumer() -> None:
     assert len(group_of([1], {}).pending) == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(data=st.data(), name=st.sampled_from(sorted(DAMAGED)))
 def test_what_was_repaired_is_sound(data: st.DataObject, name: str) -> None:

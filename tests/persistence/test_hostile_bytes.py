@@ -39,7 +39,7 @@ from tests.persistence.rdb_samples import mutations, rdb
 from tests.support.costs import counted_calls
 from tests.support.examples import examples, scaled
 
-pytestmark = pytest.mark.usefixtures("each_build")
+pytestmark = [pytest.mark.isolated, pytest.mark.usefixtures("each_build")]
 
 SETTINGS = Settings()
 CONSTANT_BYTES = 64 << 10

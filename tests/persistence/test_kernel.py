@@ -86,6 +86,7 @@ def test_it_loads_the_same_values(keyspace: Keyspace, compress: bool) -> None:
         assert snapshot(found, plain) == written
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("idle_s", [7, 70_000, 2**64 - 1])
 def test_it_reads_the_last_use_of_keys_in_a_run(idle_s: int) -> None:
     idle = b"\xf8" + encode_length(idle_s) + b"\0" + stored(b"idle") + stored(b"v")
@@ -100,6 +101,7 @@ def test_it_reads_the_last_use_of_keys_in_a_run(idle_s: int) -> None:
     assert database.idle_ms(b"idle") == min(idle_s * 1000, (2**31 - 1) * 100) and not database.idle_ms(b"counted")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("texts", "is_packed"),
     [
@@ -117,6 +119,7 @@ def test_it_packs_a_small_hash_with_a_long_text(texts: list[bytes], is_packed: b
     assert not any(read(entry[:end], 0, 1, limits)[0] for end in range(len(entry)))
 
 
+@pytest.mark.ci
 def test_a_packed_value_has_the_payload_of_the_unpacked_one(keyspace: Keyspace) -> None:
     with with_kernel():
         stored_values = [value for _key, value in loaded(snapshot(keyspace, SnapshotOptions())).databases[0].items()]
@@ -145,6 +148,7 @@ def contents(keyspace: Keyspace) -> list[list[bytes]]:
     return contents
 
 
+@pytest.mark.ci
 def test_scores_that_only_c_understands_are_written_as_numbers() -> None:
     """Old servers and other programs wrote such texts into listpacks."""
     texts = {b"a": b"-0", b"b": b"1e3", b"c": b"+5", b"d": b"0x10"}
@@ -170,6 +174,7 @@ def test_it_writes_the_same_commands(keyspace: Keyspace, repl_history: str) -> N
         assert contents(keyspace if repl_history == "commands" else loaded(file)) == expected
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("usage", [None, Opcode.IDLE, Opcode.FREQ])
 def test_the_table_encodes_keys_itself_under_each_policy(usage: Opcode | None) -> None:
     from cluster.documents.value import JsonValue
@@ -204,6 +209,7 @@ def test_the_table_encodes_keys_itself_under_each_policy(usage: Opcode | None) -
         assert (count, list(left)) == (7, [b"7", b"8"])
 
 
+@pytest.mark.ci
 def test_reading_a_string_during_a_save_leaves_its_reference_count_alone() -> None:
     text = bytes(3000)
     with with_kernel():

@@ -142,6 +142,7 @@ def test_what_is_written_is_read(given_entries: list[Entry], compress: bool, che
     assert ("warning" in dict(sink.lines)) is not checksum
 
 
+@pytest.mark.slow
 @given(st.lists(entries, max_size=8), st.data())
 def test_slices_make_no_difference(given_entries: list[Entry], data: st.DataObject) -> None:
     """The keys are the same for any pieces, and for pauses after any number of keys."""
@@ -168,6 +169,7 @@ def test_slices_make_no_difference(given_entries: list[Entry], data: st.DataObje
     assert parser.leftover() + whole[position:] == b"tail"
 
 
+@pytest.mark.slow
 def test_one_byte_at_a_time_stays_linear() -> None:
     """A value in tiny pieces is not decoded again for each piece."""
     data = rdb(b"\x00\x01k" + encode_length(200_000) + b"x" * 200_000)

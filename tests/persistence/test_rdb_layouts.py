@@ -140,6 +140,7 @@ def streams(draw: st.DrawFn) -> StreamValue:
     return stream
 
 
+@pytest.mark.slow
 @given(streams(), limits)
 def test_streams(stream: StreamValue, limit: int) -> None:
     code, plain = read(stream_layout(stream, limit))
@@ -182,6 +183,7 @@ def test_strings_laid_out_many_at_a_time_are_as_each_by_itself(texts: list[bytes
     assert (code, b"".join(pieces)) == (RdbType.HASH, encode_length(len(fields)) + b"".join(each))
 
 
+@pytest.mark.isolated
 def test_a_large_hash_is_laid_out_with_few_calls() -> None:
     """During DUMP and MIGRATE of the hash, all clients have to wait."""
     fields = table_of(((b"field:%d" % number, b"value:%d" % number) for number in range(20_000)), has_texts=True)

@@ -21,6 +21,7 @@ def pattern(start: int, length: int) -> bytes:
     return (PERIOD * (length // len(PERIOD) + 2))[first : first + length]
 
 
+@pytest.mark.ci
 @given(start=st.integers(0, 1 << 40), sizes=st.lists(SIZES, max_size=60), data=st.data())
 def test_what_is_read_is_what_was_appended_there(start: int, sizes: list[int], data: st.DataObject) -> None:
     backlog = Backlog.starting_after(start, MIN_SIZE_BYTES)
@@ -65,6 +66,7 @@ def test_a_reader_that_goes_on_where_it_stopped_gets_the_whole_stream(sizes: lis
     assert got == stream
 
 
+@pytest.mark.ci
 def test_it_stays_near_its_size() -> None:
     """As in Redis, it has at most one chunk more than the configured size."""
     backlog = Backlog.starting_after(0, 1 << 20)
@@ -95,6 +97,7 @@ def test_a_new_one_has_the_memory_of_its_first_chunk() -> None:
     assert CHUNK_BYTES < at_first < backlog.memory_bytes < at_first + 2000
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [60, 100, 470, 480, 5000, 30_000])
 def test_it_counts_the_memory_that_it_allocates(size: int) -> None:
     with traced_memory() as allocated:

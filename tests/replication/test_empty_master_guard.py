@@ -59,6 +59,7 @@ def have_data(world: World) -> list[bool]:
     return [node.server.keyspace.databases[0].peek(KEY.encode()) is not None for node in world.nodes]
 
 
+@pytest.mark.ci
 def test_a_replica_takes_over_and_the_empty_master_follows_it_at_once() -> None:
     world = cache(nodes=3, sentinels=3)
     restart(world, 0)
@@ -70,6 +71,7 @@ def test_a_replica_takes_over_and_the_empty_master_follows_it_at_once() -> None:
     assert have_data(world) == [True, True, True]
 
 
+@pytest.mark.ci
 def test_a_replica_that_has_copied_the_empty_master_is_not_promoted() -> None:
     world = cache(nodes=3, priorities=[100, 1])
     master, keeper, emptied = world.nodes
@@ -83,6 +85,7 @@ def test_a_replica_that_has_copied_the_empty_master_is_not_promoted() -> None:
     assert is_master(keeper)
 
 
+@pytest.mark.ci
 def test_a_master_that_has_yielded_is_not_promoted_before_it_has_the_data() -> None:
     world = cache(down_after_milliseconds=1000, failover_timeout=30_000)
     master, replica = world.nodes
@@ -102,6 +105,7 @@ def test_a_master_that_has_yielded_is_not_promoted_before_it_has_the_data() -> N
     assert have_data(world) == [False, True]
 
 
+@pytest.mark.ci
 def test_a_master_that_no_sentinel_replaces_serves_again() -> None:
     world = without_failovers()
     restart(world, 0)
@@ -118,6 +122,7 @@ def test_a_master_that_no_sentinel_replaces_serves_again() -> None:
     write(world.nodes[0])
 
 
+@pytest.mark.ci
 def test_replicaof_with_the_same_address_ends_the_wait() -> None:
     world = without_failovers()
     restart(world, 0)
@@ -129,6 +134,7 @@ def test_replicaof_with_the_same_address_ends_the_wait() -> None:
     assert have_data(world) == [False, False]
 
 
+@pytest.mark.ci
 def test_a_master_that_has_yielded_saves_the_keys_that_it_has_accepted() -> None:
     world = without_failovers()
     master, replica = world.nodes
@@ -143,6 +149,7 @@ def test_a_master_that_has_yielded_saves_the_keys_that_it_has_accepted() -> None
     world.run_until(lambda: b"accepted" in (master.disk.read(f"{DIR}/replaced-dump.rdb") or b""), 1000)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_restore", [False, True])
 def test_a_master_whose_aof_was_removed_serves_its_snapshot(is_restore: bool) -> None:
     world = started(1, nodes=2, sentinels=1, quorum=2, down_after_milliseconds=30_000, save="3600 1")
@@ -164,6 +171,7 @@ def test_a_master_whose_aof_was_removed_serves_its_snapshot(is_restore: bool) ->
     assert replica.command("GET", "a") == b"old"
 
 
+@pytest.mark.ci
 def test_a_replica_that_may_not_be_promoted_does_not_stop_the_master() -> None:
     world = cache(priorities=[0])
     restart(world, 0)
@@ -173,6 +181,7 @@ def test_a_replica_that_may_not_be_promoted_does_not_stop_the_master() -> None:
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 def test_a_master_that_has_served_clients_for_a_while_keeps_its_role() -> None:
     world = cache()
     master, replica = world.nodes
@@ -189,6 +198,7 @@ def test_a_master_that_has_served_clients_for_a_while_keeps_its_role() -> None:
     world.run_until(lambda: not master.replication.state.started_empty, 2000)
 
 
+@pytest.mark.ci
 def test_the_first_master_of_a_set_serves_its_own_replica_that_has_forgotten_its_history() -> None:
     """An append-only file has keys, but no replication id."""
     world = started(1, nodes=2, sentinels=1, caches=[0], down_after_milliseconds=30_000)

@@ -171,6 +171,7 @@ def test_a_replica_that_is_behind_gains_on_large_writes() -> None:
     assert 0 < feed.stream_bytes_for(replica) < lag_bytes
 
 
+@pytest.mark.ci
 def test_a_slow_replica_holds_a_place_in_the_shared_stream_and_no_copy_of_it() -> None:
     world = World()
     world.settings.client_output_buffer_limit = {"replica": OutputBufferLimit(0, 0, 0)}
@@ -210,6 +211,7 @@ def test_who_has_not_sent_what_it_was_given_is_given_no_more() -> None:
     assert sent(slow) == command(b"SELECT", b"0") + command(*SET) * 1000
 
 
+@pytest.mark.ci
 def test_what_replicas_have_in_common_with_the_backlog_is_counted_once() -> None:
     world = World()
     world.settings.client_output_buffer_limit = {"replica": OutputBufferLimit(0, 0, 0)}

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import tracemalloc
 
+import pytest
+
 from cluster.replication.stream import StreamParser
 from cluster.replication.unit_encoding import LARGE_BYTES, encode_select, encode_unit, joined_unless_large
 from tests.replication.fakes import World, command
@@ -23,6 +25,7 @@ def test_the_encoding_makes_one_copy() -> None:
     assert peak_bytes < 1.5 * len(VALUE)
 
 
+@pytest.mark.ci
 def test_a_master_without_replicas_copies_only_what_its_backlog_keeps() -> None:
     world, value = World(), bytes(range(256)) * (LARGE_BYTES // 16)
     feed = world.replication.feed

@@ -80,6 +80,7 @@ def test_the_configured_size_decides_whether_a_replica_continues(
     assert backlog_start(world) <= shared + 1
 
 
+@pytest.mark.ci
 def test_it_keeps_a_limited_amount() -> None:
     world, _ = given_partitioned_master()
     for _ in range(70):

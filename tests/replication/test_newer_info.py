@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
 
+@pytest.mark.slow
 def test_a_replica_over_its_output_limit_is_listed_and_then_counted() -> None:
     limits: dict[str, Any] = {
         "client_output_buffer_limit": "replica 100kb 0 0",

@@ -49,6 +49,7 @@ def take_some(parser: StreamParser, draw: st.DataObject) -> list[list[bytes]]:
     return [] if argv is None else [argv]
 
 
+@pytest.mark.ci
 @given(commands=COMMANDS, data=st.data())
 def test_any_cut_gives_the_same_commands_and_the_same_bytes(commands: list[list[bytes]], data: st.DataObject) -> None:
     gaps = [data.draw(st.sampled_from([b"", b"", b"", b"\n", b"\r\n", b"*0\r\n", b"*-1\r\n"])) for _ in commands]
@@ -130,6 +131,7 @@ def test_what_is_no_stream_is_refused(bytes_: bytes, complaint: str) -> None:
     assert str(refusal.value) == complaint
 
 
+@pytest.mark.ci
 def test_a_big_value_in_small_pieces_is_joined_once() -> None:
     """This takes linear time. If each 4 KB were appended to a growing buffer, 64 MB would take minutes."""
     value = bytes(64 << 20)
@@ -143,6 +145,7 @@ def test_a_big_value_in_small_pieces_is_joined_once() -> None:
     assert b"".join(parser.release()) == stream
 
 
+@pytest.mark.ci
 @given(data=st.data(), words=st.lists(WORDS, min_size=1, max_size=4))
 def test_a_long_stream_in_chunks_like_a_sockets(data: st.DataObject, words: list[bytes]) -> None:
     """Pieces end anywhere inside commands, and some commands have an unusual form."""
@@ -196,6 +199,7 @@ def test_a_big_value_is_not_kept_once_its_bytes_are_given_out() -> None:
     assert b"".join(parser.release()) == command(b"PING")
 
 
+@pytest.mark.ci
 @given(commands=COMMANDS, data=st.data())
 def test_gathered_values_keep_their_place_in_the_bytes(commands: list[list[bytes]], data: st.DataObject) -> None:
     stream = b"".join(command(*words) for words in commands)

@@ -432,6 +432,7 @@ def test_a_count_allocates_nothing(parser: RequestParser) -> None:
     assert parser.pending
 
 
+@pytest.mark.slow
 def test_a_big_value_in_pieces_costs_its_own_size(parser: RequestParser) -> None:
     size, piece = 32 * MIB, b"x" * (64 * KIB)
     tracemalloc.start()
@@ -449,6 +450,7 @@ def test_a_big_value_in_pieces_costs_its_own_size(parser: RequestParser) -> None
     assert peak_bytes < 2 * size
 
 
+@pytest.mark.isolated
 def test_a_big_value_in_small_pieces_is_copied_once(parser: RequestParser) -> None:
     """If each piece caused a copy of the value, 4 MiB would become 8 GiB."""
     size = 4 * MIB
@@ -468,6 +470,7 @@ def test_a_big_value_in_small_pieces_is_copied_once(parser: RequestParser) -> No
     assert allocated_bytes(pieces()) < 2 * size
 
 
+@pytest.mark.isolated
 @pytest.mark.slow
 @pytest.mark.scaled
 def test_bytes_that_wait_are_copied_once(parser: RequestParser) -> None:
@@ -506,6 +509,7 @@ each_hostile_line = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.isolated
 @each_hostile_line
 @pytest.mark.slow
 def test_hostile_quotes_are_looked_at_once(parser: RequestParser, line: bytes) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from itertools import pairwise
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -105,6 +106,7 @@ def test_the_scanner_takes_all_that_is_usual(pipeline: list[list[bytes]]) -> Non
     assert requests == pipeline
 
 
+@pytest.mark.slow
 @given(streams, st.booleans())
 def test_byte_by_byte(stream: bytes, authenticated: bool) -> None:
     stream = stream[:3000]
@@ -114,6 +116,7 @@ def test_byte_by_byte(stream: bytes, authenticated: bool) -> None:
         assert feed_all(make(LIMITS), [bytes([byte]) for byte in stream], authenticated) == expected
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_a_pipeline_comes_out_as_it_went_in(data: st.DataObject) -> None:
     pipeline = data.draw(pipelines)
@@ -126,6 +129,7 @@ def test_a_pipeline_comes_out_as_it_went_in(data: st.DataObject) -> None:
         assert parser.buffered_bytes == parser.argument_bytes == 0
 
 
+@pytest.mark.slow
 @given(pipelines, streams)
 def test_garbage_behind_a_pipeline_takes_nothing_back(pipeline: list[list[bytes]], garbage: bytes) -> None:
     data = b"".join(map(bulk_array, pipeline)) + garbage

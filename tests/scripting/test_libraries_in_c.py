@@ -14,6 +14,8 @@ from cluster.native import script_calls
 from cluster.scripting.libraries import install
 from tests.support import c_modules
 
+pytestmark = pytest.mark.ci
+
 _RUNNER = b"""
 local function show(value)
     if type(value) ~= 'table' then

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from lupa import lua51
@@ -46,6 +47,7 @@ def test_values() -> None:
     assert run("return bit.bxor(0xff, 0x0f), bit.tohex(-1, -4), bit.arshift(-8, 1)") == (240, b"FFFF", -4)
 
 
+@pytest.mark.slow
 @given(
     st.recursive(
         st.one_of(st.booleans(), st.integers(-(10**13), 10**13), st.text(max_size=8)),

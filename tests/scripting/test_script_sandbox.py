@@ -108,6 +108,7 @@ def message(lua: LuaEngine, body: str) -> bytes:
     return outcome.message
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("keys", "arguments"), [(0, 0), (0, 2), (1, 0), (1, 2), (3, 0), (2, 2), (1, 300), (300, 0)])
 def test_a_script_gets_its_keys_and_arguments(lua: LuaEngine, keys: int, arguments: int) -> None:
     words = [b"%d" % number for number in range(keys + arguments)]
@@ -126,6 +127,7 @@ RESULTS = [
 ]  # fmt: skip
 
 
+@pytest.mark.ci
 def test_c_returns_the_same_results_as_lupa(compiled: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     outcomes = []
     for kernel in (PLAIN, compiled):
@@ -138,6 +140,7 @@ def test_c_returns_the_same_results_as_lupa(compiled: ModuleType, monkeypatch: p
     assert outcomes[0] == outcomes[1]
 
 
+@pytest.mark.ci
 def test_a_script_is_found_after_a_collection_and_freed_with_its_last_reference(lua: LuaEngine) -> None:
     kept = lua.compile(b"return 1", "@user_script")
     assert lua.run(kept, 0, []) == 1
@@ -149,6 +152,7 @@ def test_a_script_is_found_after_a_collection_and_freed_with_its_last_reference(
     assert lua.used_bytes() < 500_000
 
 
+@pytest.mark.ci
 def test_each_reply_has_the_protocol_of_its_client(host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> None:
     versions = [(3, 2), (2, 2)]
     monkeypatch.setattr(host, "protocols", versions.pop)
@@ -180,10 +184,12 @@ return table.concat(found, ' ')
 """
 
 
+@pytest.mark.ci
 def test_no_value_that_can_be_reached_is_an_object_of_python(lua: LuaEngine) -> None:
     assert value(lua, SEARCH) == b""
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "name",
     [
@@ -196,6 +202,7 @@ def test_what_leads_out_of_the_sandbox_is_not_there(lua: LuaEngine, name: str) -
     assert value(lua, f"return rawget(_G, '{name}')") is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "catch",
     [
@@ -219,6 +226,7 @@ def test_an_error_of_the_server_is_never_caught_as_an_object(lua: LuaEngine, cat
     assert value(lua, catch) in (b"string", b"table")
 
 
+@pytest.mark.ci
 def test_a_bug_of_ours_is_an_error_of_the_script(lua: LuaEngine, host: FakeHost) -> None:
     host.broken = True
 
@@ -226,6 +234,7 @@ def test_a_bug_of_ours_is_an_error_of_the_script(lua: LuaEngine, host: FakeHost)
     assert value(lua, "return select(2, pcall(redis.call, 'ANY'))") == b"ERR internal error, see the server's log"
 
 
+@pytest.mark.ci
 def test_bytecode_is_not_loaded(lua: LuaEngine) -> None:
     code = "loadstring(string.dump(function() return 1 end))"
 
@@ -261,6 +270,7 @@ def test_nothing_shared_can_be_changed(lua: LuaEngine, attempt: str) -> None:
     assert value(lua, "return ('x'):rep(3)") == b"xxx"
 
 
+@pytest.mark.ci
 def test_collection_goes_on_after_a_script_that_stopped_it(lua: LuaEngine) -> None:
     run(lua, "collectgarbage('stop')")
     run(lua, "for i = 1, 20000 do local t = {i, i, i, i} end")
@@ -271,6 +281,7 @@ def test_collection_goes_on_after_a_script_that_stopped_it(lua: LuaEngine) -> No
 # Ends -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "body",
     [
@@ -294,6 +305,7 @@ def test_every_loop_can_be_ended(lua: LuaEngine, host: FakeHost, body: str) -> N
     assert value(lua, "return 1") == 1
 
 
+@pytest.mark.ci
 def test_a_reply_without_end_can_be_ended(lua: LuaEngine, host: FakeHost) -> None:
     host.ending_after = 5
 
@@ -340,6 +352,7 @@ def test_a_script_that_uses_up_its_memory_fails_and_nothing_else_does(small: Lua
     assert value(small, "return 'alive'") == b"alive"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
@@ -378,6 +391,7 @@ def test_deep_and_large_things_do_not_overflow_the_c_stack(
         assert expected in (outcome.message or b"")
 
 
+@pytest.mark.ci
 def test_a_reply_that_is_too_deep_says_so(lua: LuaEngine) -> None:
     outcome = run(lua, "local a = {} local b = {a} a[1] = b return a")
 
@@ -385,27 +399,32 @@ def test_a_reply_that_is_too_deep_says_so(lua: LuaEngine) -> None:
     assert outcome.encoded.endswith(b"*1\r\n-ERR reached lua stack limit\r\n")
 
 
+@pytest.mark.ci
 def test_as_many_arguments_as_a_script_can_pass(lua: LuaEngine, host: FakeHost) -> None:
     run(lua, "local t = {} for i = 1, 7999 do t[i] = i end redis.call('PUSH', 'l', unpack(t))")
 
     assert host.calls == [[b"PUSH", b"l", *[b"%d" % n for n in range(1, 8000)]]]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("bounds", ["0, 2^31-1", "-2^31, 2^31-1", "1, 1e9", "-5, '2147483647'", "0.5, 2^31-0.5"])
 def test_a_range_beyond_32_bits_is_refused(lua: LuaEngine, bounds: str) -> None:
     """Lua's own check overflows. Without ours, the values would overwrite other memory."""
     assert b"too many results to unpack" in message(lua, f"return unpack({{}}, {bounds})")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("bounds", "expected"), [("nil", b"abc"), ("2", b"bc"), ("nil, '2'", b"ab"), ("2.5, 2", b"b")])
 def test_unpack_converts_its_bounds(lua: LuaEngine, bounds: str, expected: bytes) -> None:
     assert value(lua, f"return table.concat({{unpack({{'a', 'b', 'c'}}, {bounds})}})") == expected
 
 
+@pytest.mark.ci
 def test_a_long_pattern_with_few_quantifiers_matches(lua: LuaEngine) -> None:
     assert value(lua, "local s = ('ab'):rep(50000) return select(2, ('xx' .. s):find('^x*' .. s))") == 100_002
 
 
+@pytest.mark.ci
 def test_a_function_is_refused_if_no_memory_is_left_to_check_it(
     lua: LuaEngine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -413,12 +432,14 @@ def test_a_function_is_refused_if_no_memory_is_left_to_check_it(
     assert value(lua, "return select(2, loadstring('return 1'))") == b"not enough memory"
 
 
+@pytest.mark.ci
 def test_load_reads_all_pieces_before_it_parses(lua: LuaEngine) -> None:
     """CVE-2025-49844. A parser that called the reader itself would stop at the syntax error in the first piece."""
     body = "local n = 0 local _, e = load(function() n = n + 1 return ({') ', 'a', 'b'})[n] end) return n .. ' ' .. e"
     assert value(lua, body) == b"4 (load):1: unexpected symbol near ')'"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("pieces", "name", "expected"),
     [
@@ -435,6 +456,7 @@ def test_pieces_and_chunk_names_of_load(lua: LuaEngine, pieces: str, name: str, 
     assert value(lua, f"local n = 0 local f, e = load({reader}, {name}) return e or f()") == expected
 
 
+@pytest.mark.ci
 def test_an_endless_reader_stops_near_the_memory_limit(small: LuaEngine) -> None:
     body = (
         "local n, mb = 0, (' '):rep(2 ^ 20) local _, e = load(function() n = n + 1 return mb end) return n .. ' ' .. e"
@@ -444,6 +466,7 @@ def test_an_endless_reader_stops_near_the_memory_limit(small: LuaEngine) -> None
     assert int(megabytes) <= 32
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("option", ["setpause", r"setpause\0"])
 def test_garbage_collector_settings_end_with_the_script(lua: LuaEngine, option: str) -> None:
     run(lua, f"collectgarbage('{option}', 300)")
@@ -480,6 +503,7 @@ ARGUMENTS = [
 ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("function", ["call", "pcall"])
 def test_calls_in_c_do_the_same_as_in_python(
     compiled: ModuleType, monkeypatch: pytest.MonkeyPatch, function: str
@@ -498,6 +522,7 @@ def test_calls_in_c_do_the_same_as_in_python(
     assert seen[0] == seen[1]
 
 
+@pytest.mark.ci
 def test_simple_calls_run_in_c(compiled: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(script_calls, "kernel", compiled)
     host = FakeHost()

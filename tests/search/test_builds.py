@@ -115,6 +115,7 @@ def test_an_index_of_few_keys_is_complete_at_once_on_a_slow_machine(
     assert info(client)[b"indexing"] == 0
 
 
+@pytest.mark.slow
 def test_a_transaction_completes_a_small_build_on_a_slow_machine(client: HarnessClient, still_time: FakeClock) -> None:
     fill(client, 1000)
     still_time.per_look_ms = 50
@@ -237,6 +238,7 @@ def test_a_dropped_index_is_freed_in_slices(
     assert sizes[0] > 10 and sizes[-1] == 0
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize(
     ("on", "write", "line"),
     [
@@ -273,6 +275,7 @@ def hold(held: set[Any], node: Node) -> None:
     held.add(node.server.keyspace)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("simulated")
 def test_a_load_of_another_master_gives_loading_and_blocks_no_other_index(
     held: set[Any], monkeypatch: pytest.MonkeyPatch
@@ -303,6 +306,7 @@ def test_a_load_of_another_master_gives_loading_and_blocks_no_other_index(
     assert replies[10:] == [shards.FOUND]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("simulated")
 @pytest.mark.parametrize("is_dropped", [False, True])
 def test_a_query_outlasts_its_limits_while_a_master_builds(
@@ -348,6 +352,7 @@ def test_queries_go_on_while_all_nodes_alter_an_index(held: set[Any]) -> None:
     assert [(one.part is not None, bool(one.building)) for one in responses] == [(True, False), (False, True)]
 
 
+@pytest.mark.slow
 def test_dd_waits_for_a_build_beyond_the_limit_of_a_query(held: set[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collecting, "COLLECT_MS", 300)
     monkeypatch.setattr(collecting, "WAIT_MS", 100)
@@ -393,6 +398,7 @@ def test_a_node_that_starts_is_ready_only_with_its_indexes(monkeypatch: pytest.M
     assert reason_to_wait(node.server) is None
 
 
+@pytest.mark.slow
 def test_a_hand_over_passes_the_role_only_after_the_build(monkeypatch: pytest.MonkeyPatch) -> None:
     world: World = shards.start(1)
     old, new = world.nodes[0], world.add_node()

@@ -152,6 +152,7 @@ def test_nofreqs_counts_a_word_once(client: HarnessClient, option: str, score: b
     assert decode(ask(client, "FT.SEARCH i x NOCONTENT WITHSCORES SCORER DISMAX")) == [1, b"k", score]
 
 
+@pytest.mark.slow
 def test_no_expired_field_matches_before_the_sweep(client: HarnessClient, still_time: FakeClock) -> None:
     ask(client, "DEBUG SET-ACTIVE-EXPIRE 0")
     ask(client, CREATE)
@@ -166,6 +167,7 @@ def test_no_expired_field_matches_before_the_sweep(client: HarnessClient, still_
     assert info(client)[b"max_doc_id"] == 2200  # One indexing for each value that comes or expires, no other.
 
 
+@pytest.mark.isolated
 def test_a_page_costs_nothing_for_keys_that_expire_later(client: HarnessClient, still_time: FakeClock) -> None:
     ask(client, CREATE)
     fill(client, 1000)
@@ -196,6 +198,7 @@ def test_a_query_leaves_no_cycle(client: HarnessClient) -> None:
     assert gc.collect() == 0
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize(
     "words", [["|".join(["-x*"] * 1000), "LIMIT", 0, 0], ["x" + " ~x" * 100, "LIMIT", 0, 1]], ids=["match", "score"]
 )
@@ -318,6 +321,7 @@ def test_a_wrong_value_takes_a_hash_out_and_is_shown(client: HarnessClient) -> N
     assert info(client)[b"Index Errors"][1::2] == [1, b"Invalid numeric value: 'one'", b"d:1"]
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize("has_times", [False, True])
 def test_a_large_hash_is_returned_whole_and_a_write_reads_only_the_schema(
     client: HarnessClient, has_times: bool
@@ -382,6 +386,7 @@ def test_a_waiting_query_learns_that_its_index_is_gone(bench: ServerHarness, cli
     assert awaited(bench, client) == b"-i: no such index\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("building")
 def test_dd_deletes_in_steps_also_what_others_add(
     bench: ServerHarness, client: HarnessClient, still_time: FakeClock
@@ -402,6 +407,7 @@ def test_dd_deletes_in_steps_also_what_others_add(
 # Costs --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.isolated
 def test_a_key_outside_all_prefixes_costs_the_same_with_many_indexes(client: HarnessClient) -> None:
     counts = []
     for first, last in ((10, 11), (11, 99)):
@@ -412,6 +418,7 @@ def test_a_key_outside_all_prefixes_costs_the_same_with_many_indexes(client: Har
     assert counts[1] < counts[0] * 1.1
 
 
+@pytest.mark.isolated
 def test_a_tag_query_and_a_write_cost_the_same_in_ten_times_the_documents(client: HarnessClient) -> None:
     ask(client, CREATE)
     counts = []
@@ -449,6 +456,7 @@ def test_the_counted_memory_is_close_to_the_real_one_and_returns(
     assert bench.server.memory.used_bytes() == before
 
 
+@pytest.mark.slow
 def test_eviction_makes_room_for_the_index(bench: ServerHarness, client: HarnessClient) -> None:
     ask(client, CREATE)
     limit = bench.server.memory.used_bytes() + 100_000

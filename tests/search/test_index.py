@@ -227,6 +227,7 @@ def found(index: Index, text: bytes, scorer: bytes | None = None) -> Hits:
     return index.find(parse_query(text, index.definition, PARAMS, 2, Options(scorer=scorer)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scorer", SCORERS)
 @pytest.mark.usefixtures("small_pieces")
 def test_a_batch_has_the_scores_of_single_documents(scorer: bytes) -> None:
@@ -260,6 +261,7 @@ def test_hits_outlast_their_documents(text: bytes, scorer: bytes) -> None:
     assert hits.score(b"0") > 0
 
 
+@pytest.mark.isolated
 def test_a_write_costs_only_for_the_fields_that_it_changes() -> None:
     index, values = new_index(), values_of(1) | {b"t": [b" ".join(b"w%d" % number for number in range(1000))]}
     index.put(b"k", values)
@@ -332,6 +334,7 @@ def filled(count: int) -> Index:
     return index
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize(
     "text",
     [
@@ -361,6 +364,7 @@ def test_a_query_costs_by_its_result(text: bytes) -> None:
     assert costs[1][1] <= 1.5 * costs[0][1]
 
 
+@pytest.mark.slow
 def test_the_count_of_memory_is_near_the_truth() -> None:
     filled(200)  # Imports numpy.
     tracemalloc.start()

@@ -132,6 +132,7 @@ def test_patterns_cover_prefixes(bench: ServerHarness, rules: str, options: str,
     assert reply == (OK if is_allowed else REFUSED)
 
 
+@pytest.mark.slow
 def test_a_covered_prefix_has_no_forbidden_key(bench: ServerHarness) -> None:
     def texts(letters: bytes, longest: int) -> list[bytes]:
         return [bytes(each) for length in range(longest + 1) for each in product(letters, repeat=length)]

@@ -26,6 +26,7 @@ def given_sentinels(seed: int = 1, *, has_crash_timeout: bool = True, **options:
     return world
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])
 def test_a_master_that_has_crashed_is_replaced_within_a_second(seed: int) -> None:
     world = given_sentinels(seed, nodes=3, sentinels=3)
@@ -39,6 +40,7 @@ def test_a_master_that_has_crashed_is_replaced_within_a_second(seed: int) -> Non
     assert "-sdown" not in events(world)
 
 
+@pytest.mark.ci
 def test_a_master_that_restarts_sooner_is_not_down() -> None:
     world = given_sentinels()
 
@@ -48,6 +50,7 @@ def test_a_master_that_restarts_sooner_is_not_down() -> None:
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("firewall", ["", "inbound", "inbound drop"])
 def test_a_master_behind_a_firewall_that_refuses_connections_has_not_crashed(firewall: str) -> None:
     world = given_sentinels()
@@ -58,6 +61,7 @@ def test_a_master_behind_a_firewall_that_refuses_connections_has_not_crashed(fir
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 def test_a_master_whose_replicas_are_connected_has_not_crashed() -> None:
     """The proxy between it and the Sentinel has crashed."""
     world = given_sentinels()
@@ -72,6 +76,7 @@ def test_a_master_whose_replicas_are_connected_has_not_crashed() -> None:
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 def test_without_a_working_replica_the_master_has_the_usual_time_to_return() -> None:
     """A failover that fails would delay the next one by minutes."""
     world = given_sentinels(priorities=[0])
@@ -82,6 +87,7 @@ def test_without_a_working_replica_the_master_has_the_usual_time_to_return() -> 
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("down_ms", [700, 2500])
 def test_a_master_whose_replicas_were_not_in_sync_has_the_usual_time_to_return(down_ms: int) -> None:
     world = given_sentinels()
@@ -94,6 +100,7 @@ def test_a_master_whose_replicas_were_not_in_sync_has_the_usual_time_to_return(d
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 def test_a_replica_that_was_loading_its_snapshot_was_not_in_sync() -> None:
     """Its link comes up after the load, and so seems to have lasted until the crash."""
     world = given_sentinels()
@@ -106,6 +113,7 @@ def test_a_replica_that_was_loading_its_snapshot_was_not_in_sync() -> None:
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> None:
     """Its link seems to be up, but delivers nothing."""
     world = given_sentinels()
@@ -121,6 +129,7 @@ def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> 
     assert "+sdown" not in events(world)
 
 
+@pytest.mark.ci
 def test_after_a_crash_a_replica_that_was_in_sync_wins_against_a_better_priority() -> None:
     world = given_sentinels(nodes=3, priorities=[1])
     break_link(world, 1)
@@ -132,6 +141,7 @@ def test_after_a_crash_a_replica_that_was_in_sync_wins_against_a_better_priority
     assert not is_master(world.nodes[1])
 
 
+@pytest.mark.ci
 def test_by_default_a_master_that_restarts_stays_the_master() -> None:
     world = given_sentinels(has_crash_timeout=False)
 
@@ -141,6 +151,7 @@ def test_by_default_a_master_that_restarts_stays_the_master() -> None:
     assert not has_new_master(world)
 
 
+@pytest.mark.ci
 def test_0_turns_it_off() -> None:
     world = given_sentinels()
     world.sentinels[0].command("SENTINEL", "SET", MASTER, "crash-timeout", 0)

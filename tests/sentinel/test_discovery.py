@@ -116,6 +116,7 @@ INFO = st.lists(
 ).map(lambda lines: "\r\n".join(lines).encode())
 
 
+@pytest.mark.ci
 @given(st.lists(st.tuples(st.sampled_from(list(RequestKind)), st.one_of(REPLIES, INFO)), max_size=5))
 def test_no_answer_does_harm(answers: list[tuple[RequestKind, Any]]) -> None:
     sentinel = alone(f"known-replica {MASTER} 10.0.0.2 {PORT}", f"known-sentinel {MASTER} 10.1.0.2 26379 {'a' * 40}")

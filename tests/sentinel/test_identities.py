@@ -13,6 +13,8 @@ from cluster.simulation.system.host import Host
 from cluster.simulation.world import World
 from tests.sentinel.scenarios import LIMIT_MS, SHORT_PERIODS, is_master, names, record_requests, settle, started
 
+pytestmark = pytest.mark.ci
+
 ALIAS = "10.9.9.9"
 
 

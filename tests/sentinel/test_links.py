@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sentinel.scenarios import record_requests, started
+
+pytestmark = pytest.mark.ci
 
 
 def test_a_dead_server_owes_three_answers_and_a_dead_sentinel_two() -> None:

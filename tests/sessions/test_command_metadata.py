@@ -96,6 +96,7 @@ def test_a_count_that_does_not_fit_the_request_is_invalid(request_text: str) -> 
     assert _find(spec, 1, [b"keys", b"2", b"a", b"b", b"c"]) == [2, 3]
 
 
+@pytest.mark.slow
 def test_command_tells_of_everything_once(node: OurNode) -> None:
     with node.raw() as client:
         rows = client.call("COMMAND")
@@ -110,6 +111,7 @@ def test_command_tells_of_everything_once(node: OurNode) -> None:
         assert client.call("COMMAND", "INFO", "CONFIG|GET")[0][0] == b"config|get"
 
 
+@pytest.mark.slow
 def test_renamed_commands_at_work() -> None:
     with OurNode(rename_command=["FLUSHALL guarded", "CONFIG ''", "EVAL ''"]) as node, node.raw() as client:
         assert str(client.ask("FLUSHALL")).startswith("ERR unknown command 'FLUSHALL'")
@@ -117,6 +119,7 @@ def test_renamed_commands_at_work() -> None:
         assert client.call("GUARDED") == b"OK"
 
 
+@pytest.mark.slow
 def test_renaming_what_does_not_exist_stops_the_start() -> None:
     with OurNode(rename_command=["FLUSHALL x"]) as node:
         node.stop()

@@ -92,6 +92,7 @@ def test_a_scan_ends_from_any_cursor(client: HarnessClient, scan: str, members: 
             assert len(seen) == len(set(seen)) and int(cursor) < 2**53
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scan", _ADDING)
 @settings(max_examples=examples(40))
 @given(

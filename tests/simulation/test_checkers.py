@@ -42,6 +42,7 @@ def test_an_end_loses_writes_only_in_the_window_of_its_files(files: str, end: st
     assert {window for seed in range(4) for window in tell(Story(seed, steps)).lost} == set(windows)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("words", [("DEL",), ("APPEND", "<1>"), ("SET", "<1>")], ids=["lost", "doubled", "older"])
 def test_a_reply_without_the_last_write_is_found(words: tuple[str, ...]) -> None:
     world = resting("servers 1")
@@ -51,6 +52,7 @@ def test_a_reply_without_the_last_write_is_found(words: tuple[str, ...]) -> None
         world.check()
 
 
+@pytest.mark.ci
 def test_a_start_without_what_the_files_have_promised_is_found() -> None:
     world = resting("set appendfsync always; servers 1")
     (node,) = world.nodes
@@ -62,6 +64,7 @@ def test_a_start_without_what_the_files_have_promised_is_found() -> None:
         world.heal()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "edit",
     [
@@ -79,6 +82,7 @@ def test_edited_files_still_promise_what_they_hold(edit: str, monkeypatch: pytes
         world.heal()
 
 
+@pytest.mark.ci
 def test_other_data_at_the_same_offset_is_found() -> None:
     world = resting("set replica-read-only no; servers 2")
     master, replica = world.nodes
@@ -89,6 +93,7 @@ def test_other_data_at_the_same_offset_is_found() -> None:
         world.run(50)
 
 
+@pytest.mark.ci
 def test_healing_restarts_a_frozen_node_that_ends_by_a_waiting_signal() -> None:
     world = resting("servers 1")
 
@@ -97,6 +102,7 @@ def test_healing_restarts_a_frozen_node_that_ends_by_a_waiting_signal() -> None:
     assert world.nodes[0].is_running
 
 
+@pytest.mark.ci
 def test_the_checker_sees_bus_messages_that_leave_in_pieces() -> None:
     """No connection has room for a whole packet. The checker would object to a winner whose votes it has missed."""
     world = World(1)
@@ -109,6 +115,7 @@ def test_the_checker_sees_bus_messages_that_leave_in_pieces() -> None:
 INDEXED = "create-indexes node0; check; clients log; hurry 100 20; wait 100"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("beginning", ["servers 1", "cluster 2"])
 def test_an_index_that_vanishes_from_all_nodes_is_found(beginning: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.simulation.checkers.indexes._DROPS", ())  # The checker sees no order.
@@ -119,6 +126,7 @@ def test_an_index_that_vanishes_from_all_nodes_is_found(beginning: str, monkeypa
         perform(world, "send node0 FT.DROPINDEX indexed-json; wait 100; check")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("beginning", ["servers 1", "cluster 1"])
 @pytest.mark.parametrize("cause", ["flush node0", "send node0 FT.DROPINDEX indexed-json", "kill node0; start node0"])
 def test_an_index_may_go_by_an_order_and_outlasts_a_crash(beginning: str, cause: str) -> None:
@@ -129,6 +137,7 @@ def test_an_index_may_go_by_an_order_and_outlasts_a_crash(beginning: str, cause:
     assert (b"indexed-json" in world.nodes[0].command("FT._LIST")) == cause.startswith("kill")
 
 
+@pytest.mark.ci
 def test_a_single_server_may_lose_an_index_with_its_data() -> None:
     world = World(1)
 
@@ -137,6 +146,7 @@ def test_a_single_server_may_lose_an_index_with_its_data() -> None:
     assert world.nodes[0].command("FT._LIST") == []
 
 
+@pytest.mark.ci
 def test_a_winner_with_too_old_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.failover.election._is_data_too_old", lambda _ctx: False)
     world = World(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
@@ -145,6 +155,7 @@ def test_a_winner_with_too_old_data_is_found(monkeypatch: pytest.MonkeyPatch) ->
         perform(world, "cluster 2 1 1; lock-out node3; wait 3000; kill node0; wait 3000")
 
 
+@pytest.mark.ci
 def test_a_winner_that_missed_writes_after_a_cluster_wide_shutdown_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.failover.cluster_shutdown.ClusterShutdown._has_witnesses", lambda _self: True)
     world = World(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
@@ -155,6 +166,7 @@ def test_a_winner_that_missed_writes_after_a_cluster_wide_shutdown_is_found(monk
         perform(world, "start node3; wait 3500; start node1 node2; wait 5000")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_partitioned", [False, True])
 def test_wait_may_count_a_replica_that_was_just_reset_only_if_it_had_the_write(is_partitioned: bool) -> None:
     world = World(0)
@@ -179,6 +191,7 @@ def test_a_source_with_older_files_may_take_back_a_slot_whose_target_has_lost_ev
     assert {window for seed in range(3) for window in tell(Story(seed, steps)).lost} == {"unsaved", "taken back"}
 
 
+@pytest.mark.ci
 def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() -> None:
     world = resting("set appendonly no; set save ''; cluster 3 3")
     slot = world.clients.items[0].slot
@@ -211,6 +224,7 @@ def test_a_deletion_must_count_as_a_change_unless_the_key_has_expired(
         node.command("PING")
 
 
+@pytest.mark.ci
 def test_concurrent_changes_of_durable_writes_may_take_effect_in_either_order() -> None:
     """The replica answers ``yes`` with OK while the master's earlier ``no`` is still on its way."""
     world = World(0)
@@ -220,6 +234,7 @@ def test_concurrent_changes_of_durable_writes_may_take_effect_in_either_order() 
     assert not any(node.is_durable for node in world.nodes)
 
 
+@pytest.mark.ci
 def test_the_operator_repeats_a_failover_whose_replica_was_down() -> None:
     world = World(0)
     perform(world, "cluster 2 1 1; kill node3")

@@ -81,6 +81,7 @@ def test_one_seed_gives_one_trace_in_any_process() -> None:
     assert traces[0].count(b"\n") > 50
 
 
+@pytest.mark.ci
 def test_the_seed_draws_the_compat_mode_unless_an_option_names_it() -> None:
     assert {story(seed).settings["compatible_with"] for seed in range(12)} == set(IN_ALL)
     assert {story(seed, "--compatible-with", VALKEY_9_1).settings["compatible_with"] for seed in range(12)} == {
@@ -100,11 +101,13 @@ def test_a_setting_that_no_start_reads_is_reported(rest: str, warns: bool, tmp_p
     assert printed.count("warning:") == printed.count("'set maxmemory-samples 9' has had no effect on node0") == warns
 
 
+@pytest.mark.ci
 def test_options_set_the_length_and_the_sentinels() -> None:
     assert story(1, "--minutes", "1").steps.count("heal") >= 20
     assert any(step.startswith("watch 5") for step in story(0, "--sentinels", "5", scenario="sentinels").steps)
 
 
+@pytest.mark.ci
 def test_a_failure_is_printed_as_a_test_with_the_steps_that_it_needs(
     failing: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

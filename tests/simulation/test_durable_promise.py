@@ -18,6 +18,7 @@ def shard(mode: str = "yes", appendfsync: str = "always") -> World:
     return world
 
 
+@pytest.mark.ci
 def test_each_episode_of_the_dense_scenario_has_many_faults() -> None:
     for seed in range(20):
         steps = SCENARIOS["durable-dense"].steps(seed, GeneratorOptions(episodes=1))
@@ -45,6 +46,7 @@ def test_the_promise_ends_only_where_the_manual_says(steps: str, appendfsync: st
     assert (None in replies.possible(item)) == ends
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mode", ["yes", "no"])
 def test_a_write_that_a_master_loses_fails_with_and_without_the_promise(mode: str) -> None:
     world = shard(mode)
@@ -53,6 +55,7 @@ def test_a_write_that_a_master_loses_fails_with_and_without_the_promise(mode: st
         world.check()
 
 
+@pytest.mark.ci
 def test_a_log_with_a_gap_fails() -> None:
     world = shard()
     item = world.clients.items[0]
@@ -61,6 +64,7 @@ def test_a_log_with_a_gap_fails() -> None:
         world.check()
 
 
+@pytest.mark.ci
 def test_keys_that_return_after_flushall_fail() -> None:
     world = shard()
     item = world.clients.items[0]
@@ -71,6 +75,7 @@ def test_keys_that_return_after_flushall_fail() -> None:
         world.check()
 
 
+@pytest.mark.ci
 def test_an_ok_fails_if_the_shard_does_not_become_durable(monkeypatch: pytest.MonkeyPatch) -> None:
     world = shard("no")
     monkeypatch.setattr(ModeChanges, "refusal_of_replica", lambda _self, _mode: "")

@@ -40,6 +40,7 @@ def test_the_preferred_replica_takes_over_unless_it_lacks_writes(case: prioritie
     assert case.run() == OK
 
 
+@pytest.mark.ci
 def test_a_shard_without_a_replica_is_reported_as_down() -> None:
     assert Case("1 1 1", "everysec", "master", "full disk").run() == "DOWN"
 
@@ -51,6 +52,7 @@ def test_a_stale_replica_does_not_replace_a_master_that_has_stopped_with_it(end:
     assert restarts.Case("form 6 1", "aof", "stale, master restarted", end, "a last").run() == OK
 
 
+@pytest.mark.ci
 def test_a_master_that_wipes_its_replica_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LostDataWait, "begin", lambda *_: None)
 
@@ -83,6 +85,7 @@ def test_a_restore_that_is_undone_or_loses_data_silently_is_not_accepted(start: 
     assert not restores.Case("cluster", "snapshots", "SIGTERM", "older backup", start).accepts(outcome, "old")
 
 
+@pytest.mark.ci
 def test_the_tables_have_every_case_and_no_failure_that_redis_lacks() -> None:
     for family in FAMILIES:
         outcomes = family.read()

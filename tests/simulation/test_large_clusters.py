@@ -85,6 +85,7 @@ def test_masters_that_die_together_are_replaced_and_return() -> None:
     assert not any(inconsistency(node.state) for node in world.nodes)
 
 
+@pytest.mark.ci
 def test_the_loss_of_a_third_of_the_masters_causes_few_messages_with_gossip() -> None:
     world, lost = given_cluster(), NODES // 6
     with_entries = 0
@@ -144,6 +145,7 @@ def test_ten_unresponsive_machines_are_replaced_with_one_election_each(delay_ms_
     assert {node.state.current_epoch for node in world.nodes[10:]} == {22 + 10}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("lost", "overlap"), [(5, True), (8, False)])
 def test_elections_overlap_only_if_many_votes_are_dispensable(lost: int, overlap: bool) -> None:
     world = LargeWorld(1, NODES // 2, TIMEOUT_MS, 100)
@@ -162,6 +164,7 @@ def test_elections_overlap_only_if_many_votes_are_dispensable(lost: int, overlap
     assert len({successor.state.myself.config_epoch for successor in successors}) == lost
 
 
+@pytest.mark.ci
 def test_quick_elections_do_not_overlap_and_need_one_request_each() -> None:
     world = LargeWorld(6, NODES // 2, TIMEOUT_MS)  # With these delays, overlapping requests overtake one another.
     world.run(1000)
@@ -200,6 +203,7 @@ def given_announcers(world: LargeWorld) -> Counter[str]:
     return senders
 
 
+@pytest.mark.ci
 def test_after_a_failover_only_the_successor_tells_all_nodes() -> None:
     world = given_cluster()
     announcers = given_announcers(world)
@@ -209,6 +213,7 @@ def test_after_a_failover_only_the_successor_tells_all_nodes() -> None:
     assert set(announcers) == {world.nodes[NODES // 2].state.myself.node_id}
 
 
+@pytest.mark.ci
 def test_a_master_that_may_be_suspected_tells_all_nodes_that_it_serves_again() -> None:
     world = given_cluster()
     master, announcers = world.nodes[0], given_announcers(world)
@@ -220,6 +225,7 @@ def test_a_master_that_may_be_suspected_tells_all_nodes_that_it_serves_again() -
     assert announcers == {master.state.myself.node_id: NODES - 1}
 
 
+@pytest.mark.ci
 def test_the_measurement_prints_a_row_for_each_number_of_masters_that_can_be_replaced(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

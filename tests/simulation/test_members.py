@@ -57,6 +57,7 @@ def await_reason(node: Node, words: str) -> None:
     assert without_colons(words) in field(node, "waits")
 
 
+@pytest.mark.ci
 def test_members_behind_proxies_name_each_other_by_their_own_addresses() -> None:
     world = machines(3, 2)
     perform(world, f"hide-callers; start nodes; {WHOLE}; wait 1000")
@@ -78,6 +79,7 @@ def test_newcomers_join_through_a_proxy_while_the_members_have_the_shorter_list(
     assert len(world.nodes[0].settings.cluster_members) == 3
 
 
+@pytest.mark.ci
 def test_a_master_knows_a_refused_replica_by_its_id_behind_a_proxy() -> None:
     world = machines(6, 1)
     perform(world, f"hide-callers; start nodes; {WHOLE}")
@@ -130,6 +132,7 @@ def test_a_node_names_the_cause_for_which_no_cluster_forms(step: str, words: str
     assert [field(node, "state") for node in world.nodes] == ["empty"] * 3
 
 
+@pytest.mark.ci
 def test_the_order_of_a_list_is_free_and_config_set_can_repair_it() -> None:
     world = machines(3, 0)
     perform(world, "set node1 cluster-members node1:6379 node2:6379; start nodes")
@@ -382,6 +385,7 @@ def test_a_replica_that_restarts_without_the_address_of_its_emptied_master_is_el
     perform(world, f"start nodes; {WHOLE}; expect-no-loss")
 
 
+@pytest.mark.ci
 def test_a_node_with_keys_is_not_taken_into_a_cluster() -> None:
     world = formed(3, 0)
     node = world.nodes[1]

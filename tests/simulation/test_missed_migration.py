@@ -69,6 +69,7 @@ class Story:
         assert master.command("GET", MOVED_KEY) is None
 
 
+@pytest.mark.ci
 @both_moves
 @both_files
 @pytest.mark.parametrize("first", ["replica", "target"])
@@ -168,6 +169,7 @@ def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_
         assert node.state.importing[MOVED_SLOT].node_id == target.node_id
 
 
+@pytest.mark.ci
 @both_moves
 @both_files
 @pytest.mark.parametrize("absence", ["down", "without its link"])

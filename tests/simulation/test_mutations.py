@@ -16,6 +16,7 @@ def test_there_are_enough_mutations_with_different_names() -> None:
     assert len({mutation.name for mutation in MUTATIONS}) == len(MUTATIONS) >= 40
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.name)
 def test_the_mutation_changes_one_place_and_leaves_valid_code(mutation: Mutation) -> None:
     source = (ROOT / mutation.file).read_text()
@@ -31,6 +32,7 @@ def test_the_rows_name_scenarios_and_tests_that_exist() -> None:
         assert f"\ndef {name}(" in (ROOT / file).read_text()
 
 
+@pytest.mark.slow
 def test_a_mutant_that_cannot_start_has_found_nothing(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -45,6 +45,7 @@ def outcome(world: World, steps: str = "") -> tuple[str, bytes | None]:
     return str(master), master.command("GET", "k")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("steps", "master", "value"),
     [

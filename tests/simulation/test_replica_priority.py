@@ -8,6 +8,7 @@ from checks.fault_matrix.world import BareWorld
 from cluster.simulation.story import perform
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("lags", [False, True])
 def test_a_lagging_preferred_replica_does_not_use_up_the_shutdown_timeout(lags: bool) -> None:
     world = BareWorld(1, shutdown_timeout=1)

@@ -32,12 +32,13 @@ def run(scenario: str, seed: int) -> int:
     return tell(story_of(scenario, seed, parser().parse_args([]))).duration_ms
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", [0, *LATER_SEEDS])
 def test_the_checker_accepts_a_generated_script(seed: int) -> None:
     assert run(DEFAULT, seed) > 1000
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.parametrize(("scenario", "seed"), FIXED)
 def test_the_checker_accepts_the_fixed_script(scenario: str, seed: int) -> None:
     assert run(scenario, seed) > 0

@@ -8,6 +8,8 @@ from cluster.simulation.checkers.syncs import log_paths
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
+pytestmark = pytest.mark.ci
+
 
 def world_after(steps: str, **settings: int | bool | str) -> World:
     world = World(0, **settings)

@@ -25,6 +25,7 @@ def ask(node: Node, port: int, *words: Word) -> list[Reply]:
     return replies
 
 
+@pytest.mark.ci
 def test_a_partitioned_master_disconnects_waiting_clients_and_refuses_new_ones() -> None:
     world = durable_shard()
     master = world.nodes[0]

@@ -34,6 +34,7 @@ def _lock(world: World, clients: int = 1) -> int:
     return elapsed_ms
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("durable", ["no", pytest.param("yes", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("policy", ["always", "everysec", "no"])
 def test_the_wait_does_not_depend_on_appendfsync(policy: str, durable: str) -> None:
@@ -41,10 +42,12 @@ def test_the_wait_does_not_depend_on_appendfsync(policy: str, durable: str) -> N
     assert max(_lock(world) for _ in range(4)) <= 8 * SYNC_MS
 
 
+@pytest.mark.ci
 def test_waiting_clients_share_an_fsync() -> None:
     assert _lock(_shard(appendfsync="no"), clients=50) <= 5 * SYNC_MS
 
 
+@pytest.mark.ci
 def test_a_rewrite_does_not_suspend_the_fsync_of_a_waiting_client() -> None:
     world = _shard(appendfsync="everysec", no_appendfsync_on_rewrite=True)
     for node in world.nodes:
@@ -54,6 +57,7 @@ def test_a_rewrite_does_not_suspend_the_fsync_of_a_waiting_client() -> None:
     assert all(node.server.saving.child_is_active() for node in world.nodes)
 
 
+@pytest.mark.ci
 def test_the_estimated_end_of_a_crashed_file_allows_for_the_requests_in_the_stream() -> None:
     world = _shard()
     master, record = world.nodes[0], f"{DIR}/appendonlydir/appendonly.aof.origin"
@@ -81,7 +85,7 @@ def _files_with(world: World, value: bytes, *, is_synced: bool = True) -> list[b
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.parametrize("durable", ["no", "yes"])
 def test_the_writes_of_other_clients_reach_the_files_during_the_fsync(durable: str) -> None:
     world = _shard(appendfsync="everysec", durable_writes=durable)

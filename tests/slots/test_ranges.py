@@ -48,6 +48,7 @@ def test_text_round_trip(slots: set[int]) -> None:
     assert {s for piece in pieces for s in expand([parse_range(piece)])} == slots
 
 
+@pytest.mark.ci
 @given(slot_sets)
 def test_bitmap_round_trip_and_bit_positions(slots: set[int]) -> None:
     bitmap = slots_to_bitmap(slots)

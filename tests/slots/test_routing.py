@@ -302,6 +302,7 @@ def tables(draw: st.DrawFn) -> Table:
     return table
 
 
+@pytest.mark.ci
 @given(
     tables(),
     st.lists(st.sampled_from([b"foo", b"{foo}1", b"bar", b"{bar}1", b"x"]), min_size=1, max_size=3),

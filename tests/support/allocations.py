@@ -1,4 +1,4 @@
-"""Make an allocation fail inside a function in C. Tests that do so need the fixture ``uninterrupted``."""
+"""Make an allocation fail inside a function in C. Tests that do so need the marker `isolated`."""
 
 from __future__ import annotations
 
@@ -9,15 +9,18 @@ from typing import Any
 
 import pytest
 
+from tests.support.isolation import require_own_process
 
-def call_with_failure(successes: int, function: Callable[..., Any], *arguments: Any) -> Any:
-    """Call ``function``, and refuse the one allocation that follows the first ``successes``, if there is one.
+
+def call_with_failure(successes: int, function: Callable[..., Any], *arguments: Any, refusals: int = 1) -> Any:
+    """Call ``function``, and refuse up to ``refusals`` allocations in a row after the first ``successes``.
 
     ``function`` must not call Python code or raise for another reason. Then no bytecode runs while the failure is
     pending. In CPython 3.13, once another thread has been traced, a failure in bytecode can escape ``try`` or hang.
     """
+    require_own_process()
     hooks = pytest.importorskip("_testcapi", reason="this Python has no _testcapi, which lets allocations fail")
-    start = partial(hooks.set_nomemory, successes, successes + 1)
+    start = partial(hooks.set_nomemory, successes, successes + refusals)
     try:
         _, result, _ = map(operator.call, [start, partial(function, *arguments), hooks.remove_mem_hooks])
     finally:

@@ -17,14 +17,19 @@ from types import ModuleType
 
 import pytest
 
-from tests.support.processes import require_linux
+from tests.support.processes import require_linux, require_marker
 from tests.support.real_servers import in_ci
 from tests.support.servers import REPOSITORY
 
 
-@functools.cache
 def compiled_kernel() -> ModuleType:
     """Compile cluster/native with all warnings as errors, and load it. Skip the test if that is impossible."""
+    require_marker()  # Also if an earlier test has run the compiler.
+    return _compiled_kernel()
+
+
+@functools.cache
+def _compiled_kernel() -> ModuleType:
     require_linux("compiled build")
     compiler, *flags = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
     headers = sysconfig.get_path("include")

@@ -24,6 +24,7 @@ import pytest
 
 from hashslot.certificates import make_authority, sign
 from tests.support.ports import lease_port
+from tests.support.processes import require_marker
 from tests.support.servers import Kind, Server, make_server
 
 
@@ -69,9 +70,14 @@ class Certificates:
         }
 
 
-@functools.cache
 def shared_certificates() -> Certificates:
     """Return the certificates that all tests of this process share. Their authority keeps its key, to sign others."""
+    require_marker()  # Also if an earlier test has run openssl.
+    return _shared_certificates()
+
+
+@functools.cache
+def _shared_certificates() -> Certificates:
     if shutil.which("openssl") is None:
         pytest.skip("the openssl command is not installed")
     directory = Path(tempfile.mkdtemp(prefix="hashslot-certificates-"))

@@ -5,12 +5,11 @@
     assert calls.count < 50
 
 `counted_calls` does not see the work inside one C function, nor loops without calls. `allocated_bytes` sees what such
-code copies.
+code copies. A test that counts calls needs the marker `isolated`.
 """
 
 from __future__ import annotations
 
-import gc
 import itertools
 import operator
 import sys
@@ -21,6 +20,7 @@ from types import FrameType
 from typing import Any
 
 from cluster.keyspace.reclaim import RECLAIMER
+from tests.support.isolation import require_own_process
 
 
 class Calls:
@@ -49,16 +49,14 @@ def counted_calls(at_most: int = sys.maxsize) -> Iterator[Calls]:
         if event in {"call", "c_call"} and not next(allowed, False):
             raise TooManyCalls(f"more than {at_most} calls")
 
-    before, was_collecting = sys.getprofile(), gc.isenabled()
-    gc.disable()  # A collection would add the calls that free the garbage of earlier tests.
-    RECLAIMER.drain(60_000_000)  # So would a server: all servers of a process share this queue.
+    require_own_process()
+    RECLAIMER.drain(60_000_000)  # A server would add the calls that free the values of the preparation.
+    before = sys.getprofile()
     sys.setprofile(note)
     try:
         yield calls
     finally:
         sys.setprofile(before)
-        if was_collecting:
-            gc.enable()
 
 
 def allocated_bytes(steps: Iterable[Callable[[], object]]) -> int:

@@ -2,6 +2,8 @@
 
 Tests with servers wait much, and the others compute. So both kinds alternate, and only short files that compute are
 left at the end. The tests of a file keep their order. A run in one process keeps pytest's order.
+
+With `--shuffle SEED`, the files and the functions of each file run in a random order instead.
 """
 
 from __future__ import annotations
@@ -42,6 +44,16 @@ def in_order(has_servers: Mapping[str, bool]) -> list[str]:
     return sorted(places, key=lambda file: (places[file], file))
 
 
+def shuffled_place(test: str, seed: int) -> tuple[float, float]:
+    """Return the key that sorts a test. It ignores the other tests, so a part of a run keeps that run's order."""
+    file, function = test.partition("::")[0], test.partition("[")[0]
+    return random.Random(f"{seed} {file}").random(), random.Random(f"{seed} {function}").random()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--shuffle", type=int, metavar="SEED", help="run the tests in the random order of this seed")
+
+
 def _worker(config: pytest.Config) -> str | None:
     """Return the name of this worker of pytest-xdist, or None in another process."""
     worker: dict[str, str] = getattr(config, "workerinput", {})
@@ -61,6 +73,9 @@ def pytest_make_collect_report(
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if (seed := config.getoption("--shuffle")) is not None:
+        items.sort(key=lambda item: shuffled_place(item.nodeid, seed))
+        return
     if not _worker(config):
         return
     tests: dict[str, list[pytest.Item]] = {}

@@ -36,7 +36,13 @@ _OPEN_FILES: Final = 4096
 _lock = threading.Lock()
 _running: set[Process] = set()
 are_allowed = True
-"""False with pytest's option --quick."""
+"""False during a test of the first tier. See budget.py."""
+
+
+def require_marker() -> None:
+    """Fail the test if its tier allows no processes."""
+    if not are_allowed:
+        pytest.fail("a test of `make test` must not start a process: mark it with `slow` (tests/README.md)")
 
 
 class Process:
@@ -103,8 +109,7 @@ def spawn(argv: Sequence[str], *, cwd: Path, log: Path, env: Mapping[str, str] |
 
     The process inherits that Python ignores SIGXFSZ. So redis-server too takes a limit of file sizes for a full disk.
     """
-    if not are_allowed:
-        pytest.skip("--quick: this test starts a server")
+    require_marker()
     program = argv[0] if argv[0] == FORKED_NODE else shutil.which(argv[0])
     if program is None:
         raise FileNotFoundError(f"there is no program {argv[0]}")

@@ -1,9 +1,9 @@
 """A server in the test's own process, which works only when the test sends a request.
 
 The server has no listening socket, no trio and no cron. The reactor iterates when a client sends something, or
-when the test calls `run`. The clock is the real one, but a busy machine ends no iteration, pauses no query, and adds
-nothing to the slow log. Each client is one end of a socket pair, so it reads as a real client does, and sees when the
-server closes the connection.
+when the test calls `run`. The clock is frozen until the server is closed, and `bench.clock.pass_ms(…)` advances it.
+Each client is one end of a socket pair, so it reads as a real client does, and sees when the server closes the
+connection.
 
     bench = ServerHarness(requirepass="sesame")
     client = bench.connect()
@@ -25,6 +25,7 @@ from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
 from cluster.node.server import Server
 from cluster.settings import Settings
+from tests.support import fake_clock
 from tests.support.wire import Argument, encode
 
 _AMPLE_S: Final = 600
@@ -100,8 +101,15 @@ class ServerHarness:
     watch: ClassVar[Callable[[ServerHarness], Callable[[], None]] | None] = None
     """Gets each new server, and returns a check for the end of its ``with`` block. See replay.py."""
 
-    def __init__(self, config_path: str | None = None, overrides: bytes = b"", **settings: Any) -> None:
-        """With ``config_path``, apply that file and the command line's ``overrides``, as a starting node does."""
+    def __init__(
+        self, config_path: str | None = None, overrides: bytes = b"", *, real_clock: bool = False, **settings: Any
+    ) -> None:
+        """With ``config_path``, apply that file and the command line's ``overrides``, as a starting node does.
+
+        ``real_clock`` is for code that waits for the clock in a loop, such as a script that runs until it is killed.
+        """
+        if not real_clock:
+            self.clock = fake_clock.freeze(self)
         # The slow log counts as used memory, which tests compare exactly.
         values = Settings(logfile=os.devnull, set_proc_title=False, slowlog_log_slower_than=_AMPLE_S * 10**6)
         for name, value in settings.items():
@@ -149,6 +157,7 @@ class ServerHarness:
         for client in self._clients:
             with contextlib.suppress(OSError):
                 client.close()
+        fake_clock.thaw(self)
 
     def __enter__(self) -> Self:
         return self

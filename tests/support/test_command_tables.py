@@ -21,6 +21,7 @@ def plain(value: Any) -> Any:
     return [(name, plain(each)) for name, each in value.items()] if isinstance(value, dict) else value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_strict", [False, True])
 @pytest.mark.parametrize("compat_mode", COMPAT_MODES)
 def test_a_copy_equals_a_new_table_although_a_server_has_changed_another(compat_mode: str, is_strict: bool) -> None:

@@ -97,6 +97,7 @@ def mirror(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         server.shutdown()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["mirror", "archive"])
 def test_a_server_is_unpacked_once_with_its_libraries(host: str, tmp_path: Path) -> None:
     publish(host)
@@ -108,6 +109,7 @@ def test_a_server_is_unpacked_once_with_its_libraries(host: str, tmp_path: Path)
     assert Mirror.requests == []
 
 
+@pytest.mark.slow
 def test_two_runs_at_once_download_once() -> None:
     publish()
     with ThreadPoolExecutor() as runs:
@@ -115,12 +117,14 @@ def test_two_runs_at_once_download_once() -> None:
     assert Mirror.requests.count("/mirror/mock-tools.deb") == 1
 
 
+@pytest.mark.slow
 def test_a_failed_or_damaged_download_is_repeated() -> None:
     publish()
     Mirror.files["/mirror/mock-tools.deb"][:0] = [503, b"damaged"]
     assert main([]) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("versions", "files", "message"),
     [
@@ -141,6 +145,7 @@ def test_a_failure_names_its_reason_and_leaves_no_programs(
     assert not PRODUCT.cached.exists()
 
 
+@pytest.mark.slow
 def test_the_run_after_an_interrupted_one_starts_again(monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupt(program: Path, libraries: Path) -> None:
         raise KeyboardInterrupt

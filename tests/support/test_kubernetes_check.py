@@ -48,6 +48,7 @@ print(signal.getitimer(signal.ITIMER_REAL), signal.getsignal(signal.SIGALRM).nam
 """
 
 
+@pytest.mark.slow
 def test_a_deadline_or_a_fault_of_the_stand_in_ends_a_waiting_step() -> None:
     """The steps run in a process of their own, because the time limit of tests uses the same timer."""
     output = subprocess.check_output([sys.executable, "-c", _STEPS], cwd=REPOSITORY, text=True)

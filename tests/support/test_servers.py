@@ -20,6 +20,7 @@ from tests.support.waiting import Timeout
 from tests.support.wire import ReplyError
 
 
+@pytest.mark.slow
 def test_a_server_answers_and_is_gone_afterwards(kind: Kind) -> None:
     with make_server(kind) as server:
         assert server.call("PING") == b"PONG"
@@ -31,6 +32,7 @@ def test_a_server_answers_and_is_gone_afterwards(kind: Kind) -> None:
     assert not directory.exists()
 
 
+@pytest.mark.slow
 def test_an_error_reply_is_raised_by_call_and_returned_by_ask(kind: Kind) -> None:
     with make_server(kind) as server, server.raw() as connection:
         assert isinstance(connection.ask("NOSUCH"), ReplyError)
@@ -44,6 +46,7 @@ def test_call_refuses_to_wait_on_a_new_connection(request_: str) -> None:
         server.call(*request_.split())
 
 
+@pytest.mark.slow
 def test_a_paused_server_is_killed_at_the_end(kind: Kind) -> None:
     with make_server(kind) as server:
         server.pause()
@@ -56,6 +59,7 @@ def test_a_paused_server_is_killed_at_the_end(kind: Kind) -> None:
     assert not processes.lives(pid)
 
 
+@pytest.mark.slow
 def test_restart_keeps_port_and_files(kind: Kind) -> None:
     with make_server(kind, save="900 1") as server:
         port = server.port
@@ -69,11 +73,13 @@ def test_restart_keeps_port_and_files(kind: Kind) -> None:
         assert server.call("GET", "key") == b"kept"
 
 
+@pytest.mark.slow
 def test_a_server_that_does_not_start_says_why(kind: Kind) -> None:
     with pytest.raises(StartFailure, match="FATAL CONFIG FILE ERROR"), make_server(kind, no_such_directive="yes"):
         pass
 
 
+@pytest.mark.slow
 def test_servers_die_with_the_test_run(kind: Kind) -> None:
     """Servers end even if pytest is killed and runs no finally clause."""
     script = (
@@ -92,6 +98,7 @@ def test_servers_die_with_the_test_run(kind: Kind) -> None:
     shutil.rmtree(directory)  # The killed process could not do this.
 
 
+@pytest.mark.slow
 def test_ending_a_process_ends_its_children(tmp_path: Path) -> None:
     shell = processes.spawn(["sh", "-c", "sleep 1000 & echo $!; wait"], cwd=tmp_path, log=tmp_path / "out")
     child = int(eventually(lambda: (tmp_path / "out").read_text().strip()))
@@ -100,6 +107,7 @@ def test_ending_a_process_ends_its_children(tmp_path: Path) -> None:
     assert shell not in processes.leftovers()
 
 
+@pytest.mark.slow
 def test_a_process_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
     shell = processes.spawn(["sh", "-c", "trap '' TERM; echo ready; sleep 1000"], cwd=tmp_path, log=tmp_path / "out")
     eventually((tmp_path / "out").read_text)
@@ -145,6 +153,7 @@ def _raise_os_error() -> bool:
     raise OSError("not yet")
 
 
+@pytest.mark.slow
 def test_the_processes_of_tests_hear_interrupts_though_the_tests_run_in_the_background() -> None:
     """A shell without job control starts `make test &` with SIGINT ignored. Test processes must not inherit this."""
     question = "import signal; print(signal.getsignal(signal.SIGINT) is signal.default_int_handler)"

@@ -1,8 +1,9 @@
-"""Tests of tiers.py and of the rules in conftest.py, with a small suite in a process of its own."""
+"""Tests of the plugins in tests/support and of the rules in conftest.py, with small suites in their own processes."""
 
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -11,9 +12,9 @@ import pytest
 
 from tests.support.servers import REPOSITORY
 
-SUITE = {
-    "pytest.ini": "[pytest]\ntestpaths = tests\naddopts = --import-mode=importlib\n",
-    "tests/chaos/test_kills.py": """
+SAMPLED = {f"sampled[{number}]" for number in range(40)}
+TIERS = {
+    "tests/interop/test_kills.py": """
 import pytest
 from tests.support.examples import scaled
 
@@ -22,25 +23,39 @@ def test_kill(): print(f"{scaled(1000)} kills")
 @pytest.mark.story
 def test_story(): pass
 """,
+    "tests/test_sample.py": """
+import pytest
+pytestmark = pytest.mark.slow
+open("imported", "w").close()
+
+@pytest.mark.parametrize("number", range(40))
+def test_sampled(number): pass
+""",
     "tests/test_units.py": """
-import hypothesis, pytest
+import hypothesis, pytest, subprocess, time
 from hypothesis import strategies
 from tests.support.examples import scaled
-from tests.support.servers import RealRedis
+from tests.support.servers import OurNode
 
 def test_unit(): pass
 
-def test_unmarked(): RealRedis()
+def test_node(): OurNode().start()
+
+def test_program(): subprocess.run(["true"])
+
+def test_costly():
+    until = time.process_time() + 0.6
+    while time.process_time() < until: pass
 
 @hypothesis.given(strategies.none())
 def test_property(nothing): print(f"{hypothesis.settings().max_examples} examples")
 
-@pytest.mark.slow
-def test_slow(): pytest.skip("no program")
+@pytest.mark.ci
+def test_skipped(): pytest.skip("no program")
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.scaled
-def test_size(): print(f"size {scaled(1000)}")
+def test_size(): subprocess.run(["echo", f"size {scaled(1000)}"])
 
 @pytest.mark.release
 def test_release(): pass
@@ -50,10 +65,55 @@ def test_release(): pass
 def test_variant(variant): pass
 """,
 }
+SHARED_STATE = {
+    "tests/test_state.py": """
+import os, pytest, threading, time
+from cluster import clock
+from tests.support.costs import counted_calls
+from tests.support.sessions import ServerHarness
+
+SEEN = []
+
+def test_leaves_a_variable(): os.environ["LEFT"] = "1"
+
+def test_leaves_a_server():
+    SEEN.append(ServerHarness())
+    threading.Thread(target=time.sleep, args=[600], daemon=True).start()
+
+def test_after_them():
+    assert "LEFT" not in os.environ
+    assert clock.SOURCE.unix_ns is time.time_ns
+
+def test_counts_without_marker():
+    with counted_calls(): pass
+
+@pytest.mark.isolated
+def test_exits(): os._exit(7)
+
+@pytest.mark.isolated
+@pytest.mark.parametrize("number", [0, 1])
+def test_alone(number):
+    assert SEEN == list(range(number)) and threading.active_count() == 1
+    SEEN.append(number)
+    with counted_calls(): pass
+
+@pytest.mark.isolated
+def test_fails(): assert 1 + 1 == 3
+
+@pytest.mark.isolated
+@pytest.mark.timeout(1)
+def test_hangs(): threading.Event().wait()
+
+@pytest.mark.isolated
+def test_after_a_timeout(): assert not SEEN
+""",
+    "tests/test_then.py": "def test_another_file(): pass",
+}
 
 
-def run_suite(directory: Path, *words: str, ci: str = "") -> str:
-    for name, text in SUITE.items():
+def run_suite(directory: Path, files: dict[str, str], *words: str, ci: str = "") -> str:
+    (directory / "pytest.ini").write_text("[pytest]\ntestpaths = tests\naddopts = --import-mode=importlib\n")
+    for name, text in files.items():
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(text)
     command = [sys.executable, "-P", "-m", "pytest", "-p", "tests.conftest", "-qsrA", "--tb=line", *words]
@@ -66,45 +126,54 @@ def names_with(result: str, output: str) -> set[str]:
     return {line.split()[1].partition("::test_")[2] for line in output.splitlines() if line.startswith(result)}
 
 
-@pytest.mark.slow
-def test_the_first_tier_has_few_examples_and_no_real_server(tmp_path: Path) -> None:
-    output = run_suite(tmp_path)
+@pytest.mark.ci
+def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
+    output = run_suite(tmp_path, TIERS)
 
-    assert names_with("PASSED", output) == {"unit", "property", "story", "variant[usual]"}
-    assert names_with("FAILED", output) == {"unmarked"}
-    assert "mark it with real_redis" in output
+    assert names_with("PASSED", output) == {"unit", "costly", "property", "story", "variant[usual]"}
+    assert names_with("FAILED", output) == {"node", "program"}
+    assert "must not start a process" in output
+    assert re.search(r"^\d+\.\d s tests/test_units.py::test_costly$", output, re.MULTILINE)
     assert "10 examples" in output
+    assert not (tmp_path / "imported").exists()
 
 
-@pytest.mark.slow
-def test_the_second_tier_has_the_rest_and_larger_sizes_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
-    (tmp_path / "tests").mkdir()
-    (tmp_path / "tests/test_skipped.py").write_text("import pytest; pytest.importorskip('no_such_module')")
-    (tmp_path / "tests/test_renamed.py").write_text(
-        "import pytest\n@pytest.mark.release(except_for=['old'])\ndef test_renamed(): pass"
-    )
+@pytest.mark.ci
+def test_the_later_tiers_divide_the_rest_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
+    broken = {
+        "tests/test_skipped.py": "import pytest; pytest.importorskip('no_such_module')",
+        "tests/test_renamed.py": "import pytest\n@pytest.mark.release(except_for=['old'])\ndef test_renamed(): pass",
+    }
 
-    output = run_suite(tmp_path, "--tier", "test-all", "--continue-on-collection-errors", ci="true")
+    third = run_suite(tmp_path, TIERS, "--tier", "release")
+    second = run_suite(tmp_path, TIERS | broken, "--tier", "test-all", "--continue-on-collection-errors", ci="true")
 
-    assert names_with("PASSED", output) == {"kill", "size", "story"}
-    assert names_with("FAILED", output) == {"slow"}
-    assert "ERROR tests/test_skipped.py" in output
-    assert "ERROR tests/test_renamed.py" in output
-    assert "size 250" in output
-
-
-@pytest.mark.slow
-def test_the_third_tier_has_all_examples_and_the_full_sizes(tmp_path: Path) -> None:
-    output = run_suite(tmp_path, "--tier", "release")
-
-    assert names_with("PASSED", output) == {"property", "size", "release", "variant[rare]"}
-    assert "100 examples" in output
-    assert "size 1000" in output
+    sample = names_with("PASSED", second) & SAMPLED
+    assert 0 < len(sample) < len(SAMPLED) / 2
+    assert names_with("PASSED", second) == {"kill", "size"} | sample
+    assert names_with("FAILED", second) == {"skipped"}
+    assert "ERROR tests/test_skipped.py" in second
+    assert "ERROR tests/test_renamed.py" in second
+    assert "size 250" in second
+    assert names_with("PASSED", third) == {"property", "size", "release", "variant[rare]"} | (SAMPLED - sample)
+    assert "100 examples" in third
+    assert "size 1000" in third
 
 
 @pytest.mark.release
 def test_a_run_for_another_build_has_only_the_tests_with_servers(tmp_path: Path) -> None:
-    output = run_suite(tmp_path, "--tier", "test-all", "--only-servers", "--hypothesis-profile=default")
+    output = run_suite(tmp_path, TIERS, "--tier", "test-all", "--only-servers", "--hypothesis-profile=default")
 
-    assert names_with("PASSED", output) == {"kill", "story"}
+    assert names_with("PASSED", output) == {"kill"}
     assert "1000 kills" in output
+
+
+@pytest.mark.ci
+def test_no_test_sees_the_state_of_another(tmp_path: Path) -> None:
+    output = run_suite(tmp_path, SHARED_STATE, "tests")
+
+    assert names_with("ERROR", output) == {"leaves_a_variable"}
+    assert "left global state changed: os.environ (LEFT)" in output
+    assert names_with("FAILED", output) == {"counts_without_marker", "exits", "fails", "hangs"}
+    assert "has ended with status 7" in output
+    assert {"after_them", "alone[0]", "alone[1]", "after_a_timeout", "another_file"} <= names_with("PASSED", output)

@@ -10,7 +10,10 @@ tests/README.md says which marker a new test needs.
 from __future__ import annotations
 
 import os
+import re
+import zlib
 from collections.abc import Generator
+from pathlib import Path
 from typing import Final
 
 import hypothesis
@@ -22,15 +25,27 @@ TEST: Final = "test"
 TEST_ALL: Final = "test-all"
 RELEASE: Final = "release"
 
-_TIER_OF_MARKER: Final = {
+_SAMPLED: Final = "sampled"
+"""In place of a tier: `test-all` for one test in SAMPLE_ONE_IN, and `release` for the others."""
+SAMPLE_ONE_IN: Final = 10
+
+_RULES: Final = {
     "release": RELEASE,
-    "real_redis": TEST_ALL,
-    "newer_servers": TEST_ALL,
-    "slow": TEST_ALL,
     "story": TEST,
+    "ci": TEST_ALL,
+    "slow": _SAMPLED,
+    "tests/interop/": TEST_ALL,
+    "real_redis": _SAMPLED,
+    "newer_servers": _SAMPLED,
+    "tests/chaos/": _SAMPLED,
+    "tests/hashslot/": TEST_ALL,
+    "tests/laptop/": TEST_ALL,
+    "tests/native/": TEST_ALL,
+    "isolated": TEST_ALL,
 }
-"""The first marker that a test has decides, before its directory does."""
-_TIER_OF_DIRECTORY: Final = {"tests/interop/": TEST_ALL, "tests/chaos/": TEST_ALL}
+"""The tier for each marker and directory. The first rule that applies to a test decides."""
+_LATER_MARKERS: Final = "|".join(rule for rule, tier in _RULES.items() if tier != TEST and "/" not in rule)
+_MARKS_WHOLE_FILE: Final = re.compile(rf"^pytestmark = .*\bpytest\.mark\.({_LATER_MARKERS})\b(?!\()", re.MULTILINE)
 _PROFILES: Final = {frozenset({TEST}): "quick", frozenset({TEST_ALL}): "quarter"}
 _DIRECTORIES_WITH_SERVERS: Final = (
     "tests/chaos/",
@@ -54,10 +69,16 @@ _WORKERS_MAX: Final = 12
 
 def tier_of(item: pytest.Item) -> str:
     """Return the first tier that runs a test."""
-    for marker, tier in _TIER_OF_MARKER.items():
-        if any(_case_of(item) not in _exceptions(mark) for mark in item.iter_markers(marker)):
-            return tier
-    return next((tier for directory, tier in _TIER_OF_DIRECTORY.items() if item.nodeid.startswith(directory)), TEST)
+    markers = {mark.name for mark in item.iter_markers() if _case_of(item) not in _exceptions(mark)}
+    tier = _first_rule(item.nodeid, markers)
+    if tier == _SAMPLED:
+        return RELEASE if zlib.crc32(item.nodeid.encode()) % SAMPLE_ONE_IN else TEST_ALL
+    return tier
+
+
+def _first_rule(path: str, markers: set[str]) -> str:
+    applying = (tier for rule, tier in _RULES.items() if (path.startswith(rule) if "/" in rule else rule in markers))
+    return next(applying, TEST)
 
 
 def _case_of(item: pytest.Item) -> str | None:
@@ -70,14 +91,11 @@ def _exceptions(mark: pytest.Mark) -> list[str]:
 
 
 def tiers_of(item: pytest.Item) -> set[str]:
-    """Return all tiers that run a test. Later tiers repeat the tests that gain by more examples or compiled nodes."""
-    tiers = {tier_of(item)}
-    if TEST in tiers and starts_nodes(item) and _uses_tested_build(item):
-        tiers.add(TEST_ALL)
-    # `make test-python-build` runs those with servers at their full size.
-    if (_is_random(item) or item.get_closest_marker("scaled")) and not _uses_tested_build(item):
-        tiers.add(RELEASE)
-    return tiers
+    """Return all tiers that run a test. `release` repeats those that gain by more examples or larger sizes."""
+    tier = tier_of(item)
+    if tier == TEST_ALL and _uses_tested_build(item):
+        return {tier}  # `make release` repeats these with --only-servers, against the Python build.
+    return {tier, RELEASE} if _is_random(item) or item.get_closest_marker("scaled") else {tier}
 
 
 def _is_random(item: pytest.Item) -> bool:
@@ -120,6 +138,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--only-servers", action="store_true", help="leave out the tests that start no server of the tested build"
     )
+    parser.addoption("--quick", action="store_true", help="leave out the tests with the marker `story`")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -129,6 +148,16 @@ def pytest_configure(config: pytest.Config) -> None:
     config.option.tier = sorted(tiers)  # The workers of pytest-xdist get the options, but not the source of the paths.
     if profile := _PROFILES.get(frozenset(tiers)):
         hypothesis.settings.load_profile(profile)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """For the first tier, do not import a file that its directory or its ``pytestmark`` puts into later tiers."""
+    if chosen_tiers(config) != {TEST} or not collection_path.match("test_*.py"):
+        return None
+    source = collection_path.read_text(encoding="utf-8")
+    markers = set(_MARKS_WHOLE_FILE.findall(source)) | ({"story"} if "\n@pytest.mark.story" in source else set())
+    path = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
+    return _first_rule(path, markers) != TEST or None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -144,8 +173,13 @@ def pytest_pycollect_makeitem(collector: pytest.Collector, name: str) -> Generat
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     tiers, only_servers = chosen_tiers(config), config.getoption("--only-servers")
+    is_quick = config.getoption("--quick")
     others = {
-        item: None for item in items if not tiers & tiers_of(item) or (only_servers and not _uses_tested_build(item))
+        item: None
+        for item in items
+        if not tiers & tiers_of(item)
+        or (only_servers and not _uses_tested_build(item))
+        or (is_quick and item.get_closest_marker("story"))
     }
     config.hook.pytest_deselected(items=list(others))
     items[:] = [item for item in items if item not in others]
@@ -157,6 +191,6 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Return more workers than cores, because tests with servers spend much of their time waiting for timeouts."""
+    """Return a worker for each core, and more in the later tiers, whose tests spend much time waiting for servers."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    return min(cores + 1 if chosen_tiers(config) == {TEST} else 2 * cores + 1, _WORKERS_MAX)
+    return min(cores if chosen_tiers(config) == {TEST} else 2 * cores + 1, _WORKERS_MAX)

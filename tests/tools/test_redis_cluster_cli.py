@@ -29,6 +29,7 @@ def listed_commands(text: str) -> set[str]:
     return {line.split()[0] for line in text.splitlines() if line.startswith("  ")} & set(cli.COMMANDS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argument", ["help", "--help", "-h"])
 def test_help_lists_the_commands_for_operators(argument: str) -> None:
     done = hashslot_cli(argument)
@@ -84,12 +85,14 @@ def test_every_example_can_be_parsed(name: str) -> None:
     assert cli.parse(words)[0] == name
 
 
+@pytest.mark.slow
 def test_version() -> None:
     done = hashslot_cli("--version")
 
     assert (done.returncode, done.stdout) == (0, f"redis-cluster-cli {__version__}\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argument", ["--help", "--version"])
 def test_help_and_version_need_no_library(argument: str) -> None:
     """They answer in a broken installation, too. Without site-packages (-S), Python finds no library."""
@@ -105,6 +108,7 @@ def test_help_and_version_need_no_library(argument: str) -> None:
     assert done.stdout.splitlines()[-1] == "cluster.admin cluster.admin.command_line cluster.admin.command_table"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -164,6 +168,7 @@ def test_what_cannot_be_understood(words: list[str], complaint: str) -> None:
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.slow
 def test_no_arguments_at_all_show_the_help_and_fail() -> None:
     done = hashslot_cli()
 
@@ -262,6 +267,7 @@ def test_reshard_options() -> None:
     assert (arguments.timeout, arguments.pipeline, arguments.replace) == (500, 5, True)
 
 
+@pytest.mark.slow
 def test_a_password_on_the_command_line_is_warned_of_and_can_be_silenced() -> None:
     warning = "Warning: Using a password with '-a' option on the command line interface may not be safe.\n"
 
@@ -269,6 +275,7 @@ def test_a_password_on_the_command_line_is_warned_of_and_can_be_silenced() -> No
     assert warning not in hashslot_cli("-a", "pw", "--no-auth-warning", "check", "127.0.0.1:1").stderr
 
 
+@pytest.mark.slow
 def test_output_that_nobody_reads_is_no_traceback() -> None:
     done = subprocess.run(
         f"{sys.executable} tools/redis_cluster_cli.py help | true",
@@ -327,6 +334,7 @@ def test_without_its_standard_streams_it_does_what_it_can(closed: str, words: st
     assert "Exception ignored" not in done.stderr
 
 
+@pytest.mark.slow
 def test_reshard_starts_without_the_modules_of_values_and_of_other_commands() -> None:
     code = "import sys, cluster.admin.commands, cluster.admin.slots.reshard; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=True)

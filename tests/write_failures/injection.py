@@ -15,6 +15,7 @@ from types import CodeType, FrameType
 from typing import Any, Final, NamedTuple
 
 import cluster
+from tests.support.isolation import require_own_process
 
 _PACKAGE: Final = str(Path(cluster.__file__).parent)
 _SIMULATOR: Final = str(Path(_PACKAGE, "simulation"))
@@ -45,6 +46,7 @@ class Tracer:
     """Records the steps in what the functions ``below`` call, and raises InjectedError at the step ``failing``."""
 
     def __init__(self, below: tuple[str, ...], failing: Step | None = None) -> None:
+        require_own_process()
         self.steps: list[Step] = []
         self._below, self._failing = below, failing
         self._repetitions: Counter[tuple[CodeType, int]] = Counter()

@@ -9,34 +9,22 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 from unittest.mock import Mock
 
-from cluster.keyspace.reclaim import RECLAIMER, Reclaimer
-from cluster.native.members import ABANDONED
 from cluster.node.cron import Cron
 from cluster.node.persistence.aof_loading import load_slices
 from cluster.persistence.aof_manifest import Manifest
 from tests.support.fake_clock import FakeClock
+from tests.support.global_state import reset_reclaimer
 from tests.support.replay import State, complete_state, follow_master
 from tests.support.sessions import NodeExited, ServerHarness
 
 _AOF_NAME: Final = "appendonly.aof.1.incr.aof"
 
 
-def _reset_reclaimer() -> None:
-    """Give RECLAIMER the state that it has in a new process.
-
-    All servers of the test's process share it. An interrupted FLUSHALL leaves containers or wrong counts there, with
-    which the next server would take other steps.
-    """
-    ABANDONED.clear()
-    RECLAIMER.queue.clear()
-    vars(RECLAIMER).update(vars(Reclaimer()), queue=RECLAIMER.queue)
-
-
 class Node(ServerHarness):
     """A server that appends its writes to a file in ``directory``."""
 
     def __init__(self, directory: Path, **settings: Any) -> None:
-        _reset_reclaimer()
+        reset_reclaimer()  # After an interrupted FLUSHALL, the next server would take other steps.
         super().__init__(appendonly=True, appendfsync="no", enable_debug_command="yes", **settings)
         for row in self.server.commands.all_rows():  # Nodes may share the table, and each must take the same steps.
             row.reset_statistics()
@@ -63,7 +51,7 @@ class Node(ServerHarness):
         os.close(self.server.aof.descriptor)
         with contextlib.suppress(Exception, NodeExited):  # A node that has exited may be in any state.
             super().close()
-        _reset_reclaimer()
+        reset_reclaimer()
 
 
 class Master(Node):

@@ -54,6 +54,7 @@ def _values(node: Node) -> list[object]:
     return [node.server.keyspace.databases[0].peek(key.encode()) for key in _KEYS]
 
 
+@pytest.mark.isolated
 @pytest.mark.timeout(1200)  # A master has hundreds of steps, and restarts after most of them.
 @pytest.mark.parametrize("role", ["master", "replica"])
 @pytest.mark.parametrize("stride", [pytest.param(97, id="sample"), pytest.param(1, marks=pytest.mark.release)])
@@ -73,6 +74,7 @@ def test_an_acknowledged_write_survives_and_none_is_split(
     assert sum(tracer.has_failed for tracer in tracers.values()) > 0.8 * len(tracers)
 
 
+@pytest.mark.ci
 def test_replies_that_are_too_large_to_hold_end_only_their_connection() -> None:
     with ServerHarness() as bench:
         client = bench.connect()

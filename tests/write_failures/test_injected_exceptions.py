@@ -34,7 +34,6 @@ from tests.write_failures.nodes import (
     state_of,
 )
 
-pytestmark = pytest.mark.usefixtures("own_reclaimer")
 _IN_HANDLER: Final = "Handlers.call"
 _IN_REQUEST: Final = "Dispatcher.run_requests"
 
@@ -169,6 +168,7 @@ def _sampled(names: list[str], stride: int, sample: list[str] | None = None) -> 
 _SAMPLE: Final = ["MSET str 1 new 2 new2 3", "LMOVE list new LEFT RIGHT", "XACK stream g 1-1 2-1", "FUNCTION LOAD"]
 
 
+@pytest.mark.isolated
 @_sampled(list(WRITES), 14, [*_SAMPLE, "JSON.ARRTRIM opendoc $.a 1 1"])
 def test_a_write_command(trial: Callable[[Case], Trial], name: str, stride: int) -> None:
     runs = trial(WRITES[name])
@@ -176,6 +176,7 @@ def test_a_write_command(trial: Callable[[Case], Trial], name: str, stride: int)
     assert runs.on_master(_IN_HANDLER, stride, is_atomic=True) == []
 
 
+@pytest.mark.isolated
 @_sampled(list(SCENARIOS), 82, ["transaction", "script", "blocked BLMOVE", "active expiry", "eviction"])
 def test_a_whole_iteration(trial: Callable[[Case], Trial], name: str, stride: int) -> None:
     runs = trial(SCENARIOS[name])
@@ -183,11 +184,13 @@ def test_a_whole_iteration(trial: Callable[[Case], Trial], name: str, stride: in
     assert runs.on_master("", stride) == []
 
 
+@pytest.mark.isolated
 @_sampled([*SCENARIOS, *WRITES], 46, [_SAMPLE[0], "transaction"])
 def test_a_replica(trial: Callable[[Case], Trial], name: str, stride: int) -> None:
     assert trial((SCENARIOS | WRITES)[name]).on_replica(_IN_HANDLER if name in WRITES else "", stride) == []
 
 
+@pytest.mark.isolated
 @_sampled(list(READS), 33, ["GET str", "MULTI; GET str; EXEC", "JSON.GET opendoc $.o"])
 def test_a_failed_read_ends_no_node(trial: Callable[[Case], Trial], name: str, stride: int) -> None:
     runs = trial(READS[name]._replace(before="SET earlier 1; PING"))
@@ -207,6 +210,7 @@ _EXTREME_WORDS: Final = (
 )
 
 
+@pytest.mark.ci
 @_sampled(list(WRITES), 1, ["SPOP set 2"])
 def test_bad_arguments_end_no_node(tmp_path: Path, name: str, stride: int) -> None:
     """A write that raises an exception for some argument would let a client end the node."""

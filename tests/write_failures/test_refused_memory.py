@@ -19,7 +19,7 @@ from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
 
-pytestmark = pytest.mark.linux
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
 _MIB = 1 << 20
 
 

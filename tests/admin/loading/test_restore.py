@@ -75,6 +75,7 @@ def interrupt() -> None:
 # restore
 
 
+@pytest.mark.slow
 def test_an_interrupted_restore_can_be_repeated(servers: Servers, file: Path) -> None:
     target = servers.target
     with pytest.raises(KeyboardInterrupt):
@@ -94,6 +95,7 @@ def overwrite(path: Path) -> None:
     path.write_bytes(b"other")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("harm", "count"), [(Path.unlink, 1), (replace_by_rename, 1), (Path.unlink, 2), (overwrite, 2)]
 )
@@ -104,6 +106,7 @@ def test_a_restore_outlives_its_files(servers: Servers, file: Path, harm: Any, c
     assert servers.target.call("DEBUG", "DIGEST") == servers.source.call("DEBUG", "DIGEST")
 
 
+@pytest.mark.slow
 def test_no_key_is_deleted_for_a_file_that_was_overwritten_after_its_check(servers: Servers, file: Path) -> None:
     target = servers.target
     target.call("SET", "a", "bad")
@@ -112,6 +115,7 @@ def test_no_key_is_deleted_for_a_file_that_was_overwritten_after_its_check(serve
     assert strings(target) == {"a": "bad"}
 
 
+@pytest.mark.slow
 def test_a_restore_needs_no_room_for_copies(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TMPDIR", str(file.with_name("absent")))
     servers.target.call("SET", "a", "bad")
@@ -119,6 +123,7 @@ def test_a_restore_needs_no_room_for_copies(servers: Servers, file: Path, monkey
     assert "The files could not be copied" in output and strings(servers.target)["a"] == "1"
 
 
+@pytest.mark.slow
 def test_an_interrupted_restore_removes_its_bar(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ended: list[str] = []
     monkeypatch.setattr(ProgressBar, "__exit__", lambda bar, *_: ended.append(bar.label))
@@ -175,6 +180,7 @@ def test_all_checks_come_before_the_first_write(servers: Servers, file: Path, tm
     assert strings(*servers.cluster.nodes) == {"b": "old"}
 
 
+@pytest.mark.slow
 def test_replace_changes_nothing_if_a_master_would_refuse_it(servers: Servers, file: Path) -> None:
     first, second = servers.cluster.nodes
     first.call("SET", "b", "old")
@@ -190,6 +196,7 @@ def test_replace_changes_nothing_if_a_master_would_refuse_it(servers: Servers, f
     assert (strings(first, second), first.call("FUNCTION", "LIST")) == ({"b": "old"}, [])
 
 
+@pytest.mark.slow
 def test_replace_works_on_a_target_above_its_maxmemory(servers: Servers, file: Path) -> None:
     target = servers.target
     used = int(target.info("memory")["used_memory"])
@@ -198,6 +205,7 @@ def test_replace_works_on_a_target_above_its_maxmemory(servers: Servers, file: P
     assert functions(target) == functions(servers.source)
 
 
+@pytest.mark.slow
 def test_an_empty_file_and_the_directory_of_an_append_only_file_are_refused(file: Path) -> None:
     increment = file.with_name("appendonly.aof.1.incr.aof")
     increment.touch()
@@ -206,6 +214,7 @@ def test_an_empty_file_and_the_directory_of_an_append_only_file_are_refused(file
             tool("restore", "--check", path)
 
 
+@pytest.mark.slow
 def test_expired_keys_that_the_target_still_counts_allow_a_repeat(servers: Servers, tmp_path: Path) -> None:
     source, target, _ = servers
     source.call("SET", "a", 1, "PXAT", FAR_MS)
@@ -221,6 +230,7 @@ def test_expired_keys_that_the_target_still_counts_allow_a_repeat(servers: Serve
         target.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
 
 
+@pytest.mark.slow
 def test_the_manifest_decides_on_keys_and_existing_users_stay(servers: Servers, tmp_path: Path) -> None:
     source, target, open_slot = servers.source, servers.target, key_slot(b"b")
     owner = file_with(source, tmp_path / "0.rdb", b="seen", a="hidden")
@@ -240,6 +250,7 @@ def test_the_manifest_decides_on_keys_and_existing_users_stay(servers: Servers, 
         tool("restore", "--check", tmp_path)
 
 
+@pytest.mark.slow
 def test_a_backup_of_redis_cli_needs_the_file_of_each_master(servers: Servers, tmp_path: Path) -> None:
     nodes = [
         {"name": name, "host": "h", "port": port, "replicate": None, "slots": [slots]}
@@ -254,6 +265,7 @@ def test_a_backup_of_redis_cli_needs_the_file_of_each_master(servers: Servers, t
     assert strings(servers.target) == {"b": "own", "c": "moved meanwhile"}
 
 
+@pytest.mark.slow
 def test_a_value_above_the_limit_of_a_request_goes_in_pieces(servers: Servers, tmp_path: Path) -> None:
     source, target, rng = servers.source, servers.target, random.Random(1)
     run(source, [("RPUSH", "list", *(rng.randbytes(9000) for _ in range(130))), ("PEXPIREAT", "list", FAR_MS)])
@@ -268,6 +280,7 @@ def test_a_value_above_the_limit_of_a_request_goes_in_pieces(servers: Servers, t
     assert (target.call("PEXPIRETIME", "list"), target.call("PEXPIRETIME", "text")) == (FAR_MS, -1)
 
 
+@pytest.mark.slow
 def test_restore_follows_ask_and_moved(servers: Servers, file: Path) -> None:
     cluster, slot = servers.cluster, key_slot(b"b")
     first, second = cluster.nodes
@@ -295,6 +308,7 @@ def test_restore_follows_ask_and_moved(servers: Servers, file: Path) -> None:
     cluster.wait_agreement()
 
 
+@pytest.mark.slow
 def test_a_restore_fails_if_the_target_evicts(servers: Servers, file: Path) -> None:
     target = servers.target
 
@@ -306,12 +320,14 @@ def test_a_restore_fails_if_the_target_evicts(servers: Servers, file: Path) -> N
     assert "has evicted 4 keys to stay below maxmemory. It lacks 4 keys of the backup." in output
 
 
+@pytest.mark.slow
 def test_a_target_that_stays_away_is_named(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_router, "RETRY_TIMEOUT_MS", 0)
     with OurNode() as target, pytest.raises(Refused, match=f"Could not connect to Redis at {target.address}"):
         tool("restore", target.address, file, before=Before(b"RESTORE", b"REPLACE", target.kill9))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["restore", "import"])
 def test_keys_that_a_master_loses_with_the_connection_are_sent_again(
     servers: Servers, file: Path, command: str, monkeypatch: pytest.MonkeyPatch
@@ -329,6 +345,7 @@ def test_keys_that_a_master_loses_with_the_connection_are_sent_again(
 # import
 
 
+@pytest.mark.slow
 def test_import_moves_to_a_cluster_and_copies_from_it(servers: Servers, file: Path) -> None:
     source, target, cluster = servers
     digest = source.call("DEBUG", "DIGEST")
@@ -341,6 +358,7 @@ def test_import_moves_to_a_cluster_and_copies_from_it(servers: Servers, file: Pa
     assert strings(*cluster.nodes) == strings(target)
 
 
+@pytest.mark.slow
 def test_import_warns_once_of_a_newer_version(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     source, target, _ = servers
     monkeypatch.setattr("cluster.admin.loading.payloads.version_of", lambda _payload: 81)
@@ -348,6 +366,7 @@ def test_import_warns_once_of_a_newer_version(servers: Servers, file: Path, monk
     assert target.call("DEBUG", "DIGEST") == source.call("DEBUG", "DIGEST")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [("SET", "a", "later"), ("PEXPIREAT", "a", FAR_MS)])
 def test_a_write_at_the_source_before_the_deletion_arrives(servers: Servers, write: tuple[Any, ...]) -> None:
     source, target, _ = servers
@@ -358,6 +377,7 @@ def test_a_write_at_the_source_before_the_deletion_arrives(servers: Servers, wri
     assert source.call("DBSIZE") == 0
 
 
+@pytest.mark.slow
 def test_a_key_that_scan_repeats_keeps_its_last_value(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     source, target, _ = servers
     monkeypatch.setattr(importing, "scan", lambda *_: iter([[b"a", b"a"], [b"a", b"b"]]))
@@ -368,6 +388,7 @@ def test_a_key_that_scan_repeats_keeps_its_last_value(servers: Servers, monkeypa
     assert "Imported 2 keys" in output
 
 
+@pytest.mark.slow
 def test_a_key_that_is_read_ahead_arrives_with_its_last_value(
     servers: Servers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -383,6 +404,7 @@ def test_a_key_that_is_read_ahead_arrives_with_its_last_value(
     assert (strings(source), strings(target)) == ({}, {"a": "1", "b": "later"})
 
 
+@pytest.mark.slow
 def test_import_from_a_server_that_tells_only_the_time_left(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     source, target, _ = servers
     monkeypatch.setattr(importing, "release", lambda _info: (6, 2))
@@ -393,6 +415,7 @@ def test_import_from_a_server_that_tells_only_the_time_left(servers: Servers, mo
     assert target.call("PEXPIRETIME", "a") == pytest.approx(FAR_MS // 2, abs=60_000)
 
 
+@pytest.mark.slow
 def test_import_names_what_else_happens_at_the_source(servers: Servers) -> None:
     source, target, _ = servers
     source.call("SET", "a", 1)
@@ -402,6 +425,7 @@ def test_import_names_what_else_happens_at_the_source(servers: Servers) -> None:
     assert "'a' was deleted at the source" in output.getvalue()
 
 
+@pytest.mark.slow
 def test_import_overwrites_only_with_replace(servers: Servers) -> None:
     source, target, _ = servers
     source.call("MSET", "a", "new", "b", "same")
@@ -420,6 +444,7 @@ def test_a_source_with_tls_gets_the_certificates_although_the_target_has_no_tls(
     assert importing.parse_options(arguments, Credentials()).credentials.tls == TlsOptions(cacert="ca.pem")
 
 
+@pytest.mark.slow
 def test_import_logs_in_and_keeps_keys_that_the_target_would_evict(servers: Servers) -> None:
     source, target, _ = servers
     run(source, [("SELECT", 2), ("SET", "a", bytes(3_000_000))])

@@ -11,6 +11,8 @@ from cluster.slots.hashing import key_slot
 from tests.support.loading import saved, tool
 from tests.support.servers import OurNode
 
+pytestmark = pytest.mark.slow
+
 KEYS = [f"key:{number}" for number in range(300)]
 
 

@@ -42,6 +42,7 @@ def refusal(cluster: ModelCluster, addresses: Sequence[str], replicas: int = 1) 
     return refused.value
 
 
+@pytest.mark.slow
 def test_six_hosts_as_in_the_reference_transcript() -> None:
     golden = (TRANSCRIPTS / "create_six_hosts.txt").read_text()
     cluster = ModelCluster()
@@ -55,6 +56,7 @@ def test_six_hosts_as_in_the_reference_transcript() -> None:
     assert [node.epoch for node in cluster.nodes] == [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.slow
 def test_three_hosts_as_in_the_reference_transcript() -> None:
     """With two nodes on each host, no replica is on its master's host, and no optimising is announced."""
     golden = (TRANSCRIPTS / "create_three_hosts.txt").read_text()
@@ -72,6 +74,7 @@ def add_planned_nodes(cluster: ModelCluster, golden: str) -> None:
         cluster.add(host, int(port), node_id)
 
 
+@pytest.mark.slow
 def test_a_created_cluster_covers_all_slots_and_has_its_replicas() -> None:
     cluster, addresses = given_nodes(9)
 
@@ -177,6 +180,7 @@ def test_a_node_that_dies_half_way_leaves_a_hint_how_to_start_over() -> None:
     assert "CLUSTER RESET" in failed.value.hint
 
 
+@pytest.mark.slow
 def test_nodes_that_never_join_are_given_up_with_the_ports_to_look_at() -> None:
     """redis-cli waits for ever."""
     cluster, addresses = given_nodes(6)
@@ -191,6 +195,7 @@ def test_nodes_that_never_join_are_given_up_with_the_ports_to_look_at() -> None:
     assert person.clock.now < 120_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_one_sided", [False, True])
 def test_a_node_whose_handshake_has_timed_out_meets_the_first_again(is_one_sided: bool) -> None:
     cluster, addresses = given_nodes(3)
@@ -219,6 +224,7 @@ def test_a_node_that_refuses_its_slots_stops_the_creation() -> None:
     assert "Slot 7000 is already busy" in str(failed.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("zones", "warnings"),
     [

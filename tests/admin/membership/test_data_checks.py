@@ -25,6 +25,7 @@ def broken_links(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ModelNode, "do_info", lambda node, words: info(node, words).replace(b":up", b":down"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("broken_links")
 @pytest.mark.parametrize("master_state", ["does not answer", "has none"])
 @pytest.mark.parametrize("command", [delete_node, replicate])
@@ -49,6 +50,7 @@ def test_one_of_two_copies_is_removed() -> None:
     assert delete_node(person_at(cluster).context, A, replica.node_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_down", [False, True])
 def test_the_target_of_an_open_slot_is_not_removed(is_down: bool) -> None:
     cluster, target, _ = with_extra_nodes()

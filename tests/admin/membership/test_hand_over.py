@@ -52,6 +52,7 @@ def slots_of(nodes: Sequence[ModelNode]) -> int:
     return sum(len(node.slots) for node in nodes)
 
 
+@pytest.mark.slow
 def test_all_nodes_are_replaced_and_forgotten() -> None:
     cluster = six_nodes()
     old, new = cluster.nodes[:6], cluster.nodes[6:]
@@ -67,6 +68,7 @@ def test_all_nodes_are_replaced_and_forgotten() -> None:
     assert person.seen.count("SHUTDOWN NOSAVE") == 6
 
 
+@pytest.mark.slow
 def test_one_master_is_replaced_and_its_replica_stays() -> None:
     cluster = six_nodes()
     done, _ = run(cluster, f"{OLD[0]}={NEW[0]}", contact=1)
@@ -78,6 +80,7 @@ def test_one_master_is_replaced_and_its_replica_stays() -> None:
     assert cluster.nodes[0].node_id not in cluster.nodes[1].known
 
 
+@pytest.mark.slow
 def test_a_replica_is_replaced_without_a_failover() -> None:
     cluster = six_nodes()
     done, _ = run(cluster, f"{OLD[3]}={NEW[0]}")
@@ -116,6 +119,7 @@ def test_stopped_after_any_step_it_can_be_repeated(steps: int) -> None:
     assert all(set(node.known) == {one.node_id for one in new} for node in new)
 
 
+@pytest.mark.slow
 def test_the_failover_waits_until_the_voters_know_the_new_replica(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, list_nodes = six_nodes(), ModelNode.do_cluster_nodes
     voters, successor = cluster.nodes[1:3], cluster.nodes[6]
@@ -167,6 +171,7 @@ def fail(monkeypatch: pytest.MonkeyPatch, failing: ModelNode, field: bytes) -> N
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("field", "cause"),
     [(b"replica_failed_command:arset", "the command ARSET"), (b"replica_failed_snapshot:an array", "master: an array")],
@@ -187,6 +192,7 @@ def test_a_failed_sync_of_the_last_shard_changes_nothing(
     assert all(node.master_id is None and len(node.known) == 1 for node in new)
 
 
+@pytest.mark.slow
 def test_an_undo_removes_the_new_id_that_a_late_handshake_brings(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = six_nodes()
     old, new = cluster.nodes[:6], cluster.nodes[6]
@@ -208,6 +214,7 @@ def test_an_undo_removes_the_new_id_that_a_late_handshake_brings(monkeypatch: py
     assert all(set(node.known) == {one.node_id for one in old} for node in old)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["election", "master fails"])
 def test_an_undo_spares_a_new_node_on_which_its_shard_depends(monkeypatch: pytest.MonkeyPatch, event: str) -> None:
     cluster = six_nodes()
@@ -234,6 +241,7 @@ def test_an_undo_spares_a_new_node_on_which_its_shard_depends(monkeypatch: pytes
         assert unused.node_id not in node.known
 
 
+@pytest.mark.slow
 def test_an_undo_spares_a_new_node_that_is_elected_just_before_its_reset(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = six_nodes()
     old, new = cluster.nodes[:6], cluster.nodes[6]
@@ -250,6 +258,7 @@ def test_an_undo_spares_a_new_node_that_is_elected_just_before_its_reset(monkeyp
     assert all(new.node_id in node.known for node in old)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["election", "master fails"])
 def test_an_undo_spares_a_new_node_that_is_needed_since_another_was_removed(
     monkeypatch: pytest.MonkeyPatch, event: str
@@ -276,6 +285,7 @@ def test_an_undo_spares_a_new_node_that_is_needed_since_another_was_removed(
         assert first.node_id not in node.known
 
 
+@pytest.mark.slow
 def test_a_new_node_that_only_the_cluster_knows_meets_it_again() -> None:
     cluster = six_nodes()
     new = cluster.nodes[6]

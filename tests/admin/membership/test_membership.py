@@ -59,6 +59,7 @@ def test_a_member_that_is_removed_during_the_wait_is_not_met_again() -> None:
     assert senders == [newcomer]
 
 
+@pytest.mark.slow
 def test_a_newcomer_that_joins_another_cluster_during_the_wait_does_not_merge_the_two() -> None:
     cluster = three_masters()
     newcomer, stranger = cluster.nodes[3], cluster.add("10.0.1.1", 7000)
@@ -236,6 +237,7 @@ def with_extra_nodes() -> tuple[ModelCluster, ModelNode, ModelNode]:
     return cluster, master, replica
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named_by", ["id", "address", "id without an address"])
 def test_a_dead_replica_is_deleted(named_by: str) -> None:
     cluster, _, replica = with_extra_nodes()

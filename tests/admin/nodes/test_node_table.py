@@ -69,6 +69,7 @@ def test_what_is_not_a_node_table_is_refused(text: str) -> None:
         parse_nodes(text)
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_any_text_is_read_or_refused(text: str) -> None:
     try:

@@ -86,6 +86,7 @@ def two_owners(cluster: ModelCluster) -> str:
     return f"*** Configuring {B} as the slot owner"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("damage", "owner"),
     [(half_migrated, B), (only_importing, A), (several_importing, B), (migrating_to_nobody, A), (two_owners, B)],
@@ -126,6 +127,7 @@ def test_a_half_done_migration_is_finished_with_every_key_readable_at_every_step
     assert all(looks)
 
 
+@pytest.mark.slow
 def test_uncovered_slots_without_keys_go_to_any_master_when_accepted() -> None:
     cluster = three_masters()
     for node in cluster.nodes:
@@ -137,6 +139,7 @@ def test_uncovered_slots_without_keys_go_to_any_master_when_accepted() -> None:
     assert sum(SLOT in node.slots for node in cluster.nodes) == 1
 
 
+@pytest.mark.slow
 def test_each_master_claims_all_its_uncovered_slots_at_once() -> None:
     """Half of the slots have an owner in the table of the first master, which must delete only these."""
     cluster = three_masters()
@@ -182,6 +185,7 @@ def test_uncovered_slots_with_keys_in_several_nodes_are_gathered_where_most_are(
     assert_whole(cluster, C)
 
 
+@pytest.mark.slow
 def test_stray_keys_are_brought_home_when_looked_for() -> None:
     cluster = three_masters()
     cluster.nodes[0].data, cluster.nodes[1].data = keys(*range(8)), keys(*range(8, 12))
@@ -301,6 +305,7 @@ def test_an_unresponsive_target_without_slots_prevents_the_repair_of_all_slots()
     assert f"*** Abandoning the keys of slot {SLOT} that have moved to 10.0.0.4:7000.\n" in person.complaints
 
 
+@pytest.mark.slow
 def test_a_source_that_has_not_heard_of_its_targets_successor_stays_open_until_it_has() -> None:
     """A closed source would answer for the keys that have left."""
     cluster = three_masters()

@@ -97,6 +97,7 @@ def test_nothing_to_do() -> None:
     assert person.seen.endswith("*** No rebalancing needed! All nodes are within the 2.00% threshold.\n")
 
 
+@pytest.mark.slow
 def test_masters_without_slots_take_part_only_when_asked_to() -> None:
     cluster = given_cluster((8192, 8192, 0))
 

@@ -38,6 +38,7 @@ def three_masters(port: int = 7000) -> ModelCluster:
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [(52, 56), (80, 24), (200, 60)])
 def test_the_panels_show_a_cluster(size: tuple[int, int]) -> None:
     pytest.importorskip("textual")
@@ -102,6 +103,7 @@ def test_pages_of_other_sites_are_refused() -> None:
         asyncio.run(open_socket("http://elsewhere.example"))
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_the_view_of_a_page_ends_when_the_server_is_killed(tmp_path: Path) -> None:
     pytest.importorskip("textual_serve")

@@ -63,6 +63,7 @@ def test_a_bare_majority_of_answers_keeps_a_master_serving_also_without_its_witn
     assert time_of_service(bench, answering, lambda: vouch(bench, teller, peers)) == 3 * TIMEOUT_MS
 
 
+@pytest.mark.ci
 def test_messages_that_are_no_answers_do_not_keep_a_master_serving() -> None:
     bench, peers = given_masters(3)
 

@@ -66,6 +66,7 @@ def test_the_file_keeps_its_length_until_shorter_content_is_on_disk(path: Path) 
     file.close()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("fsync", [False, True])
 def test_a_power_cut_while_the_file_grows_loses_no_vote(
     path: Path, monkeypatch: pytest.MonkeyPatch, fsync: bool
@@ -368,6 +369,7 @@ def test_a_directory_that_is_not_there_is_a_config_error(tmp_path: Path) -> None
         NodesConfFile(tmp_path / "nowhere" / "nodes.conf").lock()
 
 
+@pytest.mark.slow
 def test_a_forked_child_does_not_keep_the_lock(path: Path) -> None:
     """The child of BGSAVE can outlive a killed node, and must not keep the lock."""
     file = NodesConfFile(path)

@@ -261,6 +261,7 @@ def lines_of(state: ClusterState) -> list[str]:
     return sorted(describe_nodes(state).replace(" disconnected", "").replace(" connected", "").splitlines())
 
 
+@pytest.mark.ci
 @given(states())
 def test_round_trip(state: ClusterState) -> None:
     text = format_nodes_conf(state)
@@ -277,6 +278,7 @@ def test_round_trip(state: ClusterState) -> None:
         assert (found and found.node_id) == (owner and owner.node_id)
 
 
+@pytest.mark.ci
 @given(states(), states())
 def test_essences_are_equal_exactly_when_the_files_say_the_same(one: ClusterState, other: ClusterState) -> None:
     assert persistent_fields(one) == persistent_fields(one)

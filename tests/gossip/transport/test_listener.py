@@ -64,6 +64,7 @@ async def test_a_member_proves_its_token_while_a_script_runs(tmp_path: Path) -> 
             await until(lambda: len(bench.engine.of("message")) == 2)
 
 
+@pytest.mark.ci
 @in_trio
 async def test_a_large_message_takes_many_records_and_keeps_its_place(tmp_path: Path) -> None:
     large = message(MessageType.PUBLISH, Publish(b"channel", bytes(range(256)) * 20_000))

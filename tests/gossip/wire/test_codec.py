@@ -265,6 +265,7 @@ def one_by_one(items: list[Message | Discarded]) -> list[Message]:
     return found
 
 
+@pytest.mark.ci
 @given(st.lists(messages(), max_size=4), st.data())
 def test_any_split_of_the_stream_gives_the_same_messages(originals: list[Message], data: st.DataObject) -> None:
     stream = b"".join(map(encode, originals))
@@ -281,6 +282,7 @@ def test_any_split_of_the_stream_gives_the_same_messages(originals: list[Message
     assert decoder.buffered_bytes == 0
 
 
+@pytest.mark.ci
 @given(messages(), st.data())
 def test_a_known_header_changes_no_result(original: Message, data: st.DataObject) -> None:
     """Each packet is the same one, with at most one other byte. The slots are left out of most draws."""
@@ -327,6 +329,7 @@ def test_random_bytes_raise_nothing_but_bus_error(noise: bytes) -> None:
         assert len(noise) >= 8
 
 
+@pytest.mark.ci
 @given(messages(), st.data())
 def test_a_damaged_packet_is_a_message_or_discarded_or_a_bus_error(original: Message, data: st.DataObject) -> None:
     """Whatever bytes change, the decoder raises nothing but BusError."""

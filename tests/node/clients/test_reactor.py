@@ -49,6 +49,7 @@ def _read_all(bench: ServerHarness, client: HarnessClient, size: int) -> bytes:
     return bytes(data)
 
 
+@pytest.mark.ci
 def test_a_long_tls_record_is_read_before_others_are_served(bench: ServerHarness, client: HarnessClient) -> None:
     """Otherwise a request that was sent later would run first."""
     contexts = TlsContexts(Settings(tls_port=6379, **shared_certificates().directives()))
@@ -66,6 +67,7 @@ def test_a_long_tls_record_is_read_before_others_are_served(bench: ServerHarness
 # Big replies and slow readers -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_big_value_arrives_whole_and_in_order(bench: ServerHarness, client: HarnessClient) -> None:
     value = _big_value(20 * MEGABYTE)
     _put(bench, "big", value)
@@ -76,6 +78,7 @@ def test_a_big_value_arrives_whole_and_in_order(bench: ServerHarness, client: Ha
     assert client.ask("PING") == b"+PONG\r\n"
 
 
+@pytest.mark.slow
 def test_waiting_replies_hold_a_big_value_once(bench: ServerHarness, client: HarnessClient) -> None:
     """A slow client that requests 20 MB a hundred times needs far less than 2 GB, even if the value is deleted."""
     value = _big_value(20 * MEGABYTE)
@@ -88,6 +91,7 @@ def test_waiting_replies_hold_a_big_value_once(bench: ServerHarness, client: Har
     assert len(bench.server.keyspace.databases[0]) == 0
 
 
+@pytest.mark.isolated
 @pytest.mark.slow
 def test_a_slow_reader_keeps_nobody_waiting(bench: ServerHarness, client: HarnessClient) -> None:
     """The server copies only as much as the socket accepts, then serves the next client."""
@@ -109,6 +113,7 @@ def test_a_slow_reader_keeps_nobody_waiting(bench: ServerHarness, client: Harnes
     assert copied < 2 * MEGABYTE
 
 
+@pytest.mark.slow
 def test_small_replies_behind_a_waiting_one_keep_their_place(bench: ServerHarness, client: HarnessClient) -> None:
     value = _big_value(8 * MEGABYTE)
     _put(bench, "big", value)
@@ -122,6 +127,7 @@ def test_small_replies_behind_a_waiting_one_keep_their_place(bench: ServerHarnes
     assert _read_all(bench, client, len(expected)) == expected
 
 
+@pytest.mark.slow
 def test_quit_behind_a_big_reply_closes_only_after_it(bench: ServerHarness, client: HarnessClient) -> None:
     value = _big_value(8 * MEGABYTE)
     _put(bench, "big", value)
@@ -157,6 +163,7 @@ def test_the_reply_to_quit_arrives_with_the_end_of_the_connection(
         assert peer.recv(100, socket.MSG_DONTWAIT) == b""
 
 
+@pytest.mark.slow
 def test_a_reader_in_the_middle_of_a_reply_is_not_idle(bench: ServerHarness, client: HarnessClient) -> None:
     _put(bench, "big", _big_value(20 * MEGABYTE))
     client._socket.sendall(encode("GET", "big"))
@@ -167,6 +174,7 @@ def test_a_reader_in_the_middle_of_a_reply_is_not_idle(bench: ServerHarness, cli
     assert client.session.last_active_ms > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closing", ["at once", "half read"])
 def test_a_client_that_leaves_in_the_middle_of_a_reply(
     bench: ServerHarness, client: HarnessClient, closing: str
@@ -244,6 +252,7 @@ def _perform_effects(bench: ServerHarness) -> None:
     bench.server.replication.perform(bench.server.replication.engine.take())
 
 
+@pytest.mark.slow
 def test_a_replica_that_has_sent_what_it_was_given_is_given_more(bench: ServerHarness, client: HarnessClient) -> None:
     stream = b"".join(encode("SET", f"key:{number}", bytes(100)) for number in range(40_000))
     _as_replica(bench, client)
@@ -348,6 +357,7 @@ def test_the_hard_limit_of_output(bench: ServerHarness, client: HarnessClient) -
     assert client.session.closed and client.session.id not in bench.server.sessions.by_id
 
 
+@pytest.mark.slow
 def test_the_soft_limit_counts_once_it_lasts(bench: ServerHarness, client: HarnessClient) -> None:
     _limit(bench, soft=MEGABYTE, seconds=10)
     _put(bench, "big", _big_value(20 * MEGABYTE))
@@ -452,6 +462,7 @@ def test_equal_pipelines_are_each_read_at_once(bench: ServerHarness, client: Har
     assert bench.server.statistics.reads_processed == before + 6
 
 
+@pytest.mark.slow
 def test_reads_grow_for_the_inside_of_a_big_value_only(bench: ServerHarness, client: HarnessClient) -> None:
     session = client.session
     client.send(encode("PING"))
@@ -572,6 +583,7 @@ def test_the_reactor_waits_shortly_for_the_next_request(bench: ServerHarness, *,
 def test_busy_clients_do_not_keep_another_task_waiting(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """Passes follow one another for a while. They end sooner if another task is known to have something to do."""
     monkeypatch.setattr(reactor_module, "TIME_SLICE_NS", 3_600_000_000_000)
+    bench.clock.per_look_ms = 1
     reactor = bench.server.reactor
     ours, peer = socket.socketpair()
     passes = 0

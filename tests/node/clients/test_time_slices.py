@@ -211,6 +211,7 @@ def test_a_time_slice_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
     assert client.read() == b":6\r\n:7\r\n:8\r\n:9\r\n:10\r\n$4\r\nlast\r\n"
 
 
+@pytest.mark.slow
 def test_a_time_slice_parses_only_a_piece_of_the_input_that_a_blocked_client_has_piled_up(scene: Scene) -> None:
     count = encode("INCR", "n")
     counts = 4 * dispatch.CHUNK_BYTES // len(count)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 import trio.testing
 
@@ -30,6 +31,7 @@ def test_they_are_called_back_in_the_order_of_their_times() -> None:
     assert called == [10, 10, 20, 30] and len(timers) == 0
 
 
+@pytest.mark.slow
 def test_a_cancelled_timer_is_never_called_and_leaves_nothing() -> None:
     timers = Timers(_unexpected)
     called: list[str] = []

@@ -92,6 +92,7 @@ def log_of(bench: ServerHarness) -> str:
     return Path(bench.server.settings.logfile).read_text()
 
 
+@pytest.mark.slow
 def test_requests_and_pipelines(bench: ServerHarness, client: TlsClient) -> None:
     assert client.ask("PING") == b"+PONG\r\n"
     assert client.send(encode("INCR", "n") * 3000) == b"".join(b":%d\r\n" % number for number in range(1, 3001))
@@ -99,6 +100,7 @@ def test_requests_and_pipelines(bench: ServerHarness, client: TlsClient) -> None
     assert len(bench.server.reactor) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [500, 16 * 1024, 5 * MEGABYTE])
 def test_values_of_all_sizes(client: TlsClient, size: int) -> None:
     value = os.urandom(size)
@@ -111,6 +113,7 @@ def test_values_of_all_sizes(client: TlsClient, size: int) -> None:
     assert client.ask("PING") == b"+PONG\r\n"
 
 
+@pytest.mark.ci
 def test_replies_that_come_without_a_request(bench: ServerHarness, client: TlsClient) -> None:
     other = bench.connect()
     assert client.ask("BLPOP", "queue", 0) == b""
@@ -121,6 +124,7 @@ def test_replies_that_come_without_a_request(bench: ServerHarness, client: TlsCl
     assert client.read().endswith(b"$5\r\nhello\r\n")
 
 
+@pytest.mark.ci
 def test_an_acknowledgement_of_a_replica_does_not_end_the_rest_of_the_cron(
     bench: ServerHarness, client: TlsClient
 ) -> None:
@@ -135,6 +139,7 @@ def test_an_acknowledgement_of_a_replica_does_not_end_the_rest_of_the_cron(
     assert not bench.server.event_loop.is_idle
 
 
+@pytest.mark.ci
 def test_a_replica_that_is_only_sent_data_counts_as_unresponsive(bench: ServerHarness, client: TlsClient) -> None:
     """Otherwise a dead replica would stay a good one for min-replicas-to-write while writes arrive."""
     (session,) = bench.server.reactor._tls_clients.values()
@@ -145,6 +150,7 @@ def test_a_replica_that_is_only_sent_data_counts_as_unresponsive(bench: ServerHa
     assert session.last_active_ms == 5
 
 
+@pytest.mark.ci
 def test_a_client_that_does_not_read_is_dropped_at_its_output_limit(bench: ServerHarness, client: TlsClient) -> None:
     bench.server.config.set([(b"client-output-buffer-limit", b"normal 8mb 0 0")])
     bench.connect().ask("SET", "k", "x" * MEGABYTE)
@@ -155,6 +161,7 @@ def test_a_client_that_does_not_read_is_dropped_at_its_output_limit(bench: Serve
     assert len(bench.server.reactor) == 1
 
 
+@pytest.mark.ci
 def test_quit_and_kill_end_the_stream(bench: ServerHarness, client: TlsClient) -> None:
     second = TlsClient(bench)
     second.shake_hands()
@@ -163,6 +170,7 @@ def test_quit_and_kill_end_the_stream(bench: ServerHarness, client: TlsClient) -
     assert second.read() == b"<closed>"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("data", [b"PING\r\n", b"GET / HTTP/1.1\r\n\r\n"])
 def test_a_client_without_tls_is_refused_at_once(bench: ServerHarness, client: TlsClient, data: bytes) -> None:
     ours, theirs = socket.socketpair()
@@ -177,6 +185,7 @@ def test_a_client_without_tls_is_refused_at_once(bench: ServerHarness, client: T
     assert client.ask("PING") == b"+PONG\r\n"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [100, 450, 5000, 16 * 1024])
 def test_a_damaged_record_ends_the_connection(bench: ServerHarness, client: TlsClient, size: int) -> None:
     record = bytearray(client.socket.stream.encrypt(encode("ECHO", "x" * size)[:size]))
@@ -193,6 +202,7 @@ def after(bench: ServerHarness, seconds: int) -> None:
     bench.server.timers.run_due(clock.monotonic_ms() + seconds * 1000)
 
 
+@pytest.mark.slow
 def test_clients_in_their_handshake_count_for_maxclients(bench: ServerHarness) -> None:
     bench.server.settings.maxclients = 1
     slow, refused = TlsClient(bench), TlsClient(bench)
@@ -202,6 +212,7 @@ def test_clients_in_their_handshake_count_for_maxclients(bench: ServerHarness) -
     slow.shake_hands()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_begun", [False, True])
 @pytest.mark.usefixtures("still_time")
 def test_a_handshake_may_take_as_long_as_a_client_may_be_idle(bench: ServerHarness, has_begun: bool) -> None:
@@ -230,6 +241,7 @@ def test_a_handshake_may_take_as_long_as_a_client_may_be_idle(bench: ServerHarne
     assert "TLS handshake timed out" in log_of(bench)
 
 
+@pytest.mark.ci
 def test_with_the_other_poller(bench: ServerHarness) -> None:
     """Platforms without epoll use this poller."""
     bench.server.reactor.poller.close()
@@ -239,6 +251,7 @@ def test_with_the_other_poller(bench: ServerHarness) -> None:
     assert client.ask("PING") == b"+PONG\r\n"
 
 
+@pytest.mark.slow
 def test_new_certificates_without_a_restart(bench: ServerHarness, client: TlsClient) -> None:
     before = bench.server.tls
     other = shared_certificates().sign("renewed")
@@ -252,6 +265,7 @@ def test_new_certificates_without_a_restart(bench: ServerHarness, client: TlsCli
     assert client.ask("PING") == b"+PONG\r\n"
 
 
+@pytest.mark.ci
 def test_a_bad_certificate_changes_nothing(bench: ServerHarness, client: TlsClient) -> None:
     before = bench.server.tls
     reply = client.ask("CONFIG", "SET", "tls-cert-file", "/missing")

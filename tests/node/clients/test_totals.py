@@ -36,6 +36,7 @@ REQUESTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_totals_equal_a_recount(seed: int, still_time: FakeClock) -> None:
     rng = random.Random(seed)
@@ -86,6 +87,7 @@ def test_a_buffer_counts_as_recent_while_it_exists_and_shortly_after(
     assert [peak_after_tick() for _ in range(2)] == [5000, 0]
 
 
+@pytest.mark.isolated
 @pytest.mark.parametrize("request_", [("INFO",), ("MEMORY", "STATS"), ("SET", "000:a", "v")])
 def test_other_clients_add_no_work(request_: tuple[Any, ...], still_time: FakeClock) -> None:
     def calls_beside(count: int) -> int:
@@ -102,6 +104,7 @@ def test_other_clients_add_no_work(request_: tuple[Any, ...], still_time: FakeCl
     assert calls_beside(100) < calls_beside(2) + 50
 
 
+@pytest.mark.isolated
 def test_the_client_limit_costs_linear_time_in_a_pipeline(still_time: FakeClock) -> None:
     def calls_for(count: int) -> int:
         with ServerHarness(maxmemory_clients=1 << 28) as bench:

@@ -53,6 +53,7 @@ def test_the_lower_bound_of_a_truncated_aof_counts_as_evidence(lower_bound: int,
     assert evidence_of_histories(ReplicationHistory(end.as_truncated_position, (end,)), master, NEW) is evidence
 
 
+@pytest.mark.ci
 @both_files
 @pytest.mark.parametrize("write", [("SET", "{b}old0", "x" * 200), ("DEL", "{b}old0")], ids=["value", "deletion"])
 def test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing(files: str, write: tuple[str, ...]) -> None:
@@ -70,6 +71,7 @@ def test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing(files: s
     assert (file.state, file.missing) == (State.MISSING, 0)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("traffic", ["expiry", "transaction", "many messages"])
 def test_rolled_back_expiry_and_messages_raise_no_alarm(traffic: str) -> None:
     scene = Scene.of_replication("snapshot")
@@ -93,6 +95,7 @@ def test_rolled_back_expiry_and_messages_raise_no_alarm(traffic: str) -> None:
     assert scene.states() == ([State.QUIET] if traffic == "expiry" else [])
 
 
+@pytest.mark.ci
 def test_a_master_that_restarts_empty_raises_an_alarm_although_it_has_new_keys() -> None:
     scene = Scene.of_replication("snapshot")
     master, replica = scene.shard
@@ -106,6 +109,7 @@ def test_a_master_that_restarts_empty_raises_an_alarm_although_it_has_new_keys()
     assert only_file(scene, replica).state is State.MISSING
 
 
+@pytest.mark.ci
 def test_an_unknown_history_only_warns_although_keys_are_missing() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
@@ -143,6 +147,7 @@ def test_a_clean_failover_raises_no_alarm_if_the_snapshot_predates_a_migration(o
     assert State.MISSING not in scene.states()
 
 
+@pytest.mark.ci
 def test_a_replica_that_is_promoted_before_its_data_is_replaced_raises_no_alarm() -> None:
     scene = Scene.of_replication("snapshot")
     replica = return_from_older_volume(scene)
@@ -155,6 +160,7 @@ def test_a_replica_that_is_promoted_before_its_data_is_replaced_raises_no_alarm(
     assert only_file(scene, replica).state is State.QUIET
 
 
+@pytest.mark.ci
 def test_an_alarm_outlasts_a_power_cut_and_new_keys_of_the_same_names() -> None:
     scene = Scene.of_replication("snapshot")
     replica = return_from_older_volume(scene)
@@ -171,6 +177,7 @@ def test_an_alarm_outlasts_a_power_cut_and_new_keys_of_the_same_names() -> None:
     assert not [path for path in replica.disk.files(DIR) if file.name in path]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("free_bytes", [0, MARGIN_BYTES - 1])
 def test_an_alarm_outlives_its_file_until_it_is_acknowledged(free_bytes: int) -> None:
     scene = Scene.of_cluster("snapshot", replicas=0)
@@ -193,6 +200,7 @@ def test_an_alarm_outlives_its_file_until_it_is_acknowledged(free_bytes: int) ->
     assert cli.call("doctor", contact(master)) == 0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("command", ["BGSAVE", "BGREWRITEAOF"])
 @pytest.mark.parametrize(("free_bytes", "stays"), [(400, True), (399, False)])
 def test_a_running_save_needs_room_only_for_its_rest(

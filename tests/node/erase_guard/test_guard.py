@@ -32,6 +32,7 @@ def only_file(scene: Scene, server: Node) -> SafetySnapshot:
     return file
 
 
+@pytest.mark.ci
 @both_files
 @pytest.mark.parametrize("load", ["disabled", "swapdb"])
 def test_a_replica_keeps_the_keys_that_a_master_from_an_older_volume_lacks(files: str, load: str) -> None:
@@ -46,6 +47,7 @@ def test_a_replica_keeps_the_keys_that_a_master_from_an_older_volume_lacks(files
     assert logged(replica, f"{file.name}: the cluster has dropped writes, and lacks 5 of these keys") == 1
 
 
+@pytest.mark.ci
 def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
     """The master's files look like those of a crash, but the replica has much more than their last moment."""
     scene = Scene.of_replication()
@@ -61,6 +63,7 @@ def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
     assert only_file(scene, replica).missing == 10
 
 
+@pytest.mark.ci
 def test_a_replaced_base_makes_the_record_of_the_repl_history_void() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
@@ -78,6 +81,7 @@ def test_a_replaced_base_makes_the_record_of_the_repl_history_void() -> None:
     assert only_file(scene, replica).missing == 5
 
 
+@pytest.mark.ci
 def test_the_old_data_stays_until_its_file_is_complete() -> None:
     scene = Scene.of_replication("snapshot")
     replica = return_from_older_volume(scene)
@@ -93,6 +97,7 @@ def test_the_old_data_stays_until_its_file_is_complete() -> None:
     assert keys_in(replica, only_file(scene, replica)) >= names("new", 5)
 
 
+@pytest.mark.ci
 def test_a_repeated_synchronisation_keeps_no_second_file() -> None:
     scene = Scene.of_replication()
     replica = return_from_older_volume(scene)
@@ -107,6 +112,7 @@ def test_a_repeated_synchronisation_keeps_no_second_file() -> None:
     assert logged(replica, "Saving 25 keys") == 1
 
 
+@pytest.mark.ci
 def test_a_master_that_is_told_to_follow_a_stranger_keeps_its_keys() -> None:
     scene = Scene.of_replication()
     master, stranger = scene.shard
@@ -123,6 +129,7 @@ def test_a_master_that_is_told_to_follow_a_stranger_keeps_its_keys() -> None:
     assert (file.state, file.missing) == (State.MISSING, 20)
 
 
+@pytest.mark.ci
 def test_expired_keys_are_not_missing() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
@@ -138,6 +145,7 @@ def test_expired_keys_are_not_missing() -> None:
     assert (only_file(scene, replica).keys, only_file(scene, replica).missing) == (26, 5)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("settings", [{"save_lost_writes": False}, {"appendonly": False}], ids=str)
 def test_nothing_is_kept_if_the_node_saves_nothing_or_the_directive_is_off(settings: dict[str, bool]) -> None:
     scene = Scene.of_replication(**settings)
@@ -149,6 +157,7 @@ def test_nothing_is_kept_if_the_node_saves_nothing_or_the_directive_is_off(setti
     assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
 
 
+@pytest.mark.ci
 def test_a_node_that_cannot_write_the_file_says_so_and_goes_on() -> None:
     scene = Scene.of_replication("snapshot", repl_diskless_load="swapdb")
     scene.shard[1].disk.free_bytes = 0
@@ -163,6 +172,7 @@ def test_a_node_that_cannot_write_the_file_says_so_and_goes_on() -> None:
     assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path and not path.endswith(".note")]
 
 
+@pytest.mark.ci
 def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
     scene = Scene.of_replication()
     replica = return_from_older_volume(scene)
@@ -175,6 +185,7 @@ def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
     assert logged(replica, "because the disk is low on space. Its keys may be lost.") == 1
 
 
+@pytest.mark.ci
 def test_a_child_gives_way_when_the_disk_is_short() -> None:
     scene = Scene.of_replication()
     replica = return_from_older_volume(scene)
@@ -190,6 +201,7 @@ def test_a_child_gives_way_when_the_disk_is_short() -> None:
     assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path and not path.endswith(".note")]
 
 
+@pytest.mark.ci
 @both_files
 def test_a_safety_snapshot_stays_on_a_disk_with_less_room_than_the_data_takes_in_memory(files: str) -> None:
     scene = Scene.of_replication(files)
@@ -203,6 +215,7 @@ def test_a_safety_snapshot_stays_on_a_disk_with_less_room_than_the_data_takes_in
     assert only_file(scene, replica).missing == 5
 
 
+@pytest.mark.ci
 def test_a_write_to_the_append_only_file_takes_the_room_of_a_safety_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """With ``appendfsync always``, a failed write would end the process."""
     scene = Scene.of_replication(appendfsync="always")
@@ -233,6 +246,7 @@ def claim_slot(scene: Scene) -> Node:
     return claimant
 
 
+@pytest.mark.ci
 @both_files
 def test_a_master_keeps_the_keys_of_a_slot_that_another_master_claims(files: str) -> None:
     scene = Scene.of_cluster(files, replicas=0)
@@ -251,6 +265,7 @@ def test_a_master_keeps_the_keys_of_a_slot_that_another_master_claims(files: str
     assert any(f"{contact(master)} keeps 18 keys that the cluster lacks in {file.name}" in line for line in tool.lines)
 
 
+@pytest.mark.ci
 def test_the_file_of_lost_slots_is_on_the_disk_before_their_deletion() -> None:
     scene = Scene.of_cluster(replicas=0, appendfsync="always")
     master = scene.master
@@ -276,6 +291,7 @@ def test_a_file_that_cannot_be_compared_still_raises_its_alarm() -> None:
     assert logged(master, "Cannot count the keys") == 1
 
 
+@pytest.mark.ci
 def test_a_reset_keeps_the_keys_of_a_replica_whose_master_is_gone() -> None:
     scene = Scene.of_cluster(masters=1)
     master, replica = scene.shard
@@ -289,6 +305,7 @@ def test_a_reset_keeps_the_keys_of_a_replica_whose_master_is_gone() -> None:
     assert keys_in(replica, file) == names("old", 20)
 
 
+@pytest.mark.ci
 def test_a_link_to_an_unresponsive_master_is_no_evidence() -> None:
     scene = Scene.of_cluster(masters=1)
     master, replica = scene.shard
@@ -301,6 +318,7 @@ def test_a_link_to_an_unresponsive_master_is_no_evidence() -> None:
     assert only_file(scene, replica).missing == 20
 
 
+@pytest.mark.ci
 def test_a_former_master_is_no_evidence_once_the_replica_follows_its_successor() -> None:
     scene = Scene.of_cluster(masters=1, replicas=2)
     former, successor, replica = scene.shard

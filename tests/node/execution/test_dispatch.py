@@ -34,6 +34,7 @@ def two_benches() -> Iterator[tuple[ServerHarness, ServerHarness]]:
         yield quick, careful
 
 
+@pytest.mark.slow
 @given(requests=_REQUESTS, cuts=st.lists(st.integers(0, 400), max_size=4))
 def test_skipped_checks_and_series_change_no_reply_and_no_count(
     two_benches: tuple[ServerHarness, ServerHarness], requests: list[list[bytes]], cuts: list[int]
@@ -104,6 +105,7 @@ def _stream(bench: ServerHarness, requests: list[list[bytes]]) -> None:
     bench.run()
 
 
+@pytest.mark.slow
 @given(requests=_REQUESTS)
 @example(requests=[[b"set", b"a", b"x"], [b"incr", b"a"], [b"GET", b"a"], [b"MSET", b"a"], [b"NOSUCH"]])
 def test_scripts_and_the_masters_stream_run_and_count_as_clients_do(
@@ -129,6 +131,7 @@ def test_scripts_and_the_masters_stream_run_and_count_as_clients_do(
 
 
 def test_a_replica_knows_how_long_its_masters_commands_took(bench: ServerHarness, client: HarnessClient) -> None:
+    bench.clock.per_look_ms = 1
     _stream(bench, [[b"SET", b"k", b"v"]] * 500)
     usec = client.ask("INFO", "commandstats").split(b"cmdstat_set:calls=500,usec=")[1].split(b",")[0]
     assert int(usec) > 0

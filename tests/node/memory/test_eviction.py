@@ -47,6 +47,7 @@ def fill(client: HarnessClient, keys: int, size: int = 1000, *, ttl: bool = Fals
 # The measure --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_deleting_keys_lowers_used_memory() -> None:
     with ServerHarness() as bench:
         client = bench.connect()
@@ -58,6 +59,7 @@ def test_deleting_keys_lowers_used_memory() -> None:
         assert used(bench) - before < 500_000
 
 
+@pytest.mark.slow
 def test_what_waits_for_a_replica_that_reads_nothing_is_all_that_grows() -> None:
     with ServerHarness(repl_backlog_size=16 * 1024, slowlog_log_slower_than=-1) as bench:
         feed, limit = bench.server.replication.feed, bench.server.memory_limit
@@ -126,7 +128,8 @@ def test_without_eviction_what_needs_memory_is_refused() -> None:
         bench.server.settings.maxmemory -= 20_000  # The result must not depend on a few bytes.
         bench.server.memory_limit.limit_changed()
         assert client.ask("SET", "k", "v") == OOM
-        assert bench.server.memory_limit.current_exceeded_us() > 0
+        bench.clock.pass_ms(3)
+        assert bench.server.memory_limit.current_exceeded_us() == 3000
         assert client.ask("GET", "key:1") == b"$1000\r\n%b\r\n" % (b"x" * 1000)
         assert client.pipeline(("MULTI",), ("PING",), ("EXEC",)) == (
             b"+OK\r\n" + OOM + b"-EXECABORT Transaction discarded because of previous errors.\r\n"
@@ -154,6 +157,7 @@ def test_evicting_makes_room(policy: str) -> None:
             assert all(client.ask("EXISTS", f"before:{number}") == b":1\r\n" for number in range(100))
 
 
+@pytest.mark.ci
 def test_packed_collections_count_once() -> None:
     """Their memory is that of the table of keys."""
     with with_kernel(), ServerHarness() as bench:
@@ -165,6 +169,7 @@ def test_packed_collections_count_once() -> None:
         assert used(bench) <= bench.server.settings.maxmemory
 
 
+@pytest.mark.slow
 def test_what_is_read_stays_under_lru(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         client = bench.connect()
@@ -208,6 +213,7 @@ def test_before_info_the_buffers_of_clients_are_counted(still_time: FakeClock) -
         assert used(bench) <= bench.server.settings.maxmemory
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_timer", [True, False])
 def test_messages_about_evicted_keys_cause_no_further_evictions(*, by_timer: bool) -> None:
     """Ten clients get a message for each evicted key. The messages need more memory than the key."""
@@ -231,6 +237,7 @@ def test_messages_about_evicted_keys_cause_no_further_evictions(*, by_timer: boo
         assert 200 < int(writer.ask("DBSIZE")[1:]) < 290
 
 
+@pytest.mark.slow
 def test_large_writes_cannot_outrun_the_eviction_of_small_keys() -> None:
     with ServerHarness() as bench:
         client = bench.connect()
@@ -251,6 +258,7 @@ def test_a_much_lower_limit_is_reached_in_steps() -> None:
         client = bench.connect()
         client.pipeline(*[("SETRANGE", number, 20_000, "x") for number in range(1000)])
         limit_to(bench, "allkeys-random", -15 * MEGABYTE, maxmemory_eviction_tenacity=0)
+        bench.clock.per_look_ms = 1
         client.pipeline(*[("SET", "k", "v")] * 2)
         assert 0 < bench.server.keyspace.evicted_keys < 300
 
@@ -313,6 +321,7 @@ def test_a_stopped_clock_keeps_no_old_measurement(monkeypatch: pytest.MonkeyPatc
         assert fill(client, 2) == 2
 
 
+@pytest.mark.slow
 def test_the_limit_holds_for_large_requests_between_two_ticks(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         limit_to(bench, "noeviction", 20 * MEGABYTE)
@@ -559,6 +568,7 @@ def test_the_limit_can_be_set_from_the_start() -> None:
         assert bench.connect().ask("SET", "k", "v") == b"+OK\r\n"
 
 
+@pytest.mark.slow
 def test_a_limit_for_clients_saves_a_cache_from_slow_readers() -> None:
     with ServerHarness(maxmemory=16 * MEGABYTE, maxmemory_policy="allkeys-lru") as bench:
         limit_clients(bench, 16 * MEGABYTE // 10)

@@ -48,6 +48,7 @@ def test_a_deleted_value_counts_until_it_is_freed(
     assert used() - empty < 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "requests",
     [
@@ -129,6 +130,7 @@ print(sizes[0] - sizes[-1], max(before - after for before, after in zip(sizes, s
 """
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_free_memory_returns_in_small_steps_that_spare_live_values() -> None:
     total, largest_step = map(int, subprocess.check_output([sys.executable, "-c", FRAGMENTED_HEAP]).split())
@@ -154,6 +156,7 @@ print(before - system.resident_bytes()[1])
 """
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 @pytest.mark.parametrize("tunables", ["", "glibc.malloc.hugetlb=2"])
 def test_memory_returns_from_threads_and_from_a_mapped_heap(tunables: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -175,6 +178,7 @@ print(before - system.resident_bytes()[1])
 """
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_the_last_deletion_does_not_release_the_heap_at_once() -> None:
     assert int(subprocess.check_output([sys.executable, "-c", OLDEST_FIRST])) < 4 * MEGABYTE

@@ -56,6 +56,7 @@ def test_cycles_of_a_busy_server_are_collected_at_once_and_its_data_is_looked_at
     assert max(looked_at) < YOUNG_CONTAINERS + 500
 
 
+@pytest.mark.slow
 def test_what_is_new_is_collected_every_second(collector: Collector) -> None:
     cycle = weakref.ref(Cycle())
     assert cycle() is not None
@@ -81,6 +82,7 @@ def test_much_data_is_not_looked_at_again(collector: Collector) -> None:
     assert data
 
 
+@pytest.mark.slow
 def test_everything_is_looked_at_now_and_then_while_that_is_short(collector: Collector) -> None:
     cycle = Cycle()
     collector.tick()  # This freezes the cycle.
@@ -94,6 +96,7 @@ def test_everything_is_looked_at_now_and_then_while_that_is_short(collector: Col
     assert gone() is None
 
 
+@pytest.mark.slow
 def test_many_new_objects_rule_out_a_full_collection(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
     """In CPython 3.14.0 to 3.14.4, `get_count` does not tell how many young collections have run."""
     get_count = gc.get_count

@@ -71,6 +71,7 @@ def test_data_counts_as_much_as_it_takes(bench: ServerHarness, client: HarnessCl
     assert 0 <= used() - empty < 3000
 
 
+@pytest.mark.ci
 def test_every_database_counts(bench: ServerHarness, client: HarnessClient) -> None:
     used = bench.server.memory.used_bytes
     empty = used()
@@ -82,6 +83,7 @@ def test_every_database_counts(bench: ServerHarness, client: HarnessClient) -> N
     assert used() == empty
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "requests",
     [
@@ -114,6 +116,7 @@ def test_what_requests_leave_counts(
     assert 100_000 <= bench.server.memory.used_bytes() - before < 102_000
 
 
+@pytest.mark.ci
 def test_long_names_count_in_a_stream_with_many_groups(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XGROUP", "CREATE", "s", "n" * 10_000, 0, "MKSTREAM")  # The stream is too large to be packed.
     client.pipeline(*[("XGROUP", "CREATE", "s", number, 0) for number in range(130)])
@@ -125,6 +128,7 @@ def test_long_names_count_in_a_stream_with_many_groups(bench: ServerHarness, cli
     assert 100_000 < bench.server.memory.used_bytes() - before < 103_000
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "command",
     [("SETRANGE", "k", 1_000_000, "x"), ("SETBIT", "k", 8_000_000, 1), ("BITFIELD", "k", "SET", "u8", 8_000_000, 1)],
@@ -133,6 +137,7 @@ def test_a_new_long_string_needs_its_size_once(client: HarnessClient, command: t
     assert 1_000_000 < allocated_bytes([lambda: client.ask(*command)]) < 1_400_000
 
 
+@pytest.mark.ci
 def test_a_value_that_fails_to_tell_its_size_is_reported(
     bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,6 +34,7 @@ def connect(node: OurNode) -> socket.socket:
     return socket.create_connection(("127.0.0.1", port_of(node)), PATIENCE)
 
 
+@pytest.mark.slow
 def test_the_port_only_reads_three_paths() -> None:
     with watched() as node:
         assert get(node, "/live") == (200, "live\n")
@@ -47,6 +48,7 @@ def test_the_port_only_reads_three_paths() -> None:
                 assert response.read().split()[1] == status
 
 
+@pytest.mark.slow
 def test_idle_and_slow_connections_keep_no_probe_out() -> None:
     with watched() as node, contextlib.ExitStack() as stack:
         idle = [stack.enter_context(connect(node)) for _ in range(2 * METRICS_CONNECTIONS_MAX)]
@@ -57,6 +59,7 @@ def test_idle_and_slow_connections_keep_no_probe_out() -> None:
         assert idle[-1].recv(12) == b"HTTP/1.1 200"
 
 
+@pytest.mark.slow
 def test_a_taken_port_ends_the_start() -> None:
     with watched() as node:
         second = OurNode(metrics_port=port_of(node))
@@ -64,6 +67,7 @@ def test_a_taken_port_ends_the_start() -> None:
             second.start()
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_the_port_follows_bind() -> None:
     with watched(bind="127.0.0.1") as node:
@@ -86,6 +90,7 @@ def test_protected_mode_hides_the_metrics_but_not_the_probes() -> None:
             assert response is not None and response.split()[1] == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("appendonly", ["no", "yes"])
 def test_a_node_that_loads_is_live_but_not_ready(appendonly: str) -> None:
     with watched(appendonly=appendonly, rdbcompression="no") as node:
@@ -99,6 +104,7 @@ def test_a_node_that_loads_is_live_but_not_ready(appendonly: str) -> None:
         assert scrape(node)["redis_loading_dump_file"] == 1
 
 
+@pytest.mark.slow
 def test_a_node_with_a_busy_script_is_live_but_not_ready() -> None:
     with watched(busy_reply_threshold=1) as node, node.raw() as client:
         client.sendall(b'EVAL "while true do end" 0\r\n')
@@ -109,6 +115,7 @@ def test_a_node_with_a_busy_script_is_live_but_not_ready() -> None:
         await_ready(node)
 
 
+@pytest.mark.slow
 def test_a_replica_is_ready_from_its_synchronisation_on_also_without_its_master() -> None:
     with watched(repl_diskless_sync_delay=600) as master, watched() as replica:
         replica.call("REPLICAOF", "127.0.0.1", master.port)
@@ -129,6 +136,7 @@ def test_a_replica_is_ready_from_its_synchronisation_on_also_without_its_master(
         assert get(replica, "/ready")[0] == 200
 
 
+@pytest.mark.slow
 def test_the_time_of_a_backup_reaches_the_replica_and_outlasts_a_restart(tmp_path: Path) -> None:
     with watched() as master, watched() as replica:
         follow(replica, master)
@@ -140,6 +148,7 @@ def test_the_time_of_a_backup_reaches_the_replica_and_outlasts_a_restart(tmp_pat
         assert all(began_s - 1 <= scrape(node)[BACKUP] <= time.time() + 1 for node in (master, replica))
 
 
+@pytest.mark.slow
 def test_codes_that_scripts_invent_are_escaped_and_stay_distinct_series() -> None:
     with watched() as node, node.raw() as client:
         for code in (b'a"b\\c', b"\xff", b"\xfe"):

@@ -122,6 +122,7 @@ def play(story: Callable[[Source], Awaitable[None]], **settings: Any) -> None:
     trio.run(main)
 
 
+@pytest.mark.ci
 def test_output_is_messages_snapshot_and_then_writes_and_messages_in_their_order() -> None:
     async def story(source: Source) -> None:
         links, link, client = source.links, source.link, source.client
@@ -248,6 +249,7 @@ def test_the_cause_of_a_target_that_closes_is_heard() -> None:
     play(story)
 
 
+@pytest.mark.ci
 def test_ack_and_abort_overtake_a_slow_snapshot_and_closing_kills_the_child() -> None:
     async def story(source: Source) -> None:
         source.client.ask("MSET", "a", 1, "b", 1)
@@ -267,6 +269,7 @@ def test_ack_and_abort_overtake_a_slow_snapshot_and_closing_kills_the_child() ->
     play(story, rdb_key_save_delay=100_000_000)
 
 
+@pytest.mark.ci
 def test_a_child_that_dies_leaves_no_complete_snapshot() -> None:
     async def story(source: Source) -> None:
         source.client.ask("MSET", "a", 1, "b", 1)
@@ -279,6 +282,7 @@ def test_a_child_that_dies_leaves_no_complete_snapshot() -> None:
     play(story, rdb_key_save_delay=100_000_000)
 
 
+@pytest.mark.ci
 def test_a_vector_set_fails_a_move_to_valkey_by_its_name() -> None:
     async def story(source: Source) -> None:
         source.client.ask("VADD", "vectors", "VALUES", 1, 1, "element")
@@ -292,6 +296,7 @@ def test_a_vector_set_fails_a_move_to_valkey_by_its_name() -> None:
     play(story, compatible_with="redis-8.0")
 
 
+@pytest.mark.ci
 def test_a_target_that_does_not_read_stops_the_child_and_the_writes_have_a_limit() -> None:
     async def story(source: Source) -> None:
         links, link, server = source.links, source.link, source.server
@@ -316,6 +321,7 @@ def test_a_target_that_does_not_read_stops_the_child_and_the_writes_have_a_limit
     play(story)
 
 
+@pytest.mark.ci
 def test_a_long_snapshot_arrives_whole_and_counts_as_a_sign_of_life() -> None:
     async def story(source: Source) -> None:
         values = {b"%d" % number: os.urandom(1 << 20) for number in range(8)}

@@ -110,6 +110,7 @@ def source(cluster: ClusterFixture) -> Iterator[HandSource]:
     in_sync(source.target, source.replica)
 
 
+@pytest.mark.slow
 def test_keys_arrive_hidden_and_without_events_and_appear_at_the_grant(source: HandSource) -> None:
     nodes = source.target, source.replica
     with source.target.raw() as on_master, source.replica.raw() as on_replica:
@@ -139,6 +140,7 @@ def test_keys_arrive_hidden_and_without_events_and_appear_at_the_grant(source: H
         assert b"SYNCSLOTS" not in b"".join(file.read_bytes() for file in node.directory.glob("appendonlydir/*"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "cause"),
     [
@@ -164,11 +166,13 @@ def test_a_wrong_command_ends_the_move(source: HandSource, commands: list[Comman
     assert source.target.call("DBSIZE") == 0
 
 
+@pytest.mark.slow
 def test_bytes_that_are_no_command_end_the_move(source: HandSource) -> None:
     source.establish().link.sendall(b"hello\r\n")
     assert "not a command" in source.has_failed()
 
 
+@pytest.mark.slow
 def test_a_write_after_the_pause_ends_the_move(source: HandSource) -> None:
     source.establish().end_snapshot()
     source.pause()
@@ -176,6 +180,7 @@ def test_a_write_after_the_pause_ends_the_move(source: HandSource) -> None:
     assert "no more data" in source.has_failed()
 
 
+@pytest.mark.slow
 def test_commands_may_come_together_with_the_greeting(source: HandSource) -> None:
     data = encode("SET", source.tag + b"k1", 1) + encode("SET", source.tag + b"k2", 2)
     source.link.sendall(encode(*source.greeting) + data[:-5])
@@ -185,6 +190,7 @@ def test_commands_may_come_together_with_the_greeting(source: HandSource) -> Non
     assert stored_keys(source.replica) == 2
 
 
+@pytest.mark.slow
 def test_the_rules_of_the_links_user_hold(source: HandSource) -> None:
     source.target.call("ACL", "SETUSER", "mover", "on", "nopass", "+@all", "~*k1")
     source.link.call("AUTH", "mover", "")
@@ -192,6 +198,7 @@ def test_the_rules_of_the_links_user_hold(source: HandSource) -> None:
     assert "'SET': NOPERM" in source.has_failed()
 
 
+@pytest.mark.slow
 def test_an_import_fails_when_only_its_own_keys_are_left_to_evict(source: HandSource) -> None:
     target = source.target
     target.call("SET", "{foo}k", 1)
@@ -207,6 +214,7 @@ def test_an_import_fails_when_only_its_own_keys_are_left_to_evict(source: HandSo
         target.call("CONFIG", "SET", "maxmemory", 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_the_link_waits_in_a_pause_of_writes(source: HandSource, is_killed: bool) -> None:
     target, client_id = source.target, source.link.call("CLIENT", "ID")
@@ -226,6 +234,7 @@ def test_the_link_waits_in_a_pause_of_writes(source: HandSource, is_killed: bool
     assert ("cmdstat_set" in target.info("commandstats")) != is_killed
 
 
+@pytest.mark.slow
 def test_debug_reload_ends_the_import(source: HandSource) -> None:
     source.establish().send(("SET", "{}k", 1))
     source.end_snapshot()
@@ -233,6 +242,7 @@ def test_debug_reload_ends_the_import(source: HandSource) -> None:
     source.has_failed()
 
 
+@pytest.mark.slow
 def test_other_clients_cannot_send_messages_or_entries(source: HandSource) -> None:
     link = source.link
     assert "should only be used by slot migration clients" in str(link.ask(*SYNCSLOTS, "paused"))
@@ -247,6 +257,7 @@ def test_other_clients_cannot_send_messages_or_entries(source: HandSource) -> No
     assert source.job(source.target) == source.job(source.replica) == {}
 
 
+@pytest.mark.slow
 def test_the_link_waits_for_a_busy_script(source: HandSource) -> None:
     target = source.establish().target
     target.call("CONFIG", "SET", "busy-reply-threshold", 1)

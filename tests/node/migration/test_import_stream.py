@@ -84,6 +84,7 @@ def target(tmp_path: Path) -> Iterator[Node]:
         yield Node(bench)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compat_mode", IN_ALL)
 def test_every_write_and_every_type_arrive_with_the_documented_rights(compat_mode: str) -> None:
     flushes = (b"FLUSHDB", b"FLUSHALL", b"SWAPDB")
@@ -139,6 +140,7 @@ def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> N
     assert commands_for(source.server, source.link, present) == load
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "expiry", "evicts"),
     [
@@ -148,7 +150,6 @@ def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> N
         ("noeviction", ("EX", 1000), False),
     ],
 )
-@pytest.mark.usefixtures("own_reclaimer")
 def test_a_full_target_evicts_its_own_keys_as_its_policy_allows(
     target: Node, policy: str, expiry: tuple[Argument, ...], evicts: bool
 ) -> None:

@@ -38,6 +38,7 @@ def test_a_damaged_import_of_valkey_is_an_error(record: bytes) -> None:
         parse(snapshot_of_valkey(record))
 
 
+@pytest.mark.slow
 def test_a_node_keeps_only_the_finished_imports_of_valkeys_file_and_skips_a_damaged_entry() -> None:
     syncslots, slot, other = ("CLUSTER", "SYNCSLOTS"), key_slot(b"b"), key_slot(b"c")
     commands = [
@@ -60,6 +61,7 @@ def test_a_node_keeps_only_the_finished_imports_of_valkeys_file_and_skips_a_dama
         assert "CRITICAL" not in node.log_text()
 
 
+@pytest.mark.slow
 def test_an_open_import_of_valkey_keeps_its_keys_if_the_shard_has_the_slots() -> None:
     slot = key_slot(b"b")
     with OurNode(cluster=True) as node:

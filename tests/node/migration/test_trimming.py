@@ -107,6 +107,7 @@ def test_watchers_and_caches_are_told_and_subscribers_are_not(master: Master) ->
     assert subscriber.read() == b""
 
 
+@pytest.mark.slow
 def test_a_large_value_is_freed_later(master: Master) -> None:
     master.bench.connect().ask("SADD", "{a}large", *(f"m{number}" for number in range(2 * LARGE)))
     RECLAIMER.drain(10**9)

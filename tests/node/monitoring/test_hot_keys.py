@@ -36,7 +36,10 @@ def test_pipelines_and_transactions_count_each_command(client: HarnessClient) ->
     assert net_bytes(client) == {b"a": 40 * 25, b"b": 2 * 25}
 
 
-def test_a_script_counts_for_its_declared_keys_or_else_for_those_it_uses(client: HarnessClient) -> None:
+def test_a_script_counts_for_its_declared_keys_or_else_for_those_it_uses(
+    bench: ServerHarness, client: HarnessClient
+) -> None:
+    bench.clock.per_look_ms = 1
     client.ask(*START)
     client.ask("EVAL", "redis.call('GET', 'inner')", 1, "declared")
     client.ask("EVAL", "redis.call('GET', 'used')", 0)
@@ -102,6 +105,7 @@ def test_a_user_sees_only_readable_keys(client: HarnessClient) -> None:
         assert client.ask("HOTKEYS", subcommand).startswith(b"-NOPERM")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("length", "count"), [(8, 3 * KEYS_MAX), (2 * NAME_BYTES_MAX, 300)])
 def test_memory_is_bounded_and_the_hot_key_stays_exact(length: int, count: int) -> None:
     top = TopKeys()
@@ -125,6 +129,7 @@ def test_a_key_that_becomes_hot_late_displaces_earlier_ones() -> None:
     assert top.ranking()[0] == (b"late", 50)
 
 
+@pytest.mark.slow
 def test_moderately_hot_keys_survive_a_flood_of_unique_keys() -> None:
     top = TopKeys()
     for number in range(30_000):

@@ -37,12 +37,14 @@ def test_sizes_for_people(size: int, text: str) -> None:
     assert human(size) == text
 
 
+@pytest.mark.slow
 def test_sections_come_in_their_own_order_and_once(node: OurNode) -> None:
     text = node.call("INFO", "keyspace", "CPU", "cpu", "nonsense").decode()
     assert [line for line in text.splitlines() if line.startswith("#")] == ["# CPU", "# Keyspace"]
     assert node.call("INFO", "nonsense") == b""
 
 
+@pytest.mark.slow
 def test_default_leaves_out_what_is_long(node: OurNode) -> None:
     default = node.call("INFO").decode()
     assert "# Commandstats" not in default
@@ -53,6 +55,7 @@ def test_default_leaves_out_what_is_long(node: OurNode) -> None:
     assert "# Latencystats" in everything
 
 
+@pytest.mark.slow
 def test_keyspace_shows_databases_with_keys(node: OurNode) -> None:
     with node.raw() as client:
         client.call("SET", "a", 1)
@@ -66,6 +69,7 @@ def test_keyspace_shows_databases_with_keys(node: OurNode) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_commands_are_counted_by_name_and_outcome(node: OurNode) -> None:
     with node.raw() as client:
         client.call("CONFIG", "RESETSTAT")
@@ -90,6 +94,7 @@ def test_commands_are_counted_by_name_and_outcome(node: OurNode) -> None:
         assert [entry[1] for entry in histogram[1::2]] == [7, 3]
 
 
+@pytest.mark.slow
 def test_errorstats_shows_the_bytes_of_a_code(node: OurNode) -> None:
     with node.raw() as client:
         client.call("CONFIG", "RESETSTAT")
@@ -97,6 +102,7 @@ def test_errorstats_shows_the_bytes_of_a_code(node: OurNode) -> None:
         assert client.call("INFO", "errorstats") == b"# Errorstats\r\nerrorstat_\xff\xc3\xa9:count=1\r\n"
 
 
+@pytest.mark.slow
 def test_latency_tracking_can_be_turned_off(node: OurNode) -> None:
     with node.raw() as client:
         client.call("CONFIG", "SET", "latency-tracking", "no")
@@ -148,6 +154,7 @@ def test_only_the_last_samples_are_kept(monkeypatch: pytest.MonkeyPatch) -> None
     assert spikes.worst_ms == SAMPLES_MAX + 5
 
 
+@pytest.mark.slow
 def test_memory_adds_up(node: OurNode) -> None:
     node.call("DEBUG", "POPULATE", 1000)
     fields = node.info("memory")
@@ -158,6 +165,7 @@ def test_memory_adds_up(node: OurNode) -> None:
     assert abs(int(fields["used_memory_rss"]) - node.resident_bytes()) < 8 << 20
 
 
+@pytest.mark.slow
 def test_a_small_node_reports_no_fragmentation(node: OurNode) -> None:
     """Common alerts fire above 1.5. The interpreter's memory must not count as fragmentation."""
     node.call("FLUSHALL")
@@ -172,6 +180,7 @@ def _size(value: object) -> int:
     return sys.getsizeof(value)
 
 
+@pytest.mark.slow
 def test_rates_follow_the_load(node: OurNode) -> None:
     with node.raw() as client:
 
@@ -197,6 +206,7 @@ def test_reads_and_writes_are_counted() -> None:
         assert statistics.reads_processed == 7  # A server notices a closed connection by a read.
 
 
+@pytest.mark.slow
 def test_what_replication_sends_and_receives_is_counted_by_itself(node: OurNode) -> None:
     with OurNode() as replica:
         follow(replica, node)
@@ -222,6 +232,7 @@ def test_what_replication_sends_and_receives_is_counted_by_itself(node: OurNode)
         eventually(is_seen)
 
 
+@pytest.mark.slow
 def test_a_new_node_uses_some_memory() -> None:
     """Garbage of the start that was freed after the first measurement made this 0."""
     with OurNode() as new:

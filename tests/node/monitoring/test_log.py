@@ -197,6 +197,7 @@ def test_the_picture_has_the_lines_that_scripts_wait_for() -> None:
     assert picture.endswith("\n\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("exits", "status"), [(True, 1), (False, -signal.SIGABRT)])
 def test_a_panic_ends_the_process_by_exit_or_by_abort(exits: bool, status: int) -> None:
     with OurNode(use_exit_on_panic="yes" if exits else "no") as node, node.raw() as connection:

@@ -15,6 +15,8 @@ from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError, encode
 
+pytestmark = pytest.mark.slow
+
 INCR = "appendonlydir/appendonly.aof.1.incr.aof"
 
 
@@ -214,7 +216,6 @@ def test_a_rewrite_on_a_full_disk_changes_nothing(node: OurNode) -> None:
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
-@pytest.mark.slow
 def test_what_is_written_during_rewrites_counts_once(preamble: str) -> None:
     """As in Redis's test integration/aof-race, writes are neither lost between the two files nor in both of them."""
     with OurNode(appendonly="yes", aof_use_rdb_preamble=preamble, auto_aof_rewrite_percentage=0) as node:
@@ -318,7 +319,6 @@ def test_a_promoted_replica_logs_again_if_its_synchronisation_failed() -> None:
             assert replica.call("KEYS", "*") == [b"a"]
 
 
-@pytest.mark.slow
 def test_a_cluster_node_comes_back_with_its_slots_and_its_data() -> None:
     with OurNode(cluster=True, appendonly="yes", appendfsync="always") as node:
         node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)

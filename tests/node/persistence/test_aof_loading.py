@@ -127,6 +127,7 @@ def test_a_file_that_was_cut(loader: ServerHarness, cut: int, truncated: bool) -
         assert left == WHOLE[:cut]
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(150), deadline=None)
 @given(st.lists(st.tuples(st.integers(0, len(WHOLE) - 1), st.binary(max_size=3)), min_size=1, max_size=4))
 def test_a_file_that_was_damaged(loader: ServerHarness, damages: list[tuple[int, bytes]]) -> None:

@@ -19,6 +19,8 @@ from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
 
+pytestmark = pytest.mark.slow
+
 BEGIN = ("REPLCONF", "BACKUP-BEGIN", 60_000)
 RESUME = ("REPLCONF", "BACKUP", "RESUME")
 READ = ("REPLCONF", "BACKUP", "READ")
@@ -153,7 +155,6 @@ def test_a_pipeline_of_backups_leaves_few_processes(server: OurNode) -> None:
     eventually(lambda: not any(map(exists, pids)))
 
 
-@pytest.mark.slow
 def test_a_restarted_master_that_waits_for_its_replica_gives_no_snapshot() -> None:
     with ClusterFixture(1, 1) as cluster:
         master, replica = cluster.prevent_failovers().nodes

@@ -13,6 +13,8 @@ from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 def _score(pid: int) -> int:
     return int(Path(f"/proc/{pid}/oom_score_adj").read_text())
@@ -53,7 +55,6 @@ def test_a_child_runs_where_it_shall_and_is_killed_before_its_parent(command: st
     [(2 << 20, 3600.0, False), (1024, 3600.0, True), (2 << 20, 0.0, True)],
     ids=["short", "many bytes", "much processor time"],
 )
-@pytest.mark.slow
 def test_no_client_notices_a_short_load(
     silent_bytes: int, silent_cpu_s: float, is_interrupted: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -140,6 +140,7 @@ def test_a_long_outage_refuses_quickly_and_the_next_one_is_awaited_again(replica
     assert replica.waiting == 1
 
 
+@pytest.mark.slow
 def test_a_long_outage_refuses_quickly_also_if_the_master_turns_each_attempt_down(replica: Replica) -> None:
     def turn_down(duration_ms: int) -> None:
         for _ in range(duration_ms // 100):

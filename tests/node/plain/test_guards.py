@@ -40,6 +40,7 @@ def _pair(stack: ExitStack) -> tuple[socket.socket, socket.socket]:
     return ours, theirs
 
 
+@pytest.mark.slow
 def test_a_bug_in_a_relay_closes_only_that_relay(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     (ours, client), (link, master) = _pair(stack), _pair(stack)
     bench = stack.enter_context(ServerHarness())
@@ -78,6 +79,7 @@ def test_few_connections_to_the_master_are_opened_together(stack: ExitStack, mon
     assert opening.call_count == 3
 
 
+@pytest.mark.ci
 def test_handshakes_that_end_together_leave_the_reserved_descriptors(
     stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,6 +19,8 @@ from tests.support.servers import OurNode, hashslot_cli, parse_info
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection
 
+pytestmark = pytest.mark.slow
+
 DISABLED = "ERR This instance has cluster support disabled"
 LIBRARY = """#!lua name=shop
 redis.register_function{function_name='both', flags={'no-cluster'},
@@ -149,7 +151,6 @@ def test_info_and_role_name_the_plain_ports_of_replicas(shard: Shard, plain: Raw
     assert f",port={shard.replica.port}," in shard.master.info()["slave0"]
 
 
-@pytest.mark.slow
 def test_the_tools_refuse_a_node_that_cannot_follow(shard: Shard) -> None:
     def refusal(*words: str) -> str:
         result = hashslot_cli(*words)
@@ -169,7 +170,6 @@ def test_the_tools_refuse_a_node_that_cannot_follow(shard: Shard) -> None:
         assert f"{small.address} has only 4" in refusal("add-node", small.address, *as_replica)
 
 
-@pytest.mark.slow
 def test_the_tools_bring_all_databases_and_take_no_slot(shard: Shard, plain: RawConnection, tmp_path: Path) -> None:
     address, spare_id = shard.master.address, shard.spare.call("CLUSTER", "MYID").decode()
     with OurNode() as source, source.raw() as old:
@@ -190,7 +190,6 @@ def test_the_tools_bring_all_databases_and_take_no_slot(shard: Shard, plain: Raw
     assert "has a plain port, which needs one shard" in refused.stdout + refused.stderr
 
 
-@pytest.mark.slow
 def test_a_restore_at_the_plain_port_gives_every_node_the_users(
     shard: Shard, plain: RawConnection, tmp_path: Path
 ) -> None:

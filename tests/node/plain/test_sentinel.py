@@ -12,6 +12,8 @@ from tests.support.servers import OurNode, parse_info
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection
 
+pytestmark = pytest.mark.slow
+
 Connect = Callable[..., RawConnection]
 ASK = ("SENTINEL", "get-master-addr-by-name", "shop")
 

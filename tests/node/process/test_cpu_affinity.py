@@ -43,6 +43,7 @@ def test_without_a_list_everything_stays_as_it_is() -> None:
     assert os.sched_getaffinity(0) == before
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_a_node_keeps_to_its_cpus() -> None:
     one = min(os.sched_getaffinity(0))

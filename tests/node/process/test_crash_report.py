@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import signal
 
+import pytest
+
 from tests.support.servers import OurNode
+
+pytestmark = pytest.mark.slow
 
 
 def test_an_abort_is_reported_with_its_place() -> None:

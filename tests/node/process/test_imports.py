@@ -34,6 +34,7 @@ def write(path, text):
     return path
 
 
+@pytest.mark.slow
 def test_modules_are_those_that_python_would_import(library):
     write(library / "fruit.py", "NAME = 'a module, which the package hides'")
     write(library / "fruit/__init__.py", "NAME = 'package'")

@@ -43,6 +43,7 @@ def test_where_the_server_listens() -> None:
     assert address(port=0, unixsocket="/s") == "unixsocket:/s"
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_the_title_is_seen_by_others() -> None:
     """The test uses a separate process. Long titles overwrite the memory of the environment, which must stay intact."""

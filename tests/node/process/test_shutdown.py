@@ -32,6 +32,7 @@ def test_no_final_snapshot_is_saved_if_a_load_has_begun_during_the_wait(
 FINITE = "for i = 1, 3000000 do end return 1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_signal", [False, True])
 def test_a_long_script_that_starts_during_the_wait_is_killed_unless_it_has_written(
     bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, by_signal: bool

@@ -43,6 +43,7 @@ def test_nobody_is_served_after_a_load_that_failed(
         assert client.ask("SET", "a", "1") == LOADING
 
 
+@pytest.mark.slow
 def test_an_interrupt_before_the_server_exists_ends_the_process_without_a_traceback() -> None:
     code = (
         "import os, signal, cluster.node.process.launch as launch;"

@@ -110,6 +110,7 @@ def test_huge_pages_are_kept_away_or_warned_of(tmp_path: Path, monkeypatch: pyte
     assert calls == [True] * wanted
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_a_node_does_without_huge_pages_where_they_are_forced() -> None:
     code = (

@@ -34,6 +34,7 @@ def alarms(monkeypatch: pytest.MonkeyPatch) -> list[tuple[float, float]]:
     return settings
 
 
+@pytest.mark.slow
 def test_a_loop_that_stands_still_is_reported_with_its_place(node: OurNode) -> None:
     assert node.call("CONFIG", "SET", "watchdog-period", 300) == b"OK"
 
@@ -58,6 +59,7 @@ def test_an_alarm_goes_off_once_and_is_put_off_whenever_the_loop_comes_round(ala
         assert alarms[2:] == [(0.0, 0.0)]
 
 
+@pytest.mark.slow
 def test_the_alarm_is_set_anew_once_the_loop_comes_round(node: OurNode) -> None:
     node.call("CONFIG", "SET", "watchdog-period", 300)
 
@@ -68,6 +70,7 @@ def test_the_alarm_is_set_anew_once_the_loop_comes_round(node: OurNode) -> None:
     eventually(is_reported_again)
 
 
+@pytest.mark.slow
 def test_a_data_set_being_loaded_counts_as_standing_still() -> None:
     with OurNode(watchdog_period=300, key_load_delay=20_000) as node:
         node.call("DEBUG", "POPULATE", 50)
@@ -75,6 +78,7 @@ def test_a_data_set_being_loaded_counts_as_standing_still() -> None:
         assert REPORT in node.log_text()
 
 
+@pytest.mark.slow
 def test_without_a_period_there_is_no_alarm() -> None:
     with OurNode(watchdog_period=300) as node:
         assert node.call("CONFIG", "SET", "watchdog-period", 0) == b"OK"
@@ -83,6 +87,7 @@ def test_without_a_period_there_is_no_alarm() -> None:
         assert node.log_text().count(REPORT) == before
 
 
+@pytest.mark.slow
 def test_a_period_that_housekeeping_cannot_keep_is_lengthened() -> None:
     with OurNode(hz=10) as node:
         assert node.call("CONFIG", "SET", "watchdog-period", 1) == b"OK"
@@ -102,6 +107,7 @@ def test_a_restart_takes_no_alarm_along() -> None:
         assert node.running
 
 
+@pytest.mark.slow
 def test_a_newer_compat_mode_logs_its_place_on_request() -> None:
     with OurNode(compatible_with="redis-8.0") as node:
         eventually(lambda: "Ready to accept connections" in node.log_text())

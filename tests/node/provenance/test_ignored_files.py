@@ -84,6 +84,7 @@ def foreign_snapshot() -> bytes | None:
 # appendonly yes beside a snapshot ---------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("preamble", [True, False])
 def test_a_new_aof_begins_with_the_data_of_the_snapshot(preamble: bool) -> None:
     story = Story(appendonly=False, aof_use_rdb_preamble=preamble)
@@ -108,6 +109,7 @@ def test_a_crash_before_the_manifest_names_the_new_base_loses_nothing() -> None:
     assert (story.data(), story.kept()) == ([b"order"], [])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("preamble", [True, False])
 def test_an_aof_that_never_had_anything_counts_as_missing(preamble: bool) -> None:
     snapshot, story = foreign_snapshot(), Story(aof_use_rdb_preamble=preamble)
@@ -121,6 +123,7 @@ def test_an_aof_that_never_had_anything_counts_as_missing(preamble: bool) -> Non
     assert (story.data(), story.kept()) == ([], [])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("was_on", "rewrite"), [(True, "BGREWRITEAOF"), (False, "CONFIG SET appendonly yes")])
 def test_an_aof_of_an_emptied_data_set_brings_no_old_snapshot_back(was_on: bool, rewrite: str) -> None:
     story = Story(appendonly=was_on)
@@ -129,6 +132,7 @@ def test_an_aof_of_an_emptied_data_set_brings_no_old_snapshot_back(was_on: bool,
     assert (story.data(), story.kept()) == ([], [])
 
 
+@pytest.mark.slow
 def test_a_damaged_snapshot_ends_the_start_and_begins_no_aof() -> None:
     with OurNode() as node:
         node.call("SET", "order", "paid")
@@ -143,6 +147,7 @@ def test_a_damaged_snapshot_ends_the_start_and_begins_no_aof() -> None:
         assert not (node.directory / "appendonlydir").exists()
 
 
+@pytest.mark.ci
 def test_a_durable_shard_that_turns_the_aof_on_at_a_stop_of_all_members_serves_again() -> None:
     shard = ShardHarness(appendonly=False, save="3600 1")
     shard.nodes[0].command("SET", "order", "paid", wait_ms=100)
@@ -271,6 +276,7 @@ def test_an_ordinary_restart_keeps_a_file_only_once_and_only_without_proof(
     assert (story.data(), story.kept()) == ([b"later", b"order"], [] if has_note else unproven)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_new_aof", [True, False])
 def test_the_snapshot_of_a_full_synchronisation_is_not_kept(has_new_aof: bool) -> None:
     story = Story(replicas=1, repl_diskless_sync_delay=0)
@@ -337,6 +343,7 @@ def test_a_snapshot_with_keys_that_the_aof_never_had_is_kept_once(
     assert story.kept() == story.kept(b"only-copy") == ["rdb"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_note", [True, False], ids=["own folder", "folder of 0.2"])
 @pytest.mark.parametrize("save", ["PING", "SAVE"])
 def test_an_aof_that_is_newer_than_the_loaded_snapshot_is_kept_once(save: str, has_note: bool) -> None:

@@ -91,6 +91,7 @@ def _observe(bench: ServerHarness, is_careful: bool, listener: str, parts: list[
     return seen
 
 
+@pytest.mark.slow
 @given(units=st.lists(_UNITS, max_size=6), listener=st.sampled_from(sorted(_LISTENERS)), cut=st.integers(0, 400))
 @example(units=[["SET a 1"], ["MULTI", "HSET h f v", "DEL a h", "EXEC"], ["INCR a"]], listener="monitor", cut=0)
 @example(units=[["MULTI", "RPUSH l 1 2", "LPOP l", "EXEC"], ["LPOP l"]], listener="blocked", cut=0)

@@ -21,6 +21,7 @@ def bench_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str,
     return {"rdb_key_save_delay": 200_000}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("command", ["CONFIG SET appendonly yes", "BGSAVE"])
 def test_a_file_of_the_old_data_that_begins_while_the_snapshot_is_synced_is_given_up(
     bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, command: str

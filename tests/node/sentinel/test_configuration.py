@@ -103,6 +103,7 @@ def perform(engine: SentinelEngine, step: tuple[Any, ...], directory: Path) -> N
             engine.hello_received(f"{host},{port},{run_id},{epoch},m,{master_host},6379,{epoch}", 0)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100), deadline=None)
 @given(st.booleans(), st.lists(steps, min_size=4, max_size=25))
 def test_a_sentinel_starts_from_the_file_that_it_wrote(has_names: bool, story: list[tuple[Any, ...]]) -> None:

@@ -20,6 +20,8 @@ from cluster.simulation.steps.sharing import library
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
+pytestmark = pytest.mark.slow
+
 FORMER = ["AUTH", "former", "one"]
 
 
@@ -145,7 +147,6 @@ def _partition(node: Node) -> Callable[[], None]:
 
 
 @pytest.mark.parametrize("go_away", [_restart, _old_files, _no_file, _pause, _partition])
-@pytest.mark.slow
 def test_a_node_that_was_away_refuses_a_deleted_user_from_its_first_request(
     go_away: Callable[[Node], Callable[[], None]],
 ) -> None:

@@ -17,6 +17,7 @@ def end_by_openssl(path: str | Path) -> int:
     return ssl.cert_time_to_seconds(text.strip().removeprefix("notAfter="))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [1, 20_000], ids=["two digits for the year", "four digits"])
 def test_the_end_is_that_of_the_first_certificate(days: int, tmp_path: Path) -> None:
     shared, path = shared_certificates().directives(), tmp_path / "both.pem"
@@ -32,6 +33,7 @@ def test_a_damaged_file_has_no_end(text: str, tmp_path: Path) -> None:
     assert leaf_certificate(str(tmp_path / "file")) is None
 
 
+@pytest.mark.slow
 def test_info_names_the_end() -> None:
     with tls_server("ours") as (node, _):
         expected = end_by_openssl(shared_certificates().directives()["tls_cert_file"])

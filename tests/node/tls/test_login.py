@@ -15,6 +15,8 @@ from tests.support.sentinels import OurSentinel
 from tests.support.servers import Server
 from tests.support.wire import RawConnection
 
+pytestmark = pytest.mark.slow
+
 ONE, TWO = "spiffe://test/one", "spiffe://test/two"
 
 
@@ -92,14 +94,12 @@ def test_info_describes_the_certificates(running) -> None:
     assert "tls_ca_cert_serial" not in server.info()
 
 
-@pytest.mark.slow
 def test_a_sentinel_logs_clients_in() -> None:
     with OurSentinel(tls=shared_certificates(), tls_auth_clients_user="CN") as sentinel:
         sentinel.call("ACL", "SETUSER", "app", "on", "+acl")
         assert whoami(sentinel.port) == "app"
 
 
-@pytest.mark.slow
 def test_a_replica_passes_a_login_on_only_if_it_may_change_users() -> None:
     with PlainShard(1, tls=shared_certificates(), tls_auth_clients_user="URI") as shard:
         master, replica = shard.nodes
@@ -119,7 +119,6 @@ def test_a_replica_passes_a_login_on_only_if_it_may_change_users() -> None:
             assert whoami(proxied) == "default"
 
 
-@pytest.mark.slow
 def test_with_shared_users_a_replica_passes_a_login_on() -> None:
     with PlainShard(1, tls=shared_certificates(), tls_auth_clients_user="CN", cluster_share_users="yes") as shard:
         master, replica = shard.nodes
@@ -128,7 +127,6 @@ def test_with_shared_users_a_replica_passes_a_login_on() -> None:
         assert whoami(shard.plain_ports[replica]) == "app"
 
 
-@pytest.mark.slow
 def test_a_proxied_client_does_not_inherit_the_login_of_the_replicas_certificate() -> None:
     with PlainShard(1, tls=shared_certificates(), tls_auth_clients_user="CN") as shard:
         master, replica = shard.nodes

@@ -37,6 +37,7 @@ def refusal(**changes: str) -> str:
     return str(problem.value)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_an_unreadable_file(damage: str, tmp_path: Path) -> None:
     change, reason = DAMAGES[damage]
@@ -51,6 +52,7 @@ def test_an_unreadable_file(damage: str, tmp_path: Path) -> None:
     assert refusal(tls_key_file=str(file)) == f"Failed to load private key: {file}: {reason.format('private key')}"
 
 
+@pytest.mark.ci
 def test_the_wrong_file() -> None:
     certificate, key = str(shared_certificates().certificate), str(shared_certificates().key)
     assert refusal(tls_cert_file=key).endswith(
@@ -63,12 +65,14 @@ def test_the_wrong_file() -> None:
     assert refusal(tls_key_file=other) == f"Failed to load private key: {other}: key values mismatch"
 
 
+@pytest.mark.slow
 def test_a_key_of_another_algorithm_is_blamed_on_the_key(tmp_path: Path) -> None:
     key = tmp_path / "rsa.key"
     subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
     assert refusal(tls_key_file=str(key)) == f"Failed to load private key: {key}: key type mismatch"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("conversion", [["pkcs8", "-topk8"], ["ec", "-aes128"]])
 def test_an_encrypted_key(conversion: list[str], tmp_path: Path) -> None:
     file = tmp_path / "key"
@@ -80,6 +84,7 @@ def test_an_encrypted_key(conversion: list[str], tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_certificate_that_openssl_considers_too_weak_is_at_fault_itself(tmp_path: Path) -> None:
     certificate, key = tmp_path / "certificate", tmp_path / "key"
     command = ["openssl", "req", "-x509", "-newkey", "rsa:512", "-nodes", "-subj", "/CN=x"]

@@ -111,6 +111,7 @@ DAMAGE: dict[str, Callable[[Certificates], object]] = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("reason", DAMAGE)
 def test_unusable_files_are_logged_once_and_change_nothing(bench, check, secret, renewed, reason) -> None:
     old = bench.server.tls
@@ -128,6 +129,7 @@ def test_unusable_files_are_logged_once_and_change_nothing(bench, check, secret,
     assert check() == ""
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("now_ms", "reason"), [(10**12, "is not valid yet"), (10**13, "has expired")])
 def test_a_certificate_is_loaded_only_while_it_is_valid(check, secret, renewed, now_ms, reason) -> None:
     publish(secret, renewed)
@@ -137,6 +139,7 @@ def test_a_certificate_is_loaded_only_while_it_is_valid(check, secret, renewed, 
     assert RELOADED in check()
 
 
+@pytest.mark.ci
 def test_client_certificates_and_the_ca_directory_count(bench, check, secret, renewed, tmp_path) -> None:
     settings, directory = bench.server.settings, tmp_path / "authorities"
     directory.mkdir()
@@ -154,6 +157,7 @@ def test_client_certificates_and_the_ca_directory_count(bench, check, secret, re
     assert RELOADED in check()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("replicates", "outcome"), [(True, "could not connect to each other"), (False, RELOADED)])
 def test_a_certificate_waits_for_its_ca_only_if_nodes_verify_it(bench, check, secret, renewed, replicates, outcome):
     settings = bench.server.settings
@@ -164,6 +168,7 @@ def test_a_certificate_waits_for_its_ca_only_if_nodes_verify_it(bench, check, se
     assert RELOADED in check()
 
 
+@pytest.mark.ci
 def test_a_slow_disk_cannot_block_the_event_loop(check, secret, renewed, monkeypatch) -> None:
     readers = set()
 
@@ -177,12 +182,14 @@ def test_a_slow_disk_cannot_block_the_event_loop(check, secret, renewed, monkeyp
     assert readers and threading.current_thread() not in readers
 
 
+@pytest.mark.ci
 def test_a_bundle_that_still_grows_is_not_loaded(check, secret, renewed) -> None:
     publish(secret, renewed)
     assert "still being written" in check(lambda: publish(secret, renewed, renewed, shared_certificates()))
     assert RELOADED in check()
 
 
+@pytest.mark.ci
 def test_a_reload_does_not_undo_a_concurrent_config_set(bench, check, secret, renewed) -> None:
     server = bench.server
     server.settings.tls_auth_clients = "no"
@@ -195,6 +202,7 @@ def test_a_reload_does_not_undo_a_concurrent_config_set(bench, check, secret, re
     assert server.tls is None
 
 
+@pytest.mark.ci
 def test_a_failed_reload_is_retried_before_the_next_interval(bench, secret, monkeypatch) -> None:
     server, checks = bench.server, []
     server.tls = contexts_for(server.settings)

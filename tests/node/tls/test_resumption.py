@@ -42,12 +42,14 @@ class Visitor:
             return server.stream.tls.session_reused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caching", [True, False])
 def test_sessions_are_resumed_only_with_caching(version: str, caching: bool) -> None:
     visitor = Visitor(version, tls_session_caching=caching)
     assert [visitor.resumes() for _ in range(3)] == [False, caching, caching]
 
 
+@pytest.mark.ci
 def test_new_tickets_do_not_extend_the_timeout(version: str, still_time: FakeClock) -> None:
     visitor = Visitor(version, tls_session_cache_timeout=10)
     resumed = []
@@ -57,6 +59,7 @@ def test_new_tickets_do_not_extend_the_timeout(version: str, still_time: FakeClo
     assert resumed == [False, True, True, False, True]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("listener", ["server", "bus"])
 def test_the_session_of_an_expired_certificate_is_refused_once(
     version: str, listener: str, monkeypatch: pytest.MonkeyPatch
@@ -70,6 +73,7 @@ def test_the_session_of_an_expired_certificate_is_refused_once(
     assert not visitor.resumes(listener)
 
 
+@pytest.mark.ci
 def test_a_session_without_a_certificate_ends_when_certificates_become_required(version: str) -> None:
     visitor = Visitor(version, tls_auth_clients="no")
     visitor.resumes()

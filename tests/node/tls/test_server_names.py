@@ -51,6 +51,7 @@ def test_only_dns_names_are_sent() -> None:
     assert set(map(as_server_name, others)) == {""}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("host", "sni", "name"), [("localhost", None, "localhost"), ("127.0.0.1", None, None), ("localhost", "db", "db")]
 )

@@ -45,6 +45,7 @@ def connected(**changes: Any) -> tuple[TlsSocket, TlsSocket]:
     return server, client
 
 
+@pytest.mark.slow
 def test_the_cipher_suite_of_tls_1_3_can_be_chosen() -> None:
     for suite in ("TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256"):
         server, client = connected(tls_ciphersuites=suite)
@@ -72,6 +73,7 @@ def receive(sock: TlsSocket, size: int) -> bytes:
 # Contexts -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
@@ -95,6 +97,7 @@ def test_invalid_settings_are_refused_in_the_words_of_redis(changes: dict[str, s
     assert str(refusal.value).startswith(reason)
 
 
+@pytest.mark.ci
 def test_an_encrypted_key_needs_its_password_and_asks_nobody_for_it(tmp_path: Path) -> None:
     key = tmp_path / "encrypted.key"
     command = f"openssl pkey -in {shared_certificates().key} -out {key} -aes256 -passout pass:1234"
@@ -106,6 +109,7 @@ def test_an_encrypted_key_needs_its_password_and_asks_nobody_for_it(tmp_path: Pa
     TlsContexts(settings(tls_key_file=str(key), tls_key_file_pass="1234"))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("protocols", "version"), [("", "TLSv1.3"), ("TLSv1.2", "TLSv1.2"), ("tlsv1.3 TLSV1.1", "TLSv1.3")]
 )
@@ -118,6 +122,7 @@ def test_the_version_is_one_of_tls_protocols(protocols: str, version: str) -> No
     assert client.stream.tls.version() == version
 
 
+@pytest.mark.ci
 def test_the_cipher_is_chosen_by_the_client_or_by_the_server() -> None:
     names = ["ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384"]
     theirs = TlsContexts(settings(tls_protocols="TLSv1.2", tls_ciphers=":".join(reversed(names)))).client
@@ -130,6 +135,7 @@ def test_the_cipher_is_chosen_by_the_client_or_by_the_server() -> None:
     assert chosen == [names[1], names[0]]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("auth_clients", "is_bus", "accepted"),
     [("yes", False, False), ("optional", False, True), ("no", False, True), ("no", True, False)],
@@ -152,6 +158,7 @@ def test_who_must_show_a_certificate(auth_clients: str, is_bus: bool, accepted: 
 # The socket ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_data_arrives_as_it_was_sent() -> None:
     server, client = connected()
     for size in (1, 447, 448, RECORD_BYTES, RECORD_BYTES + 1, 5 * RECORD_BYTES):
@@ -161,6 +168,7 @@ def test_data_arrives_as_it_was_sent() -> None:
         assert not is_readable(server)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("reads", range(1, 16))
 def test_a_handshake_that_takes_several_calls_goes_on_while_the_socket_is_readable(
     reads: int, monkeypatch: pytest.MonkeyPatch
@@ -178,6 +186,7 @@ def test_a_handshake_that_takes_several_calls_goes_on_while_the_socket_is_readab
             unfinished -= {sock for sock in ready if sock.shake_hands()}
 
 
+@pytest.mark.ci
 def test_requests_that_follow_the_handshake_at_once_leave_the_socket_readable() -> None:
     """The client of TLS 1.3 sends its first request together with the end of its handshake."""
     contexts = TlsContexts(settings())
@@ -191,6 +200,7 @@ def test_requests_that_follow_the_handshake_at_once_leave_the_socket_readable() 
     assert server.recv(448) == b"PING\r\n"
 
 
+@pytest.mark.ci
 def test_a_full_kernel_buffer_delays_data_and_loses_none() -> None:
     server, client = connected()
     data = os.urandom(3 << 20)
@@ -208,6 +218,7 @@ def test_a_full_kernel_buffer_delays_data_and_loses_none() -> None:
     assert blocked
 
 
+@pytest.mark.ci
 def test_a_record_that_arrives_in_pieces_is_returned_when_it_is_complete() -> None:
     contexts = TlsContexts(settings())
     ours, theirs = socket.socketpair()
@@ -231,6 +242,7 @@ def test_a_record_that_arrives_in_pieces_is_returned_when_it_is_complete() -> No
     theirs.close()
 
 
+@pytest.mark.ci
 def test_a_closed_socket_ends_the_stream() -> None:
     server, client = connected()
     client.send(b"QUIT")
@@ -242,6 +254,7 @@ def test_a_closed_socket_ends_the_stream() -> None:
     assert server.recv(448) == b""
 
 
+@pytest.mark.ci
 def test_the_end_of_the_stream_counts_even_if_the_connection_stays_open() -> None:
     server, client = connected()
     client.send(b"QUIT")
@@ -253,6 +266,7 @@ def test_the_end_of_the_stream_counts_even_if_the_connection_stays_open() -> Non
     assert server.recv(448) == b""
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("data", [b"PING\r\n", b"*1\r\n$4\r\nPING\r\n", b"GET / HTTP/1.1\r\n\r\n", bytes(100)])
 def test_bytes_without_tls_end_the_handshake_at_once(data: bytes) -> None:
     ours, theirs = socket.socketpair()
@@ -265,6 +279,7 @@ def test_bytes_without_tls_end_the_handshake_at_once(data: bytes) -> None:
     theirs.close()
 
 
+@pytest.mark.ci
 def test_a_peer_that_only_causes_answers_is_refused() -> None:
     """Each attempt to renegotiate in TLS 1.2 causes an alert, which waits for the next reply."""
     server, client = connected()
@@ -274,6 +289,7 @@ def test_a_peer_that_only_causes_answers_is_refused() -> None:
         server.recv(448)
 
 
+@pytest.mark.ci
 def test_methods_that_would_not_encrypt_are_refused() -> None:
     server, _client = connected()
     attempts: list[Callable[[], object]] = [
@@ -290,6 +306,7 @@ def test_methods_that_would_not_encrypt_are_refused() -> None:
 # Handshakes of trio tasks -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_tasks_connect_and_accept() -> None:
     contexts = TlsContexts(settings())
     ours, theirs = socket.socketpair()
@@ -308,6 +325,7 @@ def test_tasks_connect_and_accept() -> None:
     assert receive(accepted[0], 4) == b"PING"
 
 
+@pytest.mark.ci
 def test_an_unresponsive_peer_has_limited_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls_context, "HANDSHAKE_SECONDS", 0.01)
     ours, theirs = socket.socketpair()

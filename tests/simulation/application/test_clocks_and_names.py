@@ -42,6 +42,7 @@ def read(clock: Any = time.time) -> float:
     return clock()
 
 
+@pytest.mark.ci
 def test_all_clocks_show_the_time_of_the_machine(stage: Any) -> None:
     def main() -> None:
         begin = monotonic(), time.perf_counter_ns()
@@ -62,6 +63,7 @@ def test_all_clocks_show_the_time_of_the_machine(stage: Any) -> None:
         assert s.world.now_ms - before_ms == 100
 
 
+@pytest.mark.ci
 def test_a_loop_that_only_reads_the_clock_lets_time_pass(stage: Any) -> None:
     def main() -> float:
         end = time.time() + 0.5
@@ -73,6 +75,7 @@ def test_a_loop_that_only_reads_the_clock_lets_time_pass(stage: Any) -> None:
         assert 0 <= s.run(main)[0] < 0.01
 
 
+@pytest.mark.ci
 def test_each_instance_and_each_start_has_its_own_random_streams(stage: Any) -> None:
     def main() -> Any:
         first = draw()
@@ -115,6 +118,7 @@ def test_other_threads_keep_the_real_system(stage: Any) -> None:
     os.close(writing)
 
 
+@pytest.mark.ci
 def test_a_mock_of_a_clock_has_no_effect_in_a_run_and_none_after_its_end(stage: Any) -> None:
     def seconds() -> list[float]:
         with stage():

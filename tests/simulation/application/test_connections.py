@@ -33,6 +33,7 @@ BLOCKING = [redis.Redis(), valkey.Valkey(), redis.Redis(connection_pool=redis.Bl
 WITH_ASYNCIO = [redis.asyncio.Redis(), valkey.asyncio.Valkey()]
 
 
+@pytest.mark.ci
 def test_a_socket_behaves_like_a_real_one(stage: Any) -> None:
     with stage(has_server=True), socket.create_connection(("localhost", 6379), 2) as sock:
         assert isinstance(sock, socket.socket) and socket.gethostname() == "test"
@@ -48,6 +49,7 @@ def test_a_socket_behaves_like_a_real_one(stage: Any) -> None:
             assert file.read() == b"+PONG\r\n+OK\r\n"
 
 
+@pytest.mark.ci
 def test_each_instance_has_its_own_connection_in_a_global_client_and_runs_repeat(stage: Any) -> None:
     def blocking() -> Any:
         for client in BLOCKING:
@@ -109,6 +111,7 @@ DEEDS = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("text", DEEDS)
 def test_a_refusal_names_the_deed_and_cannot_be_caught(stage: Any, listener: socket.socket, text: str) -> None:
     port = listener.getsockname()[1]

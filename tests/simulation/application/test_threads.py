@@ -21,6 +21,7 @@ from cluster.simulation.application.refusals import CannotSimulate
 LOCK, CONDITION, POOL = threading.Lock(), threading.Condition(), ThreadPoolExecutor(2)
 
 
+@pytest.mark.ci
 def test_the_seed_decides_the_order_of_threads(stage: Any) -> None:
     def work(number: int) -> int:
         with LOCK:
@@ -228,6 +229,7 @@ def test_a_thread_that_never_yields_is_reported(stage: Any, monkeypatch: pytest.
     os.close(reading)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("caught", [Exception, BaseException])
 def test_a_worker_that_retries_without_awaiting_does_not_hang_the_end(stage: Any, caught: type[BaseException]) -> None:
     async def listen() -> None:

@@ -16,6 +16,7 @@ def send_without_reply(run: Run, link: Link, *commands: str) -> None:
     link.end.close()
 
 
+@pytest.mark.ci
 def test_successor_lacks_the_writes_with_an_effect_that_it_has_not_got() -> None:
     run = lose_two_writes()
 
@@ -25,6 +26,7 @@ def test_successor_lacks_the_writes_with_an_effect_that_it_has_not_got() -> None
     assert "node0 acknowledged “INCR invoice” of app0 with 2, but its successor node1 does not" in first.sentence
 
 
+@pytest.mark.ci
 def test_failover_after_replication_loses_nothing_of_any_type() -> None:
     run = Run("servers 2")
     link = run.connect().send("SET s 1 PX 50", "RPUSH l a", "SADD t a b", "ZADD z inf a", "HSET h a 1", "XADD x * a 1")
@@ -36,6 +38,7 @@ def test_failover_after_replication_loses_nothing_of_any_type() -> None:
     assert len(run.recording.versions.of) == 9
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("setting", "lost"), [("appendfsync always", []), ("appendonly no", [("lost", "INCRBY n 2")])])
 def test_restart_of_a_single_server_loses_what_its_files_lack(setting: str, lost: list[tuple[str, str]]) -> None:
     run = Run(f"set {setting}; servers 1")
@@ -46,6 +49,7 @@ def test_restart_of_a_single_server_loses_what_its_files_lack(setting: str, lost
     assert all("node0 has started again without it" in each.sentence for each in run.recording.suspects())
 
 
+@pytest.mark.ci
 def test_master_that_returns_with_older_data_loses_its_new_writes_to_its_successor() -> None:
     run = Run("set appendonly no; servers 2")
     run.connect().send("SET k 1").send("SAVE").send("SET k 2")
@@ -57,6 +61,7 @@ def test_master_that_returns_with_older_data_loses_its_new_writes_to_its_success
     assert "its successor node1 does not have it" in run.recording.suspects()[0].sentence
 
 
+@pytest.mark.ci
 def test_replaced_master_loses_writes_and_answers_stale_reads() -> None:
     run = Run("servers 2")
     old = run.connect().send("SET k 1")
@@ -78,6 +83,7 @@ def test_only_the_read_of_a_lagging_replica_is_stale() -> None:
     assert run.suspects() == [("stale", "MGET k")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("move", ["migrate node{} 0; expect-moved", "move-keys node{} 0; wait 50"])
 def test_slot_that_moves_away_and_back_loses_nothing(move: str) -> None:
     run = Run("cluster 2 1")
@@ -161,6 +167,7 @@ def test_evicted_key_is_no_lost_write_after_a_restart() -> None:
     assert run.suspects() == []
 
 
+@pytest.mark.ci
 def test_write_behind_asking_is_no_loss() -> None:
     run = Run("cluster 1 1")
     source, target = run.connect().send("SET {3560}k a").send("SET {3560}k b"), run.connect(1)
@@ -173,6 +180,7 @@ def test_write_behind_asking_is_no_loss() -> None:
     assert run.suspects() == []
 
 
+@pytest.mark.ci
 def test_lost_writes_to_added_types_and_to_the_times_of_fields_count() -> None:
     run = Run("set compatible-with redis-8.0; servers 2")
     link = run.connect().send("VADD v VALUES 1 1 a", "JSON.SET j $ [1]", "HSET h a 1")
@@ -192,6 +200,7 @@ def test_repeated_write_runs_once_if_a_failover_has_lost_the_first() -> None:
     assert run.suspects() == []
 
 
+@pytest.mark.ci
 def test_write_through_the_plain_port_of_a_replica_belongs_to_its_client() -> None:
     run = Run(f"set cluster-plain-port {PLAIN_PORT}; cluster 2")
     link = run.connect(1, PLAIN_PORT).send("PING").send("INCR n").send("GET n")

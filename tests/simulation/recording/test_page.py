@@ -17,6 +17,7 @@ def opening_of(path: Path) -> str:
     return str(data["events"][data["opening"][0]][3])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("failure", "text"),
     [("assert 3 == 4", "INCR invoice"), ("orders is empty", "RPUSH orders pear"), ("no 'pear'", "RPUSH orders pear")],
@@ -25,6 +26,7 @@ def test_failure_opens_at_the_anomaly_that_it_names(failure: str, text: str, tmp
     assert opening_of(lose_two_writes().page(tmp_path, failure)) == text
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("verdict", "text"), [("orders differs", "RPUSH orders pear"), ("no calm", "no calm")])
 def test_failure_of_the_checker_opens_at_its_key_or_at_its_line(verdict: str, text: str, tmp_path: Path) -> None:
     run = lose_two_writes()
@@ -66,6 +68,7 @@ def test_page_has_no_password(tmp_path: Path) -> None:
     assert "SET token shown" in text
 
 
+@pytest.mark.ci
 def test_large_run_keeps_all_around_the_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = lose_two_writes()
     near = len(run.recording.events)

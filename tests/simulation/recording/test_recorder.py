@@ -54,6 +54,7 @@ def test_sentinels_show_their_votes_and_orders() -> None:
     assert notes == {"", "considers node0 down"}
 
 
+@pytest.mark.ci
 def test_faults_have_the_times_of_their_steps() -> None:
     run = Run("servers 2")
     begin_ms = run.recording.now_ms
@@ -65,6 +66,7 @@ def test_faults_have_the_times_of_their_steps() -> None:
     assert bands == [(14, "frozen"), (44, "replica")]
 
 
+@pytest.mark.ci
 def test_message_arrives_after_a_partition_and_never_after_a_power_cut() -> None:
     run = Run("servers 2; partition node0")
     link = run.connect().send("SET late 1")

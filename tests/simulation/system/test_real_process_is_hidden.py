@@ -84,6 +84,7 @@ def test_a_seed_gives_the_same_reports_and_files_in_any_process(patch: pytest.Mo
     assert shown(compat_mode) == first
 
 
+@pytest.mark.ci
 def test_a_node_counts_only_the_values_that_it_has_freed_itself() -> None:
     world = World(1)
     busy, idle = world.add_node(), world.add_node()
@@ -111,6 +112,7 @@ def test_a_node_leaves_the_limits_and_the_title_of_the_real_process_alone(patch:
     assert calls == []
 
 
+@pytest.mark.slow
 def test_the_hashes_that_order_a_scan_are_fixed_unless_the_user_has_chosen_their_seed() -> None:
     program = "from cluster.simulation.system.hashes import fix_hashes; fix_hashes(); print(hash(b'key'))"
     unset = {name: value for name, value in os.environ.items() if name != "PYTHONHASHSEED"}

@@ -60,6 +60,7 @@ def run(directory: Path, text: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [_PROCESS, _APPLICATION], ids=["process", "application"])
 def test_threads_are_not_limited_to_the_small_stacks_of_musl(tmp_path: Path, text: str) -> None:
     ended = run(tmp_path, text)
@@ -67,6 +68,7 @@ def test_threads_are_not_limited_to_the_small_stacks_of_musl(tmp_path: Path, tex
     assert "depth 300\n" in ended.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["check()", "    world.run(application)"], ids=["node", "application"])
 def test_a_thread_that_cannot_start_is_an_error_and_no_hang(tmp_path: Path, line: str) -> None:
     too_large = line.removesuffix(line.lstrip()) + "threading.stack_size(1 << 60)"
