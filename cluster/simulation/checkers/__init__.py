@@ -10,7 +10,10 @@ may restart, and ``syncs`` verifies that the data is on disk. After a power fail
 and ``owners`` opens the loss window ``unsynced`` with the loaded value. ``replies`` accepts that value in the next
 reply, which closes the window.
 
-- Acknowledged writes: ``replies``, ``owners``, ``loss_windows``.
+The rules read the nodes' memory, disks, messages and logs, but decide from their own records. A contract in
+pyproject.toml keeps them from importing the code with which a node decides whose data wins.
+
+- Acknowledged writes: ``replies``, ``owners``, ``loss_windows``, ``newest_data``.
 - Persistence: ``state_history``, ``files``, ``syncs``, ``exits``.
 - Replication: ``replica_consistency``, ``streams``.
 - Failover: ``failures``, ``elections``, ``fast_failovers``, ``service``, ``sentinels``.

@@ -11,7 +11,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.durability.lineage import is_unused
 from cluster.durability.records import LogIntegrity, MessageKind, decode_shard_message
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip.wire.codec import decode
@@ -74,7 +73,8 @@ class DurableElections(Rule):
         is_deleted_by_command = master.state.owners[slot] is None
         is_moved = master.migrations.engine.ledger.slots_in() >> slot & 1
         # A takeover's initiator gives way until it has a replica.
-        has_missed_a_move = is_unused(master.shard.shard_config)
+        config = master.shard.shard_config
+        has_missed_a_move = config.parents and len(config.members) == 1 and not config.removed and config.mode != "no"
         if has_keys and not (is_deleted_by_command or is_moved or has_missed_a_move):
             self.world.fail(f"{master} has given up slot {slot}, of which it has the keys")
 

@@ -144,7 +144,7 @@ class Elections(Rule):
         if epoch <= (synced := _on_disk(node, "currentEpoch")):
             self.world.fail(f"{node} asks for votes in epoch {epoch}, and has currentEpoch {synced} on its disk")
         if (master := node.state.myself.master) is not None and not node.state.manual.end_ms:
-            self.world.checker.failures.check_candidate(node, master.node_id)
+            self.world.checker.failover_cause.check_candidate(node, master.node_id)
 
     def _check_voter(self, voter: Node, candidate_id: str, epoch: int) -> None:
         fail, state = self.world.fail, voter.state
@@ -173,7 +173,7 @@ class Elections(Rule):
         if myself.slot_count and _slots_of(request) and not myself.slot_bits & _slots_of(request):
             fail(f"{node} replaces a master with the votes to replace another one")
         if not _is_manual(request):
-            self.world.checker.failures.check_winner(node)
+            self.world.checker.failover_cause.check_winner(node)
             if node.saves_nothing and not node.key_count:
                 return  # A cache shard in which every node has lost its data continues empty.
             if self._lacks_data(node):

@@ -220,6 +220,8 @@ class FileChecker(Rule):
         self._copies: dict[Node, Copy] = {}
         self.rolled_back: dict[Node, bool] = {}
         """Whether a client has sent SHUTDOWN NOSAVE to each server as a master, since its data was last renewed."""
+        self.ended_in_system_call: set[Node] = set()
+        """The servers that have ever crashed in the middle of an event-loop iteration."""
         self._confirmable: dict[Item, int | None] = {}
         """The state index of each item's latest acknowledged write."""
 
@@ -364,6 +366,8 @@ class FileChecker(Rule):
         is_graceful = shows_data and node.process.exit_code == 0
         if is_graceful and node.server.stopping.rolls_back:
             self.rolled_back[node] = True
+        if not is_graceful and not node.process.loop.is_idle:
+            self.ended_in_system_call.add(node)
         self._logs[node].ended(is_graceful=is_graceful)
         self._snapshots[node].ended(is_graceful=is_graceful)
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.simulation.checkers.durable import DurableElections
 from cluster.simulation.checkers.elections import Elections
 from cluster.simulation.checkers.exits import Exits
-from cluster.simulation.checkers.failures import Failures
+from cluster.simulation.checkers.failures import CrashDetection, FailoverCause, FailureQuorum
 from cluster.simulation.checkers.fast_failovers import FastFailovers
 from cluster.simulation.checkers.files import FileChecker
 from cluster.simulation.checkers.indexes import Indexes
@@ -16,6 +16,7 @@ from cluster.simulation.checkers.libraries import Libraries
 from cluster.simulation.checkers.majorities import Majorities
 from cluster.simulation.checkers.members import Members
 from cluster.simulation.checkers.migrations import Migrations
+from cluster.simulation.checkers.newest_data import NewestData
 from cluster.simulation.checkers.owners import Owners
 from cluster.simulation.checkers.reachability import Reachability
 from cluster.simulation.checkers.records import Records
@@ -48,6 +49,7 @@ class InvariantChecker(Rule):
         self.files: FileChecker = FileChecker(world)
         self.replies = Replies(world)
         self.owners = Owners(world)
+        self.newest_data: NewestData = NewestData(world)
         self.fast_failovers = FastFailovers(world)
         self.replica_consistency = ReplicaConsistency(world)
         self.streams = Streams(world)
@@ -56,7 +58,9 @@ class InvariantChecker(Rule):
         self.exits = Exits(world)
         self.reach = Reachability(world)
         self.service = Service(world)
-        self.failures = Failures(world)
+        self.failure_quorum = FailureQuorum(world)
+        self.crash_detection = CrashDetection(world)
+        self.failover_cause = FailoverCause(world)
         self.elections = Elections(world)
         self.slot_tables = SlotTables(world)
         self.records = Records(world)

@@ -10,11 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.replication.history import ReplicationHistory, contains
 from cluster.simulation.machines.node import Node
 
 if TYPE_CHECKING:
     from cluster.simulation.checkers.invariant_checker import InvariantChecker
+
+LATE_YIELD_MS: Final = 3000
+"""Once clients have written, a master begins to yield only within 2.5 seconds of its start. The rest is tolerance."""
 
 
 class Succession(NamedTuple):
@@ -30,7 +32,7 @@ class Succession(NamedTuple):
 
     @property
     def is_offered(self) -> bool:
-        """True if the former master has started without keys, and asks the Sentinels to replace it."""
+        """True if the former master has started with older data or none, and asks the Sentinels to replace it."""
         return self.former.is_ready and self.former.replication.state.is_yielding
 
     @property
@@ -49,35 +51,33 @@ def _is_forced(change: Succession) -> bool:
     return change.checker.roles.is_forced(change.successor) and change.successor not in change.checker.sentinels.choices
 
 
-def _history_of(node: Node) -> ReplicationHistory:
-    return node.server.history_tracker.present()
-
-
-def _history_when_empty(change: Succession) -> ReplicationHistory | None:
-    """Return the former master's history if it counts as having no keys.
-
-    Under Sentinel, a master that has started without keys yields for 30 seconds even if clients have written since.
-    """
-    former, world = change.former, change.checker.world
-    if not former.key_count:
-        return _history_of(former)
-    is_young = world.now_ms - former.started_ms <= 30_000 + world.patience_ms
-    return change.checker.roles[former].empty_history if change.is_offered and is_young else None
+def _may_lack_replication_history(change: Succession, node: Node) -> bool:
+    """Return whether a node may have lost the record of its append-only file, which it does not sync."""
+    has_met_fault = node.power_cuts or node.bad_disk_ms or node in change.checker.files.ended_in_system_call
+    return node.server.aof_adapter.has_loaded_aof and bool(has_met_fault or change.checker.files[node].is_edited)
 
 
 def _cannot_compare(change: Succession) -> bool:
     """Return whether the manual lets a master yield to a replica that is behind it."""
-    former, successor = change.former, change.successor
+    former, successor, checker = change.former, change.successor, change.checker
     if former.saves_nothing:  # Its files are leftovers, and prove nothing.
         return True
-    if (history := _history_when_empty(change)) is not None:
-        position = _history_of(successor).position
-        is_related = position is not None and history.span_of(position.replid) is not None
-        if not is_related or former in change.checker.owners.restored:
-            return not contains(history, _history_of(successor))  # The master must assume that it has lost its data.
+    has_only_its_files = checker.roles[successor].synced_with is None
+    # A master without keys assumes that it has lost them, unless its own files prove that clients have deleted them.
+    if not former.key_count or (change.is_offered and not checker.roles[former].has_loaded_keys):
+        if former in checker.owners.restored or _may_lack_replication_history(change, former):
+            return True
+        if has_only_its_files and _may_lack_replication_history(change, successor):
+            return True
     # A replica that has loaded an append-only file has no offset. Its keys can be newer than the master's snapshot.
-    has_no_offset = successor.settings.appendonly and not change.checker.roles[successor].was_linked
-    return has_no_offset and not former.server.aof_adapter.has_loaded_aof
+    return has_only_its_files and successor.settings.appendonly and not former.server.aof_adapter.has_loaded_aof
+
+
+def _may_drop_new_writes(change: Succession) -> bool:
+    """Return whether a master under Sentinel has begun to yield early enough, or has no writes to lose."""
+    role = change.checker.roles[change.former]
+    is_early = role.yielded_ms - role.loaded_ms <= LATE_YIELD_MS
+    return change.is_offered and (is_early or not role.has_acknowledged or not change.former.key_count)
 
 
 def _has_loaded_later_writes(change: Succession) -> bool:
@@ -98,8 +98,9 @@ def _is_yield(change: Succession) -> bool:
     """Return whether a master that has just started gives way to a replica that is not behind it."""
     former, successor, checker = change.former, change.successor, change.checker
     loaded = checker.owners.loaded[former]
-    is_fresh = change.is_offered or checker.files[former].versions == loaded
-    if not (is_fresh and (successor.key_count or former.key_count)):
+    if former.fails_over_like_redis or not (successor.key_count or former.key_count):
+        return False
+    if checker.files[former].versions != loaded and not _may_drop_new_writes(change):
         return False
     if not change.has_complete_data:
         return _has_loaded_later_writes(change)
@@ -125,11 +126,19 @@ def _is_back_in_time(change: Succession) -> bool:
 
 def _is_backup(change: Succession) -> bool:
     """Return whether the successor has restarted from files chosen by an operator, within its failback window."""
-    successor, files = change.successor, change.checker.files
-    has_older_snapshot = not files[successor].is_whole and not successor.server.aof_adapter.has_loaded_aof
-    is_rolled_back = files.rolled_back.get(successor, False) and has_older_snapshot
-    is_chosen = files[successor].is_edited or is_rolled_back
-    return is_chosen and change.checker.roles[successor].has_loaded_keys and _is_back_in_time(change)
+    successor, checker = change.successor, change.checker
+    return checker.files[successor].is_edited and checker.roles[successor].has_loaded_keys and _is_back_in_time(change)
+
+
+def _is_failover(change: Succession) -> bool:
+    """Return whether a replica with the shard's data replaces a master that has failed.
+
+    Sentinels also replace a master that runs but refuses their commands. Without a fault, that is the master's bug. In
+    a cluster, failures.py checks the cause of a failover.
+    """
+    world = change.checker.world
+    has_cause = not world.sentinels or world.now_ms - change.checker.reach.last_fault_ms <= world.patience_ms
+    return has_cause and change.has_complete_data and not change.was_agreed
 
 
 def _is_lost_cache(change: Succession) -> bool:
@@ -145,10 +154,10 @@ def _is_lost_cache(change: Succession) -> bool:
 AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     # An operator has promoted a replica without asking its master, perhaps through a Sentinel.
     "forced": _is_forced,
-    # The former master returns within the failback window with restored files, or after SHUTDOWN NOSAVE.
+    # The former master returns within the failback window with restored files.
     "backup": _is_backup,
     # The master has failed, and its last writes have not reached the successor.
-    "failover": lambda change: change.has_complete_data and not change.was_agreed,
+    "failover": _is_failover,
     # The master has started without its last writes, and yields to a replica.
     "yield": _is_yield,
     # Every node of a shard without persistence has lost its data.

@@ -1,10 +1,8 @@
 """Tracks the legitimate master of each slot in use, and opens loss windows when it changes or restarts.
 
 The claim with the greatest config epoch wins, or without cluster mode the latest promotion. A slot that passes to
-another shard opens a window only in the cases of ``window_of_migration``.
-
-If master A restarts empty while its replica B has later writes and can reach it, no window opens: B must take over,
-both in a cluster and under Sentinel.
+another shard opens a window only in the cases of ``window_of_migration``, and a restart opens none while a replica must
+take over (newest_data.py).
 """
 
 from __future__ import annotations
@@ -12,7 +10,6 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
-from cluster.replication.history import Order, compare
 from cluster.simulation.checkers.loss_windows import (
     Succession,
     window_of_migration,
@@ -59,8 +56,6 @@ class Owners(Rule):
         self._claims: dict[Node, Claim] = defaultdict(Claim)
         self._importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
-        self._emptied: dict[Node, tuple[str, list[Node]]] = {}
-        """The masters without keys, each with its postponed window and the replicas that must take over."""
 
     # -- starts -----------------------------------------------------------------------------------------
 
@@ -71,88 +66,24 @@ class Owners(Rule):
             if self._may_serve_uninformed(node, item.slot):
                 checker.replies.begin_branch(item, node)
         self.loaded[node] = checker.files[node].versions
-        self._emptied.pop(node, None)
-        for _window, awaited in self._emptied.values():
-            if node in awaited and window_of_start(checker, node):
-                awaited.remove(node)  # It has lost writes too, and may have been down only between two polls.
         if checker.files[node].is_edited:
             self.restored.add(node)
-        if window := window_of_start(checker, node):
-            if successors := self._successors_of_emptied(node):
-                self._emptied[node] = window, successors
-                for item in self._items_of(node) if self.world.sentinels else ():
-                    checker.replies.begin_branch(item, node)  # It answers reads meanwhile.
-            else:
-                self._open_at_start(window, node)
+        if (window := window_of_start(checker, node)) and not checker.newest_data.postpones(window, node):
+            self.open_at_start(window, node)
 
-    def _open_at_start(self, window: str, node: Node) -> None:
+    def open_at_start(self, window: str, node: Node) -> None:
+        """Let the items of a restarted master fall back to the values that it has."""
         self.started_in_window.add(node)
-        self._open(window, node, self._items_of(node))
+        self._open(window, node, self.items_of(node))
 
     def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
         """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
         is_replaced = slot in self.of and self.of[slot].node is not node
         return is_replaced and node.claims(slot) and (not node.in_cluster or self.world.checker.replies.had_takeover)
 
-    def _successors_of_emptied(self, node: Node) -> list[Node]:
-        """Return the replicas that must take over from a master that has started without keys."""
-        if node.key_count or not (node.in_cluster or self.world.sentinels):
-            return []
-        roles = self.world.checker.roles
-        replicas = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
-        successors = [other for other in replicas if roles[other].was_linked and self._is_never_empty_since(other)]
-        history = node.server.history_tracker.present()
-        if node.server.aof_adapter.has_loaded_aof and node not in self.restored and history.position is not None:
-            # The last writes of an append-only file give no proof after a crash.
-            orders = {other: compare(other.server.history_tracker.present(), history) for other in successors}
-            successors = [other for other in successors if orders[other] is Order.AHEAD]
-        return [
-            successor
-            for successor in successors
-            if roles[successor].has_complete_data and self._can_take_over(successor)
-        ]
-
-    def _is_never_empty_since(self, replica: Node) -> bool:
-        """Return whether a replica has a key that no later write has deleted. It is ahead of an empty master."""
-        versions = self.world.checker.files[replica].versions
-        return any(not item.has_had(None, versions.get(item, 0)) for item in self._items_of(replica.master))
-
-    def _can_take_over(self, successor: Node) -> bool:
-        """Return whether no fault hinders a replica. An empty master waits only for a while, and then serves."""
-        world, network = self.world, self.world.network
-        is_sound = not (network.cut or network.rejected or network.lost_percent or world.bus.late_ms)
-        voters = [owner.node for owner in self.of.values()] + world.sentinels
-        others = [machine for machine in (*voters, *world.shard_of(successor)) if machine not in world.away]
-        is_quick = network.delay_ms[1] < 100 and not successor.has_bad_disk
-        if world.sentinels and successor.settings.masterauth and not successor.master.settings.requirepass:
-            return False  # With a wrong password, it cannot tell its master of its keys.
-        return is_sound and is_quick and all(each.is_awake and not each.is_stopping for each in (successor, *others))
-
-    def poll(self) -> None:
-        """Open the postponed window of an empty master as soon as faults hinder all its possible successors."""
-        for node, (_window, successors) in list(self._emptied.items()):
-            if not any(map(self._can_take_over, successors)):
-                self._open_postponed(node)
-
-    def _open_postponed(self, node: Node) -> None:
-        window, _successors = self._emptied.pop(node)
-        for item in self._items_of(node):
-            self.world.checker.replies.adopt_branch(item, node, window)
-        self._open_at_start(window, node)
-
-    def _has_written_more(self, node: Node) -> bool:
-        """Return whether a master that has started without keys would now lose more than it regains by yielding."""
-        histories = [other.server.history_tracker.present() for other in self._emptied[node][1] if other.is_ready]
-        return any(map(node.replication.guard.has_written_more, histories))
-
-    def why_not_converged(self) -> str:
-        return next((f"{node} has started without keys, and no replica has taken over" for node in self._emptied), "")
-
     # -- claims -----------------------------------------------------------------------------------------
 
     def after_iteration(self, node: Node) -> None:
-        if node in self._emptied and node.is_ready and self._has_written_more(node):
-            self._open_postponed(node)
         state = node.server.cluster
         if state is not None and state.importing:
             self._importers |= dict.fromkeys(state.importing, node)
@@ -209,7 +140,7 @@ class Owners(Rule):
         if former is None:
             return
         if is_succession := checker.roles.are_of_one_shard(former, successor):
-            self._emptied.pop(former, None)
+            checker.newest_data.replaced(former)
             window = self._note_succession(former, successor)
         else:
             window = window_of_migration(checker, slot, former, successor)
@@ -263,6 +194,7 @@ class Owners(Rule):
     def _items_in(self, slot: int) -> list[Item]:
         return [item for item in self.world.clients.items if item.slot == slot]
 
-    def _items_of(self, node: Node) -> list[Item]:
+    def items_of(self, node: Node) -> list[Item]:
+        """Return the items of the slots that a node rightfully owns, or imports key by key."""
         slots = [slot for slot, owner in self.of.items() if owner.node is node or self._importers.get(slot) is node]
         return [item for item in self.world.clients.items if item.slot in slots]

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.replication.history import ReplicationHistory
 from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
 
 if TYPE_CHECKING:
@@ -38,14 +38,18 @@ class Role:
     """False for a replica that has started without keys or has dropped them, until its next synchronisation."""
     has_loaded_keys: bool = False
     """True if this process has started with keys. They may have expired since."""
-    empty_history: ReplicationHistory | None = None
-    """The history that this process has loaded, if it has started without keys under Sentinel."""
+    loaded_ms: int = 0
+    """The time at which this process has loaded its files."""
+    yielded_ms: int = 0
+    """The time at which it has first asked the Sentinels to replace it; 0: never."""
+    has_acknowledged: bool = False
+    """True if it has acknowledged a write."""
     flagged_by: frozenset[Node] = frozenset()
     """The nodes that had flagged this one as FAIL when this process started."""
     has_handed_over: bool = False
     """True if it has lost its slots during a graceful shutdown, and no later process has synced with a master."""
-    was_linked: bool = False
-    """True if this process has been in sync with a master."""
+    synced_with: tuple[Node, int] | None = None
+    """The last master with which this process has been in sync, and that master's start count."""
     planned_ms: int = 0
     """The time at which it began to replace a master that had not failed; 0: not since it became a replica."""
     forced_ms: int = 0
@@ -87,9 +91,7 @@ class Roles(Rule):
         has_keys = node.key_count > 0
         before = self[node]
         self._roles[node] = Role(object() if knows_no_peers else before.shard, node.is_master or has_keys, has_keys)
-        self[node].has_handed_over = before.has_handed_over
-        if self.world.sentinels and not has_keys:
-            self[node].empty_history = node.server.history_tracker.present()
+        self[node].has_handed_over, self[node].loaded_ms = before.has_handed_over, self.world.now_ms
         if node.in_cluster:
             self[node].flagged_by = frozenset(other for other in self.world.nodes if _has_flagged(other, node))
         self._master_hosts.pop(node, None)
@@ -103,13 +105,18 @@ class Roles(Rule):
                 role.shard, role.planned_ms, role.forced_ms = self[node.master].shard, 0, 0
         if node.server.stopping.in_progress:
             self._stopping_ms.setdefault(node, self.world.now_ms)
+        if node.replication.state.is_yielding and not self[node].yielded_ms:
+            self[node].yielded_ms = self.world.now_ms
+
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        self[node].has_acknowledged = True
 
     def on_log(self, node: Node, text: str) -> None:
         role = self[node]
         if text.startswith(DROPS_DATA):
             role.has_complete_data = False
         elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
-            role.has_complete_data = role.was_linked = True
+            role.has_complete_data, role.synced_with = True, (node.master, node.master.incarnation)
             role.shard, role.left_by = self[node.master].shard, None
             role.has_handed_over &= node.is_stopping
         elif text.startswith(_FORCED):

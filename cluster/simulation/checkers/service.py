@@ -77,7 +77,7 @@ class Service(Rule):
     def _check_early_end(self, node: Node, slot: int, sent_ms: int) -> None:
         checker = self.world.checker
         successor, replaced_ms = checker.owners.of[slot]
-        suspected_ms = checker.failures.suspected_early_ms.get(node, 0)
+        suspected_ms = checker.crash_detection.suspected_early_ms.get(node, 0)
         was_elected = (
             successor is not node and not checker.replies.had_takeover and not checker.roles.is_forced(successor)
         )

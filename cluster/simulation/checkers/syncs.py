@@ -4,8 +4,9 @@
   failure leaves no gap.
 - These files and their directory entries are synced as far as the server reports, and after a graceful shutdown. So is
   the snapshot after a save or a full sync.
-- No write is still buffered when its reply is sent, unless an fsync is running or the disk fails. Under ``appendfsync
-  always`` it is synced. WAITAOF counts only what the server has reported as synced.
+- No write is still buffered when its reply is sent, unless the disk fails or the periodic fsync of ``appendfsync
+  everysec`` is running. Under ``appendfsync always`` it is synced. WAITAOF counts only what the server has reported as
+  synced.
 - Unless ``appendfsync`` is ``no``, a healthy server syncs each write within FSYNC_MS.
 - Startup leaves no unterminated MULTI at the end of the AOF, because the next startup would drop all later writes.
 
@@ -103,6 +104,8 @@ class Watch:
     position_ms: int = 0
     """A position in the append-only file, and the time from which its sync is awaited."""
     was_busy: bool = False
+    postponed: tuple[int, int] = (0, 0)
+    """The latest second of the server's clock in which it has postponed a write, and the first such position."""
 
 
 class Syncs(Rule):
@@ -211,14 +214,26 @@ class Syncs(Rule):
         return node.process.running is not None and not node.is_durable and self._keeps_log(node)
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
-        aof, settings = node.server.aof, node.settings
+        aof = node.server.aof
         self._positions.pop(item, None)
         if self._replies_now(node) and aof.last_write_ok:
             self._positions[item] = aof.position
-            if aof.buffer_bytes and not (settings.appendfsync == "everysec" and aof.sync_in_progress):
+            if aof.buffer_bytes and not self._may_postpone_write(node):
                 self.world.fail(f"{node} acknowledges a write of {item} before it has written its append-only file")
             if syncs_each_write(node):
                 self._require_synced(node, f"acknowledges a write of {item}")
+
+    def _may_postpone_write(self, node: Node) -> bool:
+        """Return whether the running fsync can be the periodic one, which is the only one for which Redis waits.
+
+        There is one in each second. If a write that has waited in this second is on disk already, the running fsync is
+        a further one, such as a client requests with WAITAOF.
+        """
+        watch, aof, unix_s = self._watches[node], node.server.aof, node.unix_ns() // 1_000_000_000
+        if watch.postponed[0] != unix_s:
+            watch.postponed = unix_s, aof.position
+        is_first_fsync = not aof.has_synced(watch.postponed[1])
+        return node.settings.appendfsync == "everysec" and aof.sync_in_progress and is_first_fsync
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         counts_file = isinstance(reply, list) and reply[0] == 1 and item in self._positions

@@ -310,6 +310,10 @@ class Node(Host):
         return not self.settings.appendonly and not self.settings.save
 
     @property
+    def fails_over_like_redis(self) -> bool:
+        return self.settings.failover_behavior == "redis"
+
+    @property
     def key_count(self) -> int:
         return sum(map(len, self.server.keyspace.databases))
 

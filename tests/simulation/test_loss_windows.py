@@ -1,0 +1,90 @@
+"""The checker decides by itself whose data is newest, and accepts no loss that Redis would have avoided."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from cluster.simulation import checkers
+from cluster.simulation.checkers.loss_windows import Succession, window_of_succession
+from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.world import World
+
+pytestmark = pytest.mark.slow
+
+MONITORED = "servers 2; watch 1; wait 1100"
+"""A Sentinel connects to a server only once a second."""
+OLD_SNAPSHOT = "clients log; wait 100; send node0 SAVE; hurry 300 20; wait 300; writes off; wait 20"
+GUARD = "cluster.replication.empty_master_guard"
+
+
+def lost(steps: str) -> set[str]:
+    """Run a script without append-only files, and return the windows in which it has lost writes."""
+    return set(tell(Story(1, steps_in(f"set appendonly no; {steps}"))).lost)
+
+
+def test_no_rule_reaches_the_servers_comparison_through_an_attribute() -> None:
+    """The contract in pyproject.toml covers only imports."""
+    for path in Path(checkers.__file__).parent.glob("*.py"):
+        assert not re.findall(r"\.(?:history_tracker|guard|own_files|lost_data\w*)\b", path.read_text()), path.name
+
+
+@pytest.mark.parametrize(
+    ("topology", "method", "answer"),
+    [
+        ("cluster 2", "cluster.failover.lost_data_wait.LostDataWait._may_have_more", False),
+        (MONITORED, f"{GUARD}.EmptyMasterGuard.has_written_more", True),
+    ],
+    ids=["cluster", "sentinel"],
+)
+def test_a_master_with_older_keys_must_yield(
+    topology: str, method: str, answer: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    steps = f"{topology}; {OLD_SNAPSHOT}; kill node0; start node0; wait 1500"
+    assert lost(steps) == set()
+    monkeypatch.setattr(method, lambda *_: answer)
+
+    with pytest.raises(AssertionError, match="node1 drops its newer data"):
+        lost(steps)
+
+
+@pytest.mark.parametrize(
+    ("topology", "restart"),
+    [
+        ("set failover-behavior redis; cluster 2", "kill node0; start node0"),
+        ("servers 2", "kill node0; start node0"),
+        ("cluster 2", "stop node0 NOSAVE; start node0"),
+        ("cluster 2", "kill node0; partition node1; start node0; wait 2200; writes on; hurry 200; wait 200"),
+    ],
+    ids=["like-redis", "standalone", "nosave", "partitioned-replica"],
+)
+def test_a_master_may_keep_its_older_keys_where_the_manual_says(topology: str, restart: str) -> None:
+    assert lost(f"{topology}; {OLD_SNAPSHOT}; {restart}; wait 100") == {"unsaved"}
+
+
+def test_a_master_that_drops_new_writes_for_a_late_replica_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    outage = "stop node1; kill node0; erase node0 data; start node0; wait 3500; start node1; wait 2500"
+    monkeypatch.setattr(f"{GUARD}.EmptyMasterGuard._may_yield", lambda *_: True)
+
+    with pytest.raises(AssertionError, match=r"node1 shows .* but it must be in"):
+        lost(f"{MONITORED}; clients log; hurry 200; wait 200; {outage}")
+
+
+@pytest.mark.parametrize(("fault", "window"), [("wait 100", None), ("partition node0; wait 100", "failover")])
+def test_a_failover_under_sentinel_may_lose_writes_only_after_a_fault(fault: str, window: str | None) -> None:
+    world = World(1)
+    perform(world, f"servers 2; watch 1; clients log; hurry 100; wait 100; {fault}")
+
+    assert window_of_succession(Succession(world.checker, *world.nodes)) == window
+
+
+def test_a_write_may_wait_only_for_the_periodic_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = "set appendonly yes; servers 1; clients waitaof log; slow-disk node0 30; hurry 1200 20; wait 1200"
+    assert lost(steps) == set()
+    any_fsync = property(lambda aof: aof.sync_in_progress, lambda *_: None)
+    monkeypatch.setattr("cluster.persistence.aof.AppendOnlyFile._is_sync_periodic", any_fsync, raising=False)
+
+    with pytest.raises(AssertionError, match="before it has written its append-only file"):
+        lost(steps)
