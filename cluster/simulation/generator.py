@@ -4,6 +4,9 @@ A script has a setup, some workloads, and a series of episodes. An episode is on
 during them, and the step ``heal``. Each seed uses only a few table rows, so that those occur often (swarm testing). At
 the end all servers crash and restart, because a wrong data file shows only when it is loaded.
 
+No row predicts whether the cluster recovers by itself. An operator is on call throughout, and follows the CLI's advice
+if it does not (operator/advice.py).
+
 Consecutive seeds go round-robin through the operations and through the faults. The operation and the fault chosen that
 way (the leads) go into the first two episodes, and the setup is chosen to fit them. That ensures coverage of rows whose
 preconditions are rarely met by chance.
@@ -199,25 +202,10 @@ class _Generator:
             else:
                 before.append(f"{naming}; {fault.begin}".format(x=name))
                 after.append(fault.end.format(x=name))
-        if "durable" in self.given and _can_affect_two_members(operations, faults):
-            before.append("call-operator")  # A majority may lose its data. The shard then waits for a TAKEOVER.
         if "files" in self.given and "tool" not in operations[0].gives.split() and self.rng.random() < _BUSY_SHARE:
             before.append("slow-save masters|nodes 100|400")
         others = (f"heal; {operation.before}; {operation.steps}" for operation in operations[1:])
         return [*before, *disruptive_faults, operations[0].steps, *others, *after, "heal"]
-
-
-def _can_affect_two_members(operations: list[Operation], faults: list[Fault]) -> bool:
-    """Return whether two members of a durable shard can lack their data at once.
-
-    While the lost member A is being replaced, B may restart from a truncated or unsynced file. B and C then elect no
-    master, because A and B may have committed a write that C lacks.
-    """
-    unsynced = (FAULTS["file-off"], FAULTS["other-appendfsync"])
-    weakens_files = any("loses-files" in fault.gives.split() or fault in unsynced for fault in faults)
-    if weakens_files and operations[0] is OPERATIONS["replace-machine"]:
-        return True
-    return len(faults) + (OPERATIONS["full-copy"] in operations) > 1
 
 
 def _beside(mate: Fault, victim: str, disruptive_fault: str) -> str:
@@ -240,7 +228,7 @@ def generate(
         choices.round_robin(FAULTS, seed * _FAULT_STRIDE % 1),
     )
     leads: list[Operation | Fault] = [OPERATIONS[operation], FAULTS[fault]]
-    texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, generator_options.nodes)]
+    texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, generator_options.nodes), "call-operator"]
     for number in range(generator_options.episodes):
         texts += choices.episode(faults_at_once, operation if number == 0 else "", fault if number == 1 else "")
     if "files" in choices.given:

@@ -32,7 +32,9 @@ def shrink(story: Story, failure: str, runs_max: int = 200) -> Story:
         start = 0
         while start < len(steps) and runs_max > 0:
             rest, runs_max = steps[:start] + steps[start + size :], runs_max - 1
-            if rest and _kind_of(failure_of(attrs.evolve(story, steps=rest, is_strict=False))) == _kind_of(failure):
+            keeps_operator = ("call-operator" in rest) == ("call-operator" in steps)  # Without one, more runs fail.
+            shorter = attrs.evolve(story, steps=rest, is_strict=False)
+            if rest and keeps_operator and _kind_of(failure_of(shorter)) == _kind_of(failure):
                 steps = rest
             else:
                 start += size

@@ -95,8 +95,8 @@ class World:
         """The time for which a forked child runs on a new machine."""
         self.scripts = 0
         """The number of lists of steps that run in the background."""
-        self.remedy: Callable[[], None] | None = None
-        """The work of an operator who was called. It precedes the next wait for a converged world."""
+        self.operator: Callable[[], None] | None = None
+        """An operator on call (operator/advice.py), who attends each wait for convergence."""
         self.bus = Bus(self)
         self.clients = Applications(self)
         self.checker = self.checker_class(self)
@@ -268,10 +268,11 @@ class World:
 
     def converge(self, limit_ms: int | None = None) -> int:
         """Wait until the world has converged, and return the milliseconds."""
-        if remedy := self.remedy:
-            self.remedy = None
-            remedy()
-        return self.run_while(lambda: convergence.why_not_converged(self), limit_ms=limit_ms)
+        begin_ms = self.now_ms
+        if self.operator is not None:
+            self.operator()
+        self.run_while(lambda: convergence.why_not_converged(self), limit_ms=limit_ms)
+        return self.now_ms - begin_ms
 
     def check(self) -> None:
         """Wait for convergence, and let each client read its item. That closes all loss windows."""

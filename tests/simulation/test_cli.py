@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 
 from cluster.admin.backups.series import Series
@@ -70,6 +72,22 @@ def test_a_needless_refusal_of_a_plain_restore_is_found(monkeypatch: pytest.Monk
         perform(world, "restore")
 
 
+@pytest.mark.parametrize("has_deleted_keys", [False, True])
+def test_an_operator_on_call_accepts_a_refusal_only_if_it_has_changed_nothing(has_deleted_keys: bool) -> None:
+    world = World(1)
+    perform(world, f"{ONE_SERVER}; call-operator; backup; ballast 8")
+    if has_deleted_keys:
+        keys = [item.keys[0] for item in world.cli.canary_keys]
+        world.scheduler.after(1, lambda: world.nodes[0].request([["DEL", *keys]], lambda _replies: None))
+
+    with pytest.raises(AssertionError, match="the CLI fails") if has_deleted_keys else contextlib.nullcontext():
+        perform(world, "restore; expect-status 1 'Nothing was changed'")
+
+
+def test_an_operator_on_call_follows_the_advice_when_the_cluster_does_not_converge() -> None:
+    assert statuses(f"{TWO_MASTERS}; call-operator; uncover") == [1, 1, 0]
+
+
 def test_a_backup_whose_libraries_do_not_come_back_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.admin.loading.restore.load_libraries", lambda *_: None)
 
@@ -133,7 +151,9 @@ def test_no_node_forgets_a_replica_that_has_become_master_during_its_hand_over()
 def test_a_hand_over_continues_after_the_new_node_has_replaced_its_crashed_master() -> None:
     crash = "meanwhile until-tool Syncing, wait 2, kill node0, wait 2500, start node0"
 
-    assert statuses(f"cluster 1 1 1; clients log; {crash}; hand-over node0") == [1, 0]
+    *failed, last = statuses(f"cluster 1 1 1; clients log; {crash}; hand-over node0")
+
+    assert (set(failed), last) == ({1}, 0)  # The command refuses while the old node is still flagged FAIL.
 
 
 def test_a_refused_hand_over_succeeds_after_the_advised_copy_config() -> None:

@@ -314,7 +314,7 @@ def test_flushall_starts_no_full_sync_inside_the_command() -> None:
 
 def test_the_operator_takes_over_if_one_member_is_reset_and_another_has_a_truncated_aof() -> None:
     steps = f"""
-        set appendfsync always; cluster 3:yes; clients log; hurry 200; wait 100
+        set appendfsync always; cluster 3:yes; clients log; call-operator; hurry 200; wait 100
         meanwhile wait 100, kill node0, tear-file node0 5
         {OPERATIONS["reset-member"].steps}; heal; expect nodes durable
     """

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from cluster.compat.table import IN_ALL
@@ -66,7 +68,7 @@ def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
 @pytest.mark.parametrize("first", [0, 5000])
 @pytest.mark.slow
 def test_consecutive_seeds_try_an_operation_whose_set_up_is_rare(step: str, first: int) -> None:
-    assert any(step in generate(seed, [], GeneratorOptions()) for seed in range(first, first + 60))
+    assert any(step in generate(seed, [], GeneratorOptions()) for seed in range(first, first + 100))
 
 
 def test_only_a_script_with_files_ends_by_reading_them() -> None:
@@ -97,11 +99,16 @@ def test_no_disk_is_lost_while_a_drain_leaves_two_masters() -> None:
     assert any("every-slot" in story for story in stories)
 
 
-@pytest.mark.parametrize("fault", ["torn-file", "file-off", "other-appendfsync"])
-def test_an_operator_is_called_if_a_durable_member_loses_files_while_another_is_being_replaced(fault: str) -> None:
-    only = [name for name, shape in SHAPES.items() if "durable" in shape.gives.split() and "listed" not in shape.gives]
-    only += ["aof-always", "replace-machine", fault]
+def test_an_operator_is_on_call_before_the_first_episode() -> None:
+    steps = generate(0, [], GeneratorOptions())
 
-    steps = generate(0, only, GeneratorOptions(episodes=1), faults_at_once=[1])
+    assert steps.index("call-operator") < steps.index("hurry 200")
 
-    assert steps.index("leave lost") < steps.index("call-operator") < steps.index("replace lost")
+
+@pytest.mark.slow
+def test_seeds_draw_the_failover_behavior_of_redis_only_where_nodes_accept_it() -> None:
+    scripts = ["; ".join(generate(seed, [], GeneratorOptions(episodes=0))) for seed in range(40)]
+    like_redis = [script for script in scripts if "set failover-behavior redis" in script]
+
+    assert like_redis
+    assert not [script for script in like_redis if re.search(r":yes|:on-request|form \d|create 3 2", script)]

@@ -1,4 +1,7 @@
-"""Follows the advice of ``check`` and ``doctor``, which must lead to convergence without unannounced data loss."""
+"""Follows the advice that the CLI prints, which must lead to convergence without unannounced data loss.
+
+The operator does not predict when a cluster needs help or a command is refused, but reads the output and reacts to it.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,6 @@ import shlex
 from collections.abc import Callable
 from typing import Final
 
-from cluster.durability.records import LogIntegrity
 from cluster.simulation import convergence
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
@@ -38,6 +40,11 @@ def _node(world: World, address: str) -> Node:
 
 def _run(world: World, words: str) -> None:
     world.cli.call(*shlex.split(words))
+
+
+def _send(world: World, text: str) -> None:
+    host, _port_option, _port, *words = shlex.split(text)
+    _node(world, host).try_command(*words)
 
 
 def _take_over_in_shard(world: World, address: str) -> None:
@@ -89,7 +96,8 @@ _ADVICE: Final[dict[str, Callable[[World, str], None]]] = {
     r"(\S+) has stopped after a takeover.*\n.* send it CLUSTER REPLICATE": _replicate,
     r"(\S+) was removed from .*\n.* send it CLUSTER RESET and add it": _add_again,
     r"-> redis-cluster-cli (fix .*)": _run,
-    r"-> redis-cluster-cli (copy-config .*)": _run,
+    r"(?:->|\n ) redis-cluster-cli (copy-config .*)": _run,
+    r"\n  redis-cli -h (.* CONFIG SET cluster-allow-replica-migration no)": _send,
     r"-> .* then run CLUSTER FORGET (\w+) on every node": _forget,
 }
 """The lines of a finding and its advice, and the operator's reaction to the part in brackets."""
@@ -104,12 +112,8 @@ def _empty_replaced_nodes(world: World) -> None:
             node.start_when_down()
 
 
-def follow_advice(world: World) -> bool:
-    """Run ``check`` and ``doctor`` on any node, and follow the first kind of advice. Return False if there is none."""
-    nodes, lines = [node for node in world.present if node.is_ready and node.in_cluster], []
-    for name in ("check", "doctor") if nodes else ():
-        world.cli.call(name, contact(world.rng.choice(nodes)))
-        lines += world.cli.lines
+def follow(world: World, lines: list[str]) -> bool:
+    """Follow the first kind of advice in a command's output. Return False if there is none."""
     for pattern, react in _ADVICE.items():
         if subjects := dict.fromkeys(re.findall(pattern, "\n".join(lines))):
             for subject in subjects:
@@ -118,21 +122,36 @@ def follow_advice(world: World) -> bool:
     return False
 
 
-def _converges_soon(world: World) -> bool:
-    end_ms = world.now_ms + SOON_MS + 2 * int(world.settings["cluster_node_timeout"]) + 2 * world.load_ms
+def follow_advice(world: World) -> bool:
+    """Run ``check`` and ``doctor`` on any node, and follow the first kind of advice. Return False if there is none."""
+    nodes, lines = [node for node in world.present if node.is_ready and node.in_cluster], []
+    for name in ("check", "doctor") if nodes else ():
+        world.cli.call(name, contact(world.rng.choice(nodes)))
+        lines += world.cli.lines
+    return follow(world, lines)
+
+
+def _converges_within(world: World, limit_ms: int) -> bool:
+    end_ms = world.now_ms + limit_ms
     while convergence.why_not_converged(world) and world.now_ms < end_ms:
         world.run(POLL_MS)
     return world.is_converged()
 
 
-def repair(world: World) -> None:
-    """End the faults, and follow advice until the world has converged."""
-    world.end_faults()
-    for _ in range(ROUNDS):
-        if _converges_soon(world):
+def _attend(world: World, first_wait_ms: int = 0) -> None:
+    """Wait for convergence, and follow advice each time that it does not come."""
+    soon_ms = SOON_MS + 2 * int(world.settings["cluster_node_timeout"]) + 2 * world.load_ms
+    for number in range(ROUNDS):
+        if _converges_within(world, soon_ms if number else first_wait_ms or soon_ms):
             return
         _empty_replaced_nodes(world)
         follow_advice(world)
+
+
+def repair(world: World) -> None:
+    """End the faults, and follow advice until the world has converged."""
+    world.end_faults()
+    _attend(world)
 
 
 def take_advice(world: World, _nodes: list[Node]) -> None:
@@ -142,21 +161,11 @@ def take_advice(world: World, _nodes: list[Node]) -> None:
 
 
 def call_operator(world: World, _nodes: list[Node]) -> None:
-    """Follow that advice at the start of the next wait for convergence.
+    """From now on, follow that advice whenever the world does not converge in the usual time.
 
-    A disruptive fault can run this step in the background.
+    A CLI command may then also refuse without a fault, provided that it has changed nothing (job.py).
     """
-    world.remedy = lambda: repair(world)
-
-
-def repair_weak_shard(world: World, members: list[Node]) -> None:
-    """Follow that advice now if one of these members has restarted from an AOF that was off, unsynced or truncated.
-
-    Its vote counts only if all members vote. So after CLUSTER RESET of another member, the shard needs a takeover.
-    """
-    world.run_until(lambda: all(node.is_ready for node in members))
-    if any(node.is_durable and node.shard.integrity is not LogIntegrity.INTACT for node in members):
-        repair(world)
+    world.operator = lambda: _attend(world, world.patience_ms)
 
 
 def examine(world: World, _nodes: list[Node]) -> None:
@@ -171,6 +180,5 @@ def examine(world: World, _nodes: list[Node]) -> None:
 STEPS: Final[Steps] = {
     "take-advice": take_advice,
     "call-operator": call_operator,
-    "repair-weak-shard": repair_weak_shard,
     "examine": examine,
 }

@@ -8,7 +8,6 @@ from typing import Final
 
 from cluster.acl.file import users_text
 from cluster.admin.backups.manifest import USERS_NAME
-from cluster.admin.loading.restore_plan import UNCHANGED
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.machines.cli import RUN_MS_MAX, Cli, contact
@@ -189,15 +188,8 @@ class Restore(Load):
     def __init__(self, world: World, path: str, content: Content, options: Words) -> None:
         super().__init__(world, content, str(options[0]) if options else "--replace")
         self._path, self._options = path, options
-        self._has_other_keys = False
-        """True if the run has begun beside a key that the backup lacks, or has with another value."""
 
     def command_line(self) -> Words:
-        self._has_other_keys = any(
-            own not in (None, saved)
-            for item, value in values_in(self.world, list(self.content)).items()
-            for own, saved in zip(keys_of(item, value), keys_of(item, self.content[item]), strict=True)
-        )
         self.begin()
         return "restore", self.contact(), self._path, *self._options
 
@@ -211,12 +203,6 @@ class Restore(Load):
 
     def has_succeeded(self) -> bool:
         return self.cli.status == 0 or _has_restored(self.cli)
-
-    def is_rightly_refused(self) -> bool:
-        is_empty = all(value is None or may_vanish(self.world, value) for value in self.content.values())
-        has_conflict = self._has_other_keys or self.cli.has_printed("has different code in the function library")
-        has_reason = (has_conflict and not self._options) or is_empty or self.cli.has_printed("maxmemory")
-        return has_reason and self.cli.has_printed(UNCHANGED)
 
 
 def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all") -> None:
@@ -262,7 +248,6 @@ class Import(Load):
         """The canary keys that a client has written at the source during the run."""
         self._creations = world.rng.choice((0, 0, 0, 4))
         """The number of further steps before which it creates a key there."""
-        self._has_created = False
 
     def command_line(self) -> Words:
         self.content = content_of(self.world, self._sources)
@@ -273,7 +258,6 @@ class Import(Load):
     def before_step(self, node: Node, request: bytes) -> None:
         if node in self._sources:
             written = self.writer.write_at_source(node, request, creates=self._creations > 0)
-            self._has_created |= self._creations > 0
             self._creations -= 1
             self.content |= written
             self._changed |= written.keys()
@@ -283,9 +267,10 @@ class Import(Load):
             item: value for item, value in super().expected_canary_keys(before).items() if item not in self._changed
         }
 
-    def is_rightly_refused(self) -> bool:
-        has_conflict = "--replace" not in self._options and self.cli.has_printed("The target has a different value")
-        return has_conflict or (self._has_created and self.cli.has_printed("Keys that are still at the source"))
+    def has_refused(self) -> bool:
+        """Also count a run that names the keys which it has refused to move. :meth:`ended` checks each key."""
+        texts = ("The target has a different value", "Keys that are still at the source")
+        return any(map(self.cli.has_printed, texts)) or super().has_refused()
 
     def ended(self, *, has_succeeded: bool) -> None:
         left = content_of(self.world, self._sources)

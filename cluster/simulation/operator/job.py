@@ -1,8 +1,11 @@
 """A job runs one CLI command until it succeeds, and verifies its effect.
 
-The effect must be visible as soon as the command exits with 0. Only an injected fault may fail the command or undo its
-effect, and a retry after convergence must then succeed. All canary keys (canary_keys.py) are verified after a success,
-and those written concurrently after every attempt.
+The effect must be visible as soon as the command exits with 0. After an injected fault, the operator waits for
+convergence and repeats the command. After any other failure, the operator follows the printed advice and repeats it. A
+command that still fails must have refused without changing anything, and only a script with ``call-operator`` accepts
+that.
+
+All canary keys (canary_keys.py) are verified after a success, and those written concurrently after every attempt.
 """
 
 from __future__ import annotations
@@ -14,12 +17,14 @@ from typing import Final, TypeAlias
 from cluster.simulation.clients.applications import SHORT_PAUSE_MS_MAX
 from cluster.simulation.machines.cli import RUN_MS_MAX, contact
 from cluster.simulation.machines.node import Node
+from cluster.simulation.operator import advice
 from cluster.simulation.operator.canary_keys import Content, Writer, canary_keys_in, differences, owner_of
 from cluster.simulation.world import World
 
 Words: TypeAlias = Sequence[str | int]
 _State: TypeAlias = tuple[int, bool, str]
 """The number of a server's start, whether it is a master, and the replication id of a master."""
+RETRIES: Final = 3
 KEEPALIVE_MS: Final = 1500
 """After this time, the CLI notices a machine without power. Its real timeouts would cost much to simulate."""
 
@@ -36,6 +41,7 @@ class Job(abc.ABC):
         """True during a run that can meet a disruptive fault."""
         self.writer = Writer(world)
         self._servers: dict[Node, _State] = {}
+        self._layout: object = None
         self._canary_keys: Content | None = None
         """The canary keys before the writer's writes. None: the next run reads it."""
 
@@ -61,9 +67,11 @@ class Job(abc.ABC):
     def has_succeeded(self) -> bool:
         return self.cli.status == 0
 
-    def is_rightly_refused(self) -> bool:
-        """Return whether the manual lets the command fail in this converged world."""
-        return False
+    def has_refused(self) -> bool:
+        """Return whether the last run has reported an error, and has changed no process, role, slot or canary key."""
+        keys = (self._canary_keys or {}) | self.writer.written
+        is_unchanged = self._layout == _layout(self.world) and not differences(keys, canary_keys_in(self.world))
+        return self.cli.status == 1 and is_unchanged
 
     def ended(self, *, has_succeeded: bool) -> None:  # noqa: B027 - Most jobs report nothing.
         """Tell the checker what a run has done, and check what it must have left alone."""
@@ -87,27 +95,40 @@ class Job(abc.ABC):
     # -- the course of a job ----------------------------------------------------------------------------
 
     def execute(self) -> None:
-        """Run the command, and again if disruptive faults have come between.
-
-        Fail unless its effect is there in a converged world.
-        """
+        """Run the command until it succeeds or has refused for good, and then require a converged world."""
         world = self.world
         forget_removed_nodes(world)
-        self.may_meet_fault = world.scripts > 0
+        has_met_fault = self.may_meet_fault = world.scripts > 0
         has_succeeded = self.run()
-        if self.may_meet_fault:
+        if has_met_fault:
             self.recover()
             if not self.is_undisturbed():
                 self.forget_canary_keys()
             self.may_meet_fault = False
             if not has_succeeded or self.missing(world.present):
                 has_succeeded = self.run()
-        if not has_succeeded and not self.is_rightly_refused():
-            world.fail(f"the CLI fails without a fault: {self.cli.lines[-3:]}")
+        if not (has_succeeded := has_succeeded or self._retry(has_met_fault=has_met_fault)):
+            if world.operator is None or not self.has_refused():
+                world.fail(f"the CLI fails without a fault: {self.cli.lines[-3:]}")
+            world.trace("checker", "the CLI has refused, and the operator gives up")
         world.converge()
         if has_succeeded:
             self._require_effect(world.present)
             self.require_canary_keys()
+
+    def _retry(self, *, has_met_fault: bool) -> bool:
+        """Repeat a failed command after following its advice. Return whether it has succeeded.
+
+        A refusal after a fault may need only time, for example until a node that is back has lost its FAIL flag.
+        """
+        for _ in range(RETRIES):
+            if not advice.follow(self.world, self.cli.lines):
+                if not (has_met_fault and self.has_refused()):
+                    break
+                self.world.run(advice.SOON_MS)
+            if self.run():
+                return True
+        return False
 
     def run(self) -> bool:
         """Run the command once. Return whether it has succeeded."""
@@ -115,7 +136,7 @@ class Job(abc.ABC):
             return True
         if self._canary_keys is None or self._servers != _states(self.world):
             self._canary_keys, self.writer = canary_keys_in(self.world), Writer(self.world)
-        self._servers = _states(self.world)
+        self._servers, self._layout = _states(self.world), _layout(self.world)
         self.world.clients.hurry(self.busy_ms, self.pause_ms_max)
         self.cli.before_step = self.before_step
         self.cli.start(*words)
@@ -176,6 +197,12 @@ class Job(abc.ABC):
 def _states(world: World) -> dict[Node, _State]:
     ready = [node for node in world.nodes if node.is_ready]
     return {node: (node.incarnation, node.is_master, node.replication.state.replid * node.is_master) for node in ready}
+
+
+def _layout(world: World) -> object:
+    """Return the process, the master and the slots of each running node."""
+    ready = [node for node in world.nodes if node.is_ready]
+    return {node: (node.incarnation, node.master, node.in_cluster and node.state.myself.slot_bits) for node in ready}
 
 
 def forget_removed_nodes(world: World) -> None:

@@ -113,6 +113,9 @@ class Load(Job):
                 self.world.converge()
         return has_succeeded
 
+    def has_refused(self) -> bool:
+        return self.cli.has_printed(UNCHANGED) and super().has_refused()
+
     def before_step(self, node: Node, request: bytes) -> None:
         """Write nothing, because the command would replace it."""
 

@@ -51,14 +51,6 @@ class Change(Job):
         self.world.heal()
         self._is_recovering = False
         self._update_away()
-        end_ms = self.world.now_ms + self.world.patience_ms
-        while any(map(self._is_joining, self._changing)) and self.world.now_ms < end_ms:
-            self.world.run(POLL_MS)
-
-    def _is_joining(self, node: Node) -> bool:
-        """Return whether a joining node has met the cluster but lacks some slot owners. ``check`` fails meanwhile."""
-        is_up = node in self.world.present and node.is_ready and len(node.state.nodes) > 1
-        return is_up and bool(_nodes_knowing(self.world.present, node.node_id)) and None in node.state.owners
 
     def _update_away(self) -> None:
         """Treat joining and leaving nodes without slots as absent while the cluster recovers."""
@@ -84,9 +76,6 @@ class Join(Change):
         if self._command == "add-node" and not (node.has_started and len(node.state.nodes) > 1):
             return "add-node", contact(node), other, *role
         return ("replicate", contact(node), role[1]) if role else ("meet", other, contact(node))
-
-    def is_rightly_refused(self) -> bool:
-        return _has_slots(self._node)  # A failover has come between.
 
     def missing(self, nodes: list[Node]) -> str:
         node = self._node
@@ -152,7 +141,7 @@ class DelNode(Removal):
         if _has_slots(old) and successors and "--move-slots" not in self._options:
             successors[0].try_command("CLUSTER", "FAILOVER")
             if self.may_meet_fault:  # The replica may be down, or the failover may time out. An operator then retries.
-                world.run_while(lambda: convergence.why_not_converged(world))
+                world.converge()
                 if _has_slots(old):
                     successors[0].try_command("CLUSTER", "FAILOVER")
             world.run_while(lambda: _has_slots(old) or convergence.why_not_converged(world), f"{old} is not a replica")
@@ -179,16 +168,6 @@ class HandOver(Removal):
         """Repair an undo that was cut short too. Nodes then know the new node's old id."""
         super().recover()
         forget_removed_nodes(self.world)
-        self.world.run_while(self._reason_to_wait)
-
-    def _reason_to_wait(self) -> str:
-        """Name a replaced or new node that is back, but still marked as FAIL. The command refuses to run meanwhile."""
-        present = self.world.present
-        for node in (self._old, self._new):
-            if node in present and node.is_ready and len(node.state.nodes) > 1:
-                if any(other.state.nodes[node.node_id].is_fail for other in _nodes_knowing(present, node.node_id)):
-                    return f"{node} is marked as failed"
-        return ""
 
     def command_line(self) -> Words:
         self._shards, self._began_ms = {self._old: set(), self._new: set()}, self.world.now_ms
@@ -200,29 +179,6 @@ class HandOver(Removal):
     def watch(self) -> None:
         for node, shards in self._shards.items():
             shards.add(self.world.checker.roles[node].shard)
-
-    def run(self) -> bool:
-        """Run the command. If it has rightly refused to go on, follow its advice and run it again."""
-        has_succeeded = super().run()
-        if not has_succeeded and self._copy_appendonly():
-            has_succeeded = super().run()
-        has_migrated = self.world.checker.roles.migrated_ms.get(self._new, -1) >= self._began_ms
-        if has_succeeded or not (has_migrated and self.cli.has_printed(f"{contact(self._new)} has left the shard")):
-            return has_succeeded
-        self._new.try_command("CONFIG", "SET", "cluster-allow-replica-migration", "no")
-        return super().run()
-
-    def _copy_appendonly(self) -> bool:
-        """Run the advised ``copy-config`` if a fault has turned on the old node's AOF. Return whether it has run."""
-        old, new = self._old, self._new
-        if self.may_meet_fault or not self.cli.has_printed(f"{contact(new)} has appendonly 'no' instead of 'yes'"):
-            return False
-        if new.settings.appendonly or not old.settings.appendonly:
-            return False
-        new.directives["appendonly"] = "yes"
-        if self.cli.call("copy-config", contact(old), contact(new), "--setting=appendonly"):
-            self.world.fail(f"copy-config fails: {self.cli.lines[-3:]}")
-        return True
 
     def _has_joined_shard(self) -> bool:
         """Return whether the new node is in the old one's shard, or replica migration has separated the two."""

@@ -128,8 +128,9 @@ class WriteBack(Load):
         has_old_key = any(one == other for one, other in zip(keys_of(item, now), keys_of(item, then), strict=True))
         return has_old_key or may_vanish(self.world, then)
 
-    def is_rightly_refused(self) -> bool:
-        return self.cli.has_printed("cannot be written back")
+    def has_refused(self) -> bool:
+        """Also count a run that names the writes which it has refused to repeat."""
+        return self.cli.has_printed("cannot be written back") or super().has_refused()
 
 
 def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:

@@ -58,9 +58,6 @@ class Shutdown(Job):
     def _present_roles(self) -> dict[Node, tuple[Node, int]]:
         return {node: (node.master, node.state.myself.slot_count) for node in self.world.present if node.is_ready}
 
-    def is_rightly_refused(self) -> bool:
-        return bool(self.world.away) and self.cli.has_printed("No node was stopped")
-
     def ended(self, *, has_succeeded: bool) -> None:
         world = self.world
         world.run(_EXIT_MS)

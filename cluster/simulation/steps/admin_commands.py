@@ -66,6 +66,17 @@ def _flush(world: World, node: Node, options: tuple[str, ...]) -> None:
     connection.close()
 
 
+def disable_default_user(world: World, nodes: list[Node], duration_ms: int) -> None:
+    """Refuse new logins for a while. The clients wait, but the open connections of other machines must keep working."""
+    with world.clients.stopped():
+        for node in nodes:
+            node.command("ACL", "SETUSER", "default", "off")
+        world.run(duration_ms)
+        for node in nodes:
+            if not node.try_command("ACL", "SETUSER", "default", "on"):
+                world.fail(f"{node} refuses the connection that has disabled its user")
+
+
 STEPS: Final[Steps] = {
     # Send any command, and do not wait for its reply. The trace shows a refusal.
     "send": for_each(Node.try_command),
@@ -73,4 +84,5 @@ STEPS: Final[Steps] = {
     "fill-stream": for_each(fill_stream),
     "slow-save": for_each(slow_save),
     "flush": flush,
+    "disable-default-user": disable_default_user,
 }

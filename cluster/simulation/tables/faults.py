@@ -15,10 +15,6 @@ _LEAVE: Final = f"{_STOP}; leave {{x}}"
 _RETURN: Final = "thaw {x}; start {x}"
 _MAY_SAVE: Final = "send {x} PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; until {x} no-child 100"
 """A start treats a new file otherwise than one with later commands. So a master may save just before it ends."""
-_STRONG: Final = "!durable|aof-always"
-"""Each shard recovers by itself after a crash of all its nodes."""
-_WEAK: Final = "durable !aof-always"
-"""A durable shard with such files can need an operator after most of its nodes have crashed."""
 
 
 def _absence(begin: str, end: str, *, needs: str = "", weight: float = 1, victim: str = "any-spare-node") -> Fault:
@@ -61,12 +57,8 @@ FAULTS: Final = {
     ),
     "power-cut": Fault("cut-power|lose-unsynced {x}", "start {x}", weight=2),
     "crash-in-a-call": Fault("crash-later {x} 0..12 power|process", "kill {x}; start {x}", weight=2),
-    "shard-crash": Fault("name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", needs=_STRONG, weight=2),
-    "blackout": Fault("kill|cut-power|cut-power all", "start all", needs=_STRONG),
-    "weak-shard-crash": Fault(
-        "name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}; call-operator", needs=_WEAK, weight=2
-    ),
-    "weak-blackout": Fault("kill|cut-power|cut-power all", "start all; call-operator", needs=_WEAK),
+    "shard-crash": Fault("name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", weight=2),
+    "blackout": Fault("kill|cut-power|cut-power all", "start all"),
     "freeze": Fault("freeze {x}", "thaw {x}"),
     "lagging-replica": Fault(
         f"name replica-of-{{x}} ={{x}}r; cut {{x}} {{x}}r; hurry 300; wait 300; {_MAY_SAVE}; {_STOP}; mend",
@@ -97,7 +89,7 @@ FAULTS: Final = {
         weight=0.7,
     ),
     "rack-loss": Fault(
-        "name {x} any-replica ={x}; cut-power {x}", "start {x}", "any-master", needs=f"votes {_STRONG}", weight=0.5
+        "name {x} any-replica ={x}; cut-power {x}", "start {x}", "any-master", needs="votes", weight=0.5
     ),
     "late-votes": Fault(
         f"delay FAILOVER_AUTH_REQUEST|FAILOVER_AUTH_ACK 200..900; {_OUTAGE}; wait 700",
@@ -279,7 +271,7 @@ FAULTS: Final = {
     ),
     "older-folder-at-once": _absence(
         "copy-folder {x}",
-        f"{_STOP}; put-back {{x}} folder; start {{x}}; wait 2500; call-operator",
+        f"{_STOP}; put-back {{x}} folder; start {{x}}; wait 2500",
         victim="any-ordinary-master",
         needs="files ordinary",
         weight=1.3,
@@ -287,7 +279,7 @@ FAULTS: Final = {
     # As in Redis, a master keeps the moved keys of a backup, and `fix` revives the deleted ones among them.
     "older-data-at-once": _absence(
         "send {x} SAVE; copy-folder {x}",
-        f"{_STOP}; put-back {{x}} data; start {{x}}; wait 2500; call-operator",
+        f"{_STOP}; put-back {{x}} data; start {{x}}; wait 2500",
         victim="any-ordinary-master",
         needs="files ordinary !moving !move-keys !tool !lose-majority-after-reshard",
         weight=0.7,
@@ -304,7 +296,7 @@ FAULTS: Final = {
     # The outage lasts longer than the empty node waits.
     "lost-disk-beside-long-outage": Fault(
         "name replicas-of-{x} ={x}r; kill {x}r {x}; erase {x}; start {x}; wait 1500; skip-time {x} 60000; wait 1000",
-        "start {x}r; call-operator",
+        "start {x}r",
         "any-ordinary-master",
         needs="listed !durable files !blow !tool !moving",
         weight=2,
@@ -315,7 +307,7 @@ FAULTS: Final = {
     "swapped-addresses": Fault(
         "name {x} any-node ={x}; swap-addresses {x} 0|0|2000",
         "start {x}",
-        needs=f"listed !follower {_STRONG}",
+        needs="listed !follower",
         weight=3,
     ),
     "late-names": Fault(
@@ -327,14 +319,14 @@ FAULTS: Final = {
         "name replica-of-{x} ={x}r; stop|kill {x}r; send {x} CONFIG SET cluster-stop-wait 4; terminate {x}; wait 1100",
         "start {x}r; until {x} exit 15000; start {x}",
         "master-of-any-replica",
-        needs=f"listed {_STRONG}",
+        needs="listed",
         weight=2,
     ),
     "stop-of-all-with-late-node": Fault(
         "send nodes CONFIG SET cluster-stop-wait 4; terminate nodes; until nodes exit 15000; start-others {x};"
         "wait 2000",
         "start {x}",
-        needs=f"listed {_STRONG}",
+        needs="listed",
     ),
     "lost-records": Fault("kill {x}; lose-records {x}", "start {x}", needs="shared", weight=3),
 }

@@ -23,6 +23,13 @@ _MOVED: Final = "until-move end 3000"
 _SLOWED: Final = "until-move export:snapshotting; hold-back source moves 200..600"
 _STAYING: Final = "cluster-allow-replica-migration no"
 _MODE: Final = "yes|yes|on-request"
+_MUST_YIELD: Final = "snapshots !blow !absence !redis-failovers"
+_OUTDATED_MASTER: Final = Operation(
+    f"name {FOLLOWED_MASTER} =m; until m no-child; send m SAVE; hurry 300 30; wait 300; writes off|off|off|on;"
+    "wait 20; kill|kill|cut-power m; wait 0|200; start m; wait 1500; writes on",
+    weight=25,
+)
+"""A master returns with an old snapshot, before a replica can replace it. Few other faults are over so quickly."""
 _TAKEOVER: Final = "send taker CLUSTER FAILOVER TAKEOVER; until taker leading 2300"
 
 
@@ -40,13 +47,14 @@ OPERATIONS: Final = {
         "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
     ),
     "failover-with-lag": Operation(
-        f"name replica-of-{FOLLOWED_MASTER} =heir; stall-links heir data 100..400; delay FAILOVER_AUTH_ACK 0|100;"
-        "hurry 600 40; wait 20..100; send heir CLUSTER FAILOVER; until heir master 800",
+        f"name replica-of-{FOLLOWED_MASTER} =successor; stall-links successor data 100..400;"
+        "delay FAILOVER_AUTH_ACK 0|100; hurry 600 40; wait 20..100; send successor CLUSTER FAILOVER;"
+        "until successor master 800",
         needs="cluster ordinary",
     ),
     "forced-failover": Operation(
-        f"name replica-of-{FOLLOWED_MASTER} =heir; hurry 300; wait 20..100; send heir CLUSTER FAILOVER FORCE|TAKEOVER;"
-        "wait 400",
+        f"name replica-of-{FOLLOWED_MASTER} =successor; hurry 300; wait 20..100;"
+        "send successor CLUSTER FAILOVER FORCE|TAKEOVER; wait 400",
         needs="cluster ordinary",
     ),
     # Sentinels and replicas learn the offsets within a second. A replica that saves less may have to wait.
@@ -84,6 +92,30 @@ OPERATIONS: Final = {
         needs="!blow files ordinary",
         weight=5,
     ),
+    # Two rows, so that consecutive seeds soon try both implementations.
+    "outdated-master": _OUTDATED_MASTER._replace(needs=f"cluster ordinary {_MUST_YIELD}"),
+    "outdated-monitored-master": _OUTDATED_MASTER._replace(needs=f"sentinels {_MUST_YIELD}"),
+    # The master has accepted writes for too long to give them up for its replicas' stale keys.
+    "late-replicas": Operation(
+        "name masters =m; name replicas =late; stop late; kill m; erase m data; start m; hurry 300; wait 3500;"
+        "start late; wait 2500",
+        needs="!blow !absence files sentinels",
+        weight=4,
+    ),
+    "failover-drill": Operation(
+        f"name {FOLLOWED_MASTER} =m; name replica-of-m =successor; send m SAVE; hurry 300; wait 300; stop m NOSAVE;"
+        "until successor master 4000; hurry 200; wait 200; start m; wait 1000",
+        needs="!blow snapshots ordinary votes|sentinels",
+        weight=4,
+    ),
+    "disabled-user": Operation(
+        "name replicas =others; wait 1100; disable-default-user masters 3000; expect others not-master",
+        needs="!blow !absence watched|watched-siblings",
+    ),
+    # With a slow disk, clients that send WAITAOF keep an fsync running at all times.
+    "continuous-fsyncs": Operation(
+        "name masters =m; slow-disk m 30; hurry 600 20; wait 600; repair-disk m", needs="waitaof aof-everysec", weight=4
+    ),
     "restore-snapshot": Operation(
         "restore-snapshot any-ordinary-master 0|200",
         # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
@@ -93,28 +125,28 @@ OPERATIONS: Final = {
     ),
     # Durable shards
     "isolated-master": Operation(
-        "name any-leader =old; name replica-of-old =heir; writes off|on; hurry 100; wait 100; partition old;"
-        "send heir CLUSTER FAILOVER FORCE; until heir leading 700; writes on; wait 1; look old; hurry 200; wait 200;"
-        "mend",
+        "name any-leader =old; name replica-of-old =successor; writes off|on; hurry 100; wait 100; partition old;"
+        "send successor CLUSTER FAILOVER FORCE; until successor leading 700; writes on; wait 1; look old;"
+        "hurry 200; wait 200; mend",
         needs="durable",
         weight=2,
     ),
     "takeover-beside-members": Operation(
         "name any-leader =old; name replica-of-old =taker; cut taker taker|old|replicas-of-old|shard-of-old;"
-        f"hurry 300; wait 0..300; {_TAKEOVER}; mend; call-operator",
+        f"hurry 300; wait 0..300; {_TAKEOVER}; mend",
         needs="durable !absence",
         weight=1.5,
     ),
     "takeover-before-crash": Operation(
         "name any-leader =old; name replica-of-old =taker; partition taker; hurry 300; wait 0..300;"
         f"{_TAKEOVER}; name shard-of-old =all-of-shard; kill all-of-shard; mend; start taker old|taker; wait 0|700;"
-        "start all-of-shard; call-operator",
+        "start all-of-shard",
         needs="durable aof !absence",
         weight=0.7,
     ),
     "pause-durable-writes": Operation(
         "name any-leader =m; hurry 500; wait 0..100; switch m|m|replica-of-m no; wait 20..500;"
-        f"hurry 400; switch master-of-m|master-of-m|replica-of-m {_MODE}; wait 400; call-operator; heal;"
+        f"hurry 400; switch master-of-m|master-of-m|replica-of-m {_MODE}; wait 400; heal;"
         f"switch master-of-m {_MODE}; heal; expect master-of-m durable",
         needs="durable !absence",
         weight=2,
@@ -123,8 +155,8 @@ OPERATIONS: Final = {
     # A master without a replica would refuse all queries.
     "try-durable-writes": Operation(
         f"name master-of-any-replica =m; hurry 600; wait 0..100; switch m|m|replica-of-m {_MODE}; wait 600;"
-        "call-operator; heal; switch master-of-m no; heal; expect master-of-m not-durable",
-        needs="cluster !durable !absence !created-shards",
+        "heal; switch master-of-m no; heal; expect master-of-m not-durable",
+        needs="cluster !durable !absence !created-shards !redis-failovers",
         weight=1.5,
         moments="until {x} switched-on 500",
     ),
@@ -132,13 +164,13 @@ OPERATIONS: Final = {
     "forget-member": Operation(
         "send all CONFIG SET cluster-blacklist-ttl 1; name any-member =f; hurry 400; wait 0..100;"
         "send master-of-f|shard-of-f CLUSTER FORGET id:f; wait 100..1100; end-faults; introduce f; wait 1000;"
-        "introduce f; send all CONFIG SET cluster-blacklist-ttl 60; call-operator",
+        "introduce f; send all CONFIG SET cluster-blacklist-ttl 60",
         needs="durable !absence redis-7.0|valkey-9.1",
         weight=2,
     ),
     "reset-member": Operation(
         "name any-leader =m; name replica-of-m =r; hurry 400; wait 0..100; send r CLUSTER RESET SOFT; wait 100..600;"
-        "end-faults; introduce r; repair-weak-shard shard-of-m; rejoin r m; hurry 300",
+        "end-faults; introduce r; rejoin r m; hurry 300; heal; rejoin r m",
         needs="durable aof-always !absence !loses-files !listed",
         weight=2,
     ),
@@ -180,7 +212,7 @@ OPERATIONS: Final = {
     # The source returns with its directory from before the move. At first it hears only its own shard.
     "forgotten-move": _move(
         "name master-of-any-replica =m; copy-folder m; migrate-from m; heal; stop m; put-back m;"
-        "partition shard-of-m; start m; until m ready; wait 200; mend; call-operator",
+        "partition shard-of-m; start m; until m ready; wait 200; mend",
         "files !durable !absence",
         weight=6,
     ),
@@ -196,7 +228,7 @@ OPERATIONS: Final = {
     # back.
     "forgetful-move": _move(
         f"migrate; {_IN_A_MOVE}; send source CLUSTER FORGET id:target; {_MOVED}; end-faults; wait 2000;"
-        "introduce nodes; call-operator",
+        " introduce nodes",
         "!absence",
         weight=0,
     ),

@@ -77,6 +77,8 @@ OPTIONS: Final = {
         "set cluster-node-timeout 3000; set cluster-silence-timeout 500", needs="votes", weight=0.5
     ),
     "no-crash-timeout": Setup("set cluster-crash-timeout 0", needs="cluster", weight=0.2),
+    # Durable shards and cluster-members refuse this value.
+    "redis-failovers": Setup("set failover-behavior redis", needs="cluster|sentinels !durable !listed"),
     "token": Setup("set cluster-token secret-0123456789", needs="cluster", weight=0.3),
     "plain-port": Setup("set cluster-plain-port 6380; buffers 8192", "small-buffers", "cluster !shards", weight=2),
     # A durable shard needs TAKEOVER if its first member crashes before it has synced its file and admitted the others.

@@ -104,6 +104,14 @@ MUTATIONS = [
         "restart-at-once",
     ),
     Mutation(
+        "older-keys-never-yield",
+        "cluster/failover/lost_data_wait.py",
+        "(self._has_keys and loaded.is_deliberate)",
+        "self._has_keys",
+        "a master of a cluster that returns with older keys wipes its replica",
+        seed=3,
+    ),
+    Mutation(
         "own-snapshot-is-backup",
         "cluster/node/provenance/own_files.py",
         "self.of_snapshot = Provenance.OWN if is_own else",

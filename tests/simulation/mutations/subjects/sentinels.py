@@ -4,6 +4,22 @@ from tests.simulation.mutations.mutation import Mutation
 
 MUTATIONS = [
     Mutation(
+        "monitored-older-keys-never-yield",
+        "cluster/replication/empty_master_guard.py",
+        "return has_lost_writes and has_memory and",
+        "return False and has_memory and",
+        "a master with Sentinels that returns with older keys wipes its replica",
+        seed=43,
+    ),
+    Mutation(
+        "has-always-written-more",
+        "cluster/replication/empty_master_guard.py",
+        "if self._loaded is None or self._state.is_yielding or not self._has_new_data():\n            return False",
+        "return True",
+        "a master with Sentinels never yields, because it believes that it has written more than it has lost",
+        seed=43,
+    ),
+    Mutation(
         "sentinel-crash-is-not-noticed",
         "cluster/sentinel/health.py",
         "    if not master.crash_timeout_ms or link.refused_ms < master.crash_timeout_ms:",
