@@ -17,7 +17,7 @@ Source: stream.h and t_stream.c of Redis 7.0.15. Units: ``*_ms``: Unix milliseco
 from __future__ import annotations
 
 import heapq
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final
@@ -34,8 +34,9 @@ RELEASED: Final = b"hashslot:released"
 _RANKS_END: Final = 500_000_000_000
 """Values below this are ranks of released entries, and others are delivery times. As a time, it lies in 1985."""
 
+BLOCK_ENTRIES: Final = 1024
 _entry_id: Final = attrgetter("entry_id")
-_GAPS_ALWAYS_ALLOWED: Final = 64
+_OUTDATED_AGES_ALLOWED: Final = 64
 _GROUP_BYTES: Final = 450
 _CONSUMER_BYTES: Final = 350
 _AGE_BYTES: Final = 64
@@ -72,18 +73,17 @@ class Pending:
 class PendingList:
     """Pending entries in the order of their ids. Bisection finds an id, because ids collide in a dict.
 
-    A removed entry leaves a gap: its id stays, and None takes its place. The gaps are closed when they outnumber the
-    entries.
+    The entries are kept in blocks, none of which is empty, so that no change moves more than one block's entries.
     """
 
-    __slots__ = ("_count", "_entries", "_first", "_ids")
+    __slots__ = ("_count", "_entries", "_ids", "_last_ids")
 
     def __init__(self) -> None:
-        self._ids: list[StreamId] = []
-        self._entries: list[Pending | None] = []
+        self._entries: list[list[Pending]] = []
+        self._ids: list[list[StreamId]] = []
+        self._last_ids: list[StreamId] = []
+        """The greatest id of each block."""
         self._count = 0
-        self._first = 0
-        """The position of the first entry. The ids ascend from there on."""
 
     @classmethod
     def of(cls, entries: list[Pending]) -> PendingList:
@@ -101,80 +101,79 @@ class PendingList:
     def __len__(self) -> int:
         return self._count
 
-    def _position(self, entry_id: StreamId) -> int:
-        """Return the position of an id, or -1. New entries and the first one need no search."""
-        ids = self._ids
-        if not ids or entry_id > ids[-1]:
-            return -1
-        if entry_id == ids[self._first]:
-            return self._first
-        position = bisect_left(ids, entry_id, self._first)
-        return position if ids[position] == entry_id else -1
-
     def get(self, entry_id: StreamId) -> Pending | None:
-        position = self._position(entry_id)
-        return None if position < 0 else self._entries[position]
+        if not self._count or entry_id > self._last_ids[-1]:
+            return None
+        block = bisect_left(self._last_ids, entry_id)
+        pending = self._entries[block][bisect_left(self._ids[block], entry_id)]
+        return pending if pending.entry_id == entry_id else None
 
     def add(self, pending: Pending) -> None:
         """Add an entry, or replace the entry with the same id."""
-        ids, entries, entry_id = self._ids, self._entries, pending.entry_id
-        if not ids or entry_id > ids[-1]:
-            ids.append(entry_id)
-            entries.append(pending)
-            self._count += 1
+        entry_id, last_ids = pending.entry_id, self._last_ids
+        if not last_ids:
+            self._entries.append([])
+            self._ids.append([])
+            last_ids.append(-1)
+        if entry_id > last_ids[-1]:
+            block = len(last_ids) - 1
+            position, last_ids[block] = len(self._ids[block]), entry_id
+        else:
+            block = bisect_left(last_ids, entry_id)
+            position = bisect_left(self._ids[block], entry_id)
+        entries, ids = self._entries[block], self._ids[block]
+        if position < len(ids) and ids[position] == entry_id:
+            entries[position] = pending
             return
-        position = bisect_left(ids, entry_id, self._first)
-        if ids[position] != entry_id:
-            if position and entries[position - 1] is None:
-                position -= 1
-            else:
-                ids.insert(position, entry_id)
-                entries.insert(position, None)
-        if entries[position] is None:
-            self._count += 1
-        ids[position], entries[position] = entry_id, pending
-        self._first = min(self._first, position)
+        entries.insert(position, pending)
+        ids.insert(position, entry_id)
+        self._count += 1
+        if len(ids) > BLOCK_ENTRIES:
+            half = len(ids) // 2
+            self._entries[block : block + 1] = [entries[:half], entries[half:]]
+            self._ids[block : block + 1] = [ids[:half], ids[half:]]
+            last_ids.insert(block, ids[half - 1])
 
     def remove(self, entry_id: StreamId) -> Pending | None:
         """Remove and return an entry; return None if it is not in the list."""
-        position, entries = self._position(entry_id), self._entries
-        pending = None if position < 0 else entries[position]
-        if pending is None:
+        last_ids = self._last_ids
+        if not last_ids or entry_id > last_ids[-1]:
             return None
-        entries[position] = None
+        block = 0 if entry_id <= last_ids[0] else bisect_left(last_ids, entry_id)
+        ids = self._ids[block]
+        position = 0 if entry_id == ids[0] else bisect_left(ids, entry_id)
+        if ids[position] != entry_id:
+            return None
+        ids.pop(position)
+        pending = self._entries[block].pop(position)
         self._count -= 1
-        if not self._count or len(entries) > 2 * self._count + _GAPS_ALWAYS_ALLOWED:
-            self._ids = [each.entry_id for each in entries if each is not None]
-            self._entries = [each for each in entries if each is not None]
-            self._first = 0
+        if ids:
+            last_ids[block] = ids[-1]
         else:
-            while entries[self._first] is None:
-                self._first += 1
+            del self._entries[block], self._ids[block], last_ids[block]
         return pending
 
     def first(self) -> StreamId:
         """Return the smallest id. The list must not be empty."""
-        return self._ids[self._first]
+        return self._ids[0][0]
 
     def last(self) -> StreamId:
         """Return the greatest id. The list must not be empty."""
-        while self._entries[-1] is None:
-            self._entries.pop()
-            self._ids.pop()
-        return self._ids[-1]
+        return self._last_ids[-1]
 
     def ascending(self, start: StreamId = 0, end: StreamId = MAX_ID) -> Iterator[Pending]:
         """Yield the entries with ids from ``start`` to ``end``. Entries may be removed meanwhile, but not added."""
-        if not self._count:
-            return
-        entries = self._entries
-        for position in range(bisect_left(self._ids, start, self._first), bisect_right(self._ids, end, self._first)):
-            pending = entries[position]
-            if pending is not None:
-                yield pending
-                if entries is not self._entries:  # The gaps were closed.
-                    yield from self.ascending(pending.entry_id + 1, end)
+        while self._count and start <= self._last_ids[-1]:
+            block, count = bisect_left(self._last_ids, start), self._count
+            entries = self._entries[block]
+            for position in range(bisect_left(self._ids[block], start), len(entries)):
+                pending = entries[position]
+                if pending.entry_id > end:
                     return
+                yield pending
+                if self._count != count:  # The positions have changed.
+                    break
+            start = pending.entry_id + 1
 
 
 class Consumer:
@@ -253,7 +252,7 @@ class Group:
         by_age = self._by_age
         if by_age is not None:
             heapq.heappush(by_age, (delivered_ms, pending.entry_id))
-            if len(by_age) > 2 * len(self.pending) + _GAPS_ALWAYS_ALLOWED:
+            if len(by_age) > 2 * len(self.pending) + _OUTDATED_AGES_ALLOWED:
                 self._by_age = None
 
     def count_delivery(self, pending: Pending) -> None:

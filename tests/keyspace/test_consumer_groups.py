@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import gc
+import random
 import weakref
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.keyspace.consumer_groups import Group, Pending, PendingList
+from cluster.keyspace.consumer_groups import BLOCK_ENTRIES, Group, Pending, PendingList
 
 _ids = st.integers(0, 50)
 
@@ -55,14 +56,21 @@ def test_ids_are_never_hashed() -> None:
     assert ids_of(PendingList.of(list(group.pending.ascending())[::-1])) == [ids[0], ids[1], ids[3], ids[4]]
 
 
-def test_what_is_gone_is_swept_out() -> None:
+def test_entries_in_many_blocks_stay_in_order() -> None:
+    rng = random.Random(1)
+    ids = rng.sample(range(50_000), 5 * BLOCK_ENTRIES)
     pending = PendingList()
-    for entry_id in range(10_000):
+    for entry_id in ids + ids[:100]:
         pending.add(Pending(entry_id, b"", 0))
-    for entry_id in range(9_990):
-        pending.remove(entry_id)
-    assert len(pending._ids) < 200
-    assert ids_of(pending) == list(range(9_990, 10_000))
+    assert max(map(len, pending._ids)) <= BLOCK_ENTRIES
+    while ids:
+        assert (len(pending), pending.first(), pending.last()) == (len(ids), min(ids), max(ids))
+        assert ids_of(pending, 10_000, 40_000) == sorted(each for each in ids if 10_000 <= each <= 40_000)
+        for entry_id in ids[:1000]:
+            assert pending.get(entry_id) is pending.remove(entry_id) is not None
+            assert pending.get(entry_id) is pending.remove(entry_id) is None
+        del ids[:1000]
+    assert pending._ids == []
 
 
 def test_entries_may_go_while_they_are_walked_through() -> None:
