@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.acl.key_names import Grant, grants_of, is_narrowed, may_access, may_read, reads_all_keys
 from cluster.acl.users import User
+from cluster.keyspace.block_dict import BlockDict
 from cluster.keyspace.database import Database
 from cluster.resp.encode import RESP2, RESP3, bulk, bulk_array, integer
 from cluster.sessions.key_positions import keys_of
@@ -33,7 +34,7 @@ _INVALIDATE: Final = RESP3.push_header(2) + bulk(b"invalidate")
 _REDIRECTED: Final = RESP2.push_header(3) + bulk(b"message") + bulk(b"__redis__:invalidate")
 """The beginnings of an invalidation. RESP2 clients receive redirected ones as messages of a channel."""
 _EVICTIONS_PER_ROUND: Final = 100
-_CANDIDATES: Final = 1024
+_CANDIDATES: Final = 128
 _ITEM_BYTES: Final = 90
 
 
@@ -103,7 +104,7 @@ class TrackingTable:
         self._server = server
         self._keyspace = server.keyspace
         self.clients: dict[Session, None] = {}
-        self.keys: dict[bytes, int | set[int]] = {}
+        self.keys: BlockDict[int | set[int]] = BlockDict()
         """Remembered keys with the ids of the clients that may have cached them. A single id needs no set."""
         self.item_count = 0
         """Number of ids in ``keys``."""
@@ -116,6 +117,7 @@ class TrackingTable:
         """Keys that the running command invalidated for its own client, in order; None stands for all keys."""
         self._current: Session | None = None
         self._eviction_candidates: list[bytes] = []
+        self._evicted_block = 0
         self._rounds_over_limit = 0
 
     @property
@@ -223,14 +225,14 @@ class TrackingTable:
         for key in keys_of(command, argv):
             holders = table.get(key)
             if holders is None:
-                table[key] = client_id
+                table.set(key, client_id)
                 self._key_bytes += len(key)
             elif isinstance(holders, set):
                 if client_id in holders:
                     continue
                 holders.add(client_id)
             elif holders != client_id:
-                table[key] = {holders, client_id}
+                table.set(key, {holders, client_id})
             else:
                 continue
             self.item_count += 1
@@ -248,14 +250,14 @@ class TrackingTable:
                     self._changed_prefixes.add(prefix)
                     broadcast.keys[key] = changer
                     broadcast.locations.add((database.index, key))
-        holders = self.keys.pop(key, None)
+        holders = self.keys.pop(key)
         if holders is not None:
             self._invalidate(key, holders)
             self._stop_if_idle()
 
     def forget(self, key: bytes) -> None:
-        """Invalidate a key that another shard serves from now on, if it is remembered."""
-        holders = self.keys.pop(key, None)
+        """Invalidate a key that has not changed here, if it is remembered: it is evicted, or its slot has moved."""
+        holders = self.keys.pop(key)
         if holders is not None:
             self._invalidate(key, holders, at_once=True)
             self._stop_if_idle()
@@ -296,7 +298,7 @@ class TrackingTable:
         """Tell all tracking clients, in either mode, that all keys are invalid (FLUSHALL, FLUSHDB, a new data set)."""
         for client in sorted(self.clients, key=lambda client: client.id):
             self._invalidate_all(client)
-        self.keys = {}
+        self.keys.clear()
         self.item_count = self._key_bytes = 0
         self._stop_if_idle()
 
@@ -311,24 +313,21 @@ class TrackingTable:
             self._rounds_over_limit = 0
             return
         effort = _EVICTIONS_PER_ROUND * (self._rounds_over_limit + 1)
-        for _ in range(min(excess, effort)):
-            key = self._next_victim()
-            self._invalidate(key, self.keys.pop(key), at_once=True)
+        while len(self.keys) > most_keys + max(excess - effort, 0):
+            self.forget(self._next_candidate())
         self._rounds_over_limit = self._rounds_over_limit + 1 if excess > effort else 0
 
-    def _next_victim(self) -> bytes:
-        """Return one of the oldest keys.
+    def _next_candidate(self) -> bytes:
+        """Return one of the oldest keys, which may have been invalidated since it was chosen.
 
-        Keys are fetched in batches, because finding the first key of a dict is slow after many deletions.
+        Each block supplies a batch in turn, because finding the first key of a dict is slow after many deletions.
         """
-        candidates = self._eviction_candidates
-        while True:
-            if not candidates:
-                candidates.extend(islice(self.keys, _CANDIDATES))
-                candidates.reverse()
-            key = candidates.pop()
-            if key in self.keys:
-                return key
+        candidates, blocks = self._eviction_candidates, self.keys.blocks
+        while not candidates:
+            self._evicted_block = (self._evicted_block + 1) % len(blocks)
+            candidates.extend(islice(blocks[self._evicted_block], _CANDIDATES))
+            candidates.reverse()
+        return candidates.pop()
 
     # Broadcasting mode ----------------------------------------------------------------------------------------
 

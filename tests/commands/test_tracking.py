@@ -109,7 +109,7 @@ def test_expired_keys_and_empty_databases(bench: ServerHarness) -> None:
     other.ask("FLUSHDB")
     assert client.read() == invalidated()
     assert client.ask("FLUSHALL") == OK + invalidated()
-    assert bench.server.tracking.keys == {}
+    assert bench.server.tracking.keys.blocks == [{}]
 
 
 def test_optin_and_optout(bench: ServerHarness) -> None:

@@ -24,14 +24,17 @@ KEYS_AT_ONCE: Final = 500
 def invalidate_slots(server: Server, slots: int) -> None:
     """Begin to invalidate the remembered keys of these slots."""
     if slots and server.tracking.keys:
-        _run_slice(server, set(bits_to_slots(slots)), list(server.tracking.keys))
+        _run_slice(server, set(bits_to_slots(slots)), [], 0)
 
 
-def _run_slice(server: Server, slots: set[int], keys: list[bytes]) -> None:
+def _run_slice(server: Server, slots: set[int], keys: list[bytes], next_block: int) -> None:
+    blocks = server.tracking.keys.blocks
+    while not keys and next_block < len(blocks):
+        keys, next_block = list(blocks[next_block]), next_block + 1
     for key in keys[-KEYS_AT_ONCE:]:
         if key_slot(key) in slots:
             server.tracking.forget(key)
     del keys[-KEYS_AT_ONCE:]
     server.reactor.request_flush()
-    if keys:
-        server.timers.call_at(clock.monotonic_ms() + 1, partial(_run_slice, server, slots, keys))
+    if keys or next_block < len(blocks):
+        server.timers.call_at(clock.monotonic_ms() + 1, partial(_run_slice, server, slots, keys, next_block))

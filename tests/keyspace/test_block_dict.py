@@ -1,0 +1,45 @@
+"""Tests of the mapping that grows one block at a time."""
+
+import random
+
+from cluster.keyspace.block_dict import BLOCK_ENTRIES, BlockDict
+from cluster.keyspace.reclaim import RECLAIMER
+
+
+def filled(count):
+    mapping = BlockDict()
+    for number in range(count):
+        mapping.set(b"%d" % number, number)
+    return mapping
+
+
+def test_it_behaves_as_a_dict_while_no_block_grows_large():
+    rng, mapping, model = random.Random(1), BlockDict(), {}
+    for step in range(12 * BLOCK_ENTRIES):
+        key = b"%d" % rng.randrange(20 * BLOCK_ENTRIES)
+        assert mapping.get(key) == model.get(key)
+        if step % 5:
+            mapping.set(key, step)
+            model[key] = step
+        else:
+            assert mapping.pop(key) == model.pop(key, None)
+    assert (len(mapping), sorted(mapping)) == (len(model), sorted(model))
+    assert max(map(len, mapping.blocks)) < 3 * BLOCK_ENTRIES < len(model)
+
+
+def test_a_reader_of_the_blocks_misses_nothing_during_splits():
+    mapping = filled(3 * BLOCK_ENTRIES)
+    wanted, seen = set(mapping), set()
+    for index, block in enumerate(mapping.blocks):
+        seen.update(block)
+        for number in range(BLOCK_ENTRIES if index < 3 else 0):
+            mapping.set(b"new %d %d" % (index, number), 0)
+    assert len(mapping.blocks) == 6
+    assert wanted <= seen
+
+
+def test_a_large_mapping_is_freed_in_steps(own_reclaimer):
+    mapping = filled(2 * BLOCK_ENTRIES)
+    mapping.clear()
+    assert (len(mapping), list(mapping), mapping.get(b"1")) == (0, [], None)
+    assert RECLAIMER.queue
