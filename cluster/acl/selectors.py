@@ -15,7 +15,8 @@ from cluster.acl import errors
 from cluster.acl.catalog import ALL_COMMANDS, NO_COMMANDS, Catalog, CatalogCommand
 from cluster.acl.databases import parse_databases
 from cluster.acl.errors import RuleError, UnknownCommandError
-from cluster.keyspace.glob import Glob, GlobSet, ends_with_star
+from cluster.keyspace.glob import ends_with_star
+from cluster.native.patterns import MATCHES_ANY
 
 _BLANKS: Final = frozenset(b" \t\n\v\f\r\0")
 _DATABASE_WORDS: Final[dict[bytes, frozenset[int] | None]] = {b"alldbs": None, b"resetdbs": frozenset()}
@@ -52,9 +53,9 @@ class Selector:
         # These caches are filled on first use, and cleared by each new rule.
         self._allowed_names: set[bytes] = set()  # The commands that may run whatever their first argument.
         self._last_key: bytes | None = None  # Pipelines, transactions and scripts often use one key repeatedly.
-        self._key_globs: list[GlobSet] = []  # By the needed permissions.
-        self._prefix_globs: list[tuple[Glob, int]] = []
-        self._channel_globs: list[Glob] = []
+        self._patterns_for_keys: list[list[bytes]] = []  # By the needed permissions.
+        self._patterns_for_prefixes: list[list[bytes]] = []
+        self._patterns_for_channels: list[bytes] = []
 
     def copy(self) -> Selector:
         twin = Selector(self.catalog, all_channels=self.all_channels)
@@ -93,13 +94,9 @@ class Selector:
 
     def allows_key(self, key: bytes, needed: int) -> bool:
         """Return whether a single key pattern gives all ``needed`` permissions on the key."""
-        if not self._key_globs:
-            globs = [(Glob(pattern), given) for pattern, given in self.key_patterns.items()]
-            self._key_globs = [
-                GlobSet([glob for glob, given in globs if given & wanted == wanted])
-                for wanted in range(READ_AND_WRITE + 1)
-            ]
-        return self._key_globs[needed].matches(key)
+        if not self._patterns_for_keys:
+            self._patterns_for_keys = _by_permissions(self.key_patterns)
+        return MATCHES_ANY(self._patterns_for_keys[needed], key)
 
     def allows_full_access(self, key: bytes) -> bool:
         """Return whether a single key pattern allows reading and writing the key."""
@@ -116,26 +113,23 @@ class Selector:
 
         Such a pattern matches the text itself, and its last star takes the rest of each key.
         """
-        if not self._prefix_globs:
-            self._prefix_globs = [
-                (Glob(each), given) for each, given in self.key_patterns.items() if ends_with_star(each)
-            ]
-        return self.all_keys or any(
-            given & needed == needed and glob.matches(prefix) for glob, given in self._prefix_globs
-        )
+        if not self._patterns_for_prefixes:
+            with_star = {pattern: given for pattern, given in self.key_patterns.items() if ends_with_star(pattern)}
+            self._patterns_for_prefixes = _by_permissions(with_star)
+        return self.all_keys or MATCHES_ANY(self._patterns_for_prefixes[needed], prefix)
 
     def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
         """Return whether a channel matches a pattern. A pattern to subscribe to must be equal to one."""
         if is_pattern:
             return c_string(channel) in self.channel_patterns
-        if not self._channel_globs:
-            self._channel_globs = [Glob(pattern) for pattern in self.channel_patterns]
-        return any(glob.matches(channel) for glob in self._channel_globs)
+        if not self._patterns_for_channels:
+            self._patterns_for_channels = list(self.channel_patterns)
+        return MATCHES_ANY(self._patterns_for_channels, channel)
 
     def apply(self, rule: bytes) -> None:
         """Apply one rule. On RuleError nothing has changed."""
-        self._allowed_names, self._key_globs, self._prefix_globs, self._channel_globs = set(), [], [], []
-        self._last_key = None
+        self._patterns_for_keys, self._patterns_for_prefixes, self._patterns_for_channels = [], [], []
+        self._allowed_names, self._last_key = set(), None
         word = c_string(rule)
         action = _WORDS.get(word.lower())
         if action is not None:
@@ -348,3 +342,11 @@ def has_blanks(name: bytes) -> bool:
     A name or pattern with such a byte could not be written to a file and read back.
     """
     return any(byte in _BLANKS for byte in name)
+
+
+def _by_permissions(patterns: dict[bytes, int]) -> list[list[bytes]]:
+    """Return, for each combination of permissions, the key patterns that give all of them."""
+    return [
+        [pattern for pattern, given in patterns.items() if given & needed == needed]
+        for needed in range(READ_AND_WRITE + 1)
+    ]

@@ -12,7 +12,7 @@ The reference implementations, by subject:
 * Request parsing, reply encoding and sockets: kernel.py (start here).
 * Data structures: table.py, members.py, scan_order.py, stream_nodes.py.
 * RDB: snapshots.py, rdb_strings.py, listpack_entries.py, lzf.py.
-* Inner loops of commands: bit_loops.py, registers.py, partial_sort.py.
+* Inner loops of commands: bit_loops.py, registers.py, partial_sort.py, patterns.py.
 
 choice.py, command_encoding.py, records.py and script_calls.py connect Python with the compiled code.
 """

@@ -22,7 +22,7 @@ extern FastFunction count_bits, count_fillers, combine_bits;
 /* partial_sort.c */
 extern FastFunction first_of;
 /* patterns.c */
-extern FastFunction matches_any;
+extern FastFunction glob_matches, matches_any;
 /* sockets.c */
 extern FastFunction receive, send_reply, ready_sockets;
 /* script_calls.c, script_runs.c */

@@ -218,28 +218,6 @@ def key_slot(key: bytes) -> int:
     return crc_hqx(key, 0) & 0x3FFF
 
 
-def matches_any(patterns: list[list[bytes]], name: bytes) -> bool:
-    """Return whether a name matches one of the glob patterns, each given as the literal texts around its stars."""
-    for texts in patterns:  # noqa: SIM110 - A generator would slow down each request of a restricted user.
-        if name.startswith(texts[0]) and _has_later_texts(texts, name):
-            return True
-    return False
-
-
-def _has_later_texts(texts: list[bytes], name: bytes) -> bool:
-    position, suffix = len(texts[0]), texts[-1]
-    if len(texts) == 1:
-        return position == len(name)
-    if (not name and len(texts) > 2) or not name.endswith(suffix):
-        return False
-    for index in range(1, len(texts) - 1):
-        position = name.find(texts[index], position)
-        if position < 0:
-            return False
-        position += len(texts[index])
-    return position + len(suffix) <= len(name)
-
-
 def receive(fd: int, size: int) -> bytes:
     """Read up to ``size`` bytes from a non-blocking socket. Raises BlockingIOError if there are none."""
     return os.read(fd, size)

@@ -44,6 +44,7 @@ static PyMethodDef functions[] = {
     SEVERAL(count_fillers),
     SEVERAL(combine_bits),
     SEVERAL(first_of),
+    SEVERAL(glob_matches),
     SEVERAL(matches_any),
     SEVERAL(receive),
     SEVERAL(send_reply),

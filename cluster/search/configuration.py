@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import errors
 from cluster.compat.module_directives import SEARCH_OPTIONS
 from cluster.errors import CommandError
-from cluster.keyspace.glob import Glob
+from cluster.keyspace.glob import matches
 from cluster.resp.encode import OK, array, bulk, bulk_array
 from cluster.search.matching import EXPANSIONS_MAX
 from cluster.search.requests import RESULTS_MAX
@@ -46,8 +46,7 @@ def ft_config(client: Session, argv: list[bytes]) -> bytes:
 
 def _get(client: Session, pattern: bytes) -> bytes:
     values = {name: client.server.config.get([directive])[0][1] for name, directive in SEARCH_OPTIONS.items()}
-    glob = Glob(pattern)
-    pairs = [[name, value] for name, value in (values | _FIXED).items() if glob.matches(name)]
+    pairs = [[name, value] for name, value in (values | _FIXED).items() if matches(pattern, name)]
     if client.encoder.version == 2:
         return array(list(map(bulk_array, pairs)))
     return client.encoder.map([bulk(word) for pair in pairs for word in pair])

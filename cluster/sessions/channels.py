@@ -14,7 +14,7 @@ import enum
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.keyspace.glob import Matcher, compile_glob, may_begin_with, text_within
+from cluster.keyspace.glob import Matcher, matcher, matches, may_begin_with, text_within
 from cluster.resp.encode import bulk, bulk_array, integer
 from cluster.sessions.session import Session
 from cluster.slots.hashing import key_slot
@@ -102,7 +102,7 @@ def confirmation(client: Session, word: bytes, name: bytes | None, kind: Channel
 
 def channel_matcher(pattern: bytes) -> Matcher:
     """Return a function that tells whether a channel matches. Unlike a key, an empty name does not match ``*``."""
-    return bool if pattern == b"*" else compile_glob(pattern)
+    return bool if pattern == b"*" else matcher(pattern)
 
 
 class ChannelTable:
@@ -116,8 +116,6 @@ class ChannelTable:
         self._texts: dict[bytes, str] = {}
         """For each pattern, a text that every matching channel contains. Python searches in ``str`` much faster than in
         ``bytes``."""
-        self._matchers: dict[bytes, Matcher] = {}
-        """The functions of the patterns whose text was found in a channel. Compiling them all would take long."""
         self._slots: dict[int, set[bytes]] = {}
         """Shard channels by hash slot, for slots that have any."""
         self.keyspace_names = 0
@@ -181,7 +179,6 @@ class ChannelTable:
         self.keyspace_names -= _may_hear_keyspace(kind, name)
         if kind is ChannelKind.PATTERN:
             del self._texts[name]
-            self._matchers.pop(name, None)
         elif kind is ChannelKind.SHARD:
             slot = key_slot(name)
             self._slots[slot].discard(name)
@@ -215,10 +212,7 @@ class ChannelTable:
             return receivers
         name = channel.decode("latin-1")
         for pattern in [pattern for pattern, text in self._texts.items() if text in name]:
-            matches = self._matchers.get(pattern)
-            if matches is None:
-                matches = self._matchers[pattern] = channel_matcher(pattern)
-            if matches(channel):
+            if (channel or not pattern) and matches(pattern, channel):  # An empty channel does not match ``*``.
                 receivers += _deliver(self._patterns[pattern], [b"pmessage", pattern, channel, payload])
         return receivers
 

@@ -14,7 +14,7 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.database import Database
-from cluster.keyspace.glob import COMPILED_BYTES_MAX, Matcher, compile_glob, text_within
+from cluster.keyspace.glob import Matcher, matcher, text_within
 from cluster.keyspace.strings import INT64_MIN, parse_int64
 from cluster.keyspace.values import type_name
 from cluster.native.scan_order import POSITIONS, position_of
@@ -29,6 +29,8 @@ EMPTY_SCAN: Final = array([bulk(b"0"), EMPTY_ARRAY])
 MOST_REPEATED_DRAWS: Final = 10_000_000
 """Limit for members that may repeat. Redis accepts up to 2**63 and runs out of memory."""
 _KEYS_AT_ONCE: Final = 4096
+_FILTER_BYTES: Final = 1024
+"""KEYS first filters by a literal text from this much of its pattern."""
 _CHECKSUMS: Final = 1 << 22
 _CHECKSUM_STEP: Final = POSITIONS // _CHECKSUMS
 _MOST_PAGED: Final = 4096
@@ -82,7 +84,7 @@ def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> Scan
                 raise CommandError(b"ERR unknown type name '%b'" % errors.quoted(argument))
         else:
             raise CommandError(errors.SYNTAX)
-    options.matches = None if pattern == b"*" else compile_glob(pattern)
+    options.matches = None if pattern == b"*" else matcher(pattern)
     return options
 
 
@@ -154,7 +156,7 @@ def visible_keys(db: Database, keys: list[bytes], wanted_type: bytes | None) -> 
 
 def matching_keys(db: Database, pattern: bytes) -> list[bytes]:
     """Return all keys that match a pattern, except expired and hidden ones."""
-    matches, text = compile_glob(pattern), text_within(pattern[:COMPILED_BYTES_MAX])
+    matches, text = matcher(pattern), text_within(pattern[:_FILTER_BYTES])
     found: list[bytes] = []
     for first in range(0, len(db), _KEYS_AT_ONCE):
         found.extend(filter(matches, db.table.keys_with(text, first, _KEYS_AT_ONCE)))

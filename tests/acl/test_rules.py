@@ -14,7 +14,6 @@ from cluster.acl.passwords import hash_password
 from cluster.acl.selectors import READ, READ_AND_WRITE
 from cluster.acl.users import User, merge_selectors
 from cluster.compat.table import COMPAT_MODES, REDIS_7_0
-from cluster.keyspace import glob
 from cluster.sessions.registry import read_records
 from tests.support.differential.acl import user_rules
 
@@ -218,15 +217,11 @@ def test_only_who_may_do_everything_is_unrestricted() -> None:
     assert not user.is_unrestricted
 
 
-def test_a_key_pattern_is_compiled_once_for_all_permissions(monkeypatch: pytest.MonkeyPatch) -> None:
-    translated: list[bytes] = []
-    translate = glob._translate
-    monkeypatch.setattr(glob, "_translate", lambda text, case: translated.append(text) or translate(text, case))
+def test_each_key_pattern_gives_its_own_permissions() -> None:
     [selector] = user_of("~a? %R~b[0-9] ~c*d").selectors
 
     assert [selector.allows_key(key, READ) for key in (b"a1", b"b1", b"c1d", b"d")] == [True, True, True, False]
     assert [selector.allows_key(key, READ_AND_WRITE) for key in (b"a1", b"b1", b"c1d")] == [True, False, True]
-    assert translated == [b"a?", b"b[0-9]"]
 
 
 def test_a_new_rule_revokes_the_key_and_the_command_that_were_last_allowed() -> None:

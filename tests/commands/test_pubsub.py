@@ -274,7 +274,7 @@ def test_the_table_and_the_clients_agree(steps: list[tuple[int, ChannelKind, byt
             }
         for session in sessions:
             table.remove_all(session)
-        assert not any(table.subscribers.values()) and not table._slots and not table._matchers
+        assert not any(table.subscribers.values()) and not table._slots and not table._texts
 
 
 def test_a_replica_gets_no_messages(bench: ServerHarness) -> None:

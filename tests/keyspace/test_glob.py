@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from cluster.keyspace.glob import is_pattern, match_step_by_step, matches, text_within
+from cluster.keyspace.glob import is_pattern, matches, text_within
 
 
 def obeys(pattern: bytes, name: bytes, *, ignore_case: bool = False) -> bool:
@@ -84,7 +84,6 @@ names = st.lists(
 @example(pattern=b"**", name=b"")
 def test_a_pattern_matches_what_the_rules_say(pattern: bytes, name: bytes) -> None:
     assert matches(pattern, name) == _is_expected(pattern, name)
-    assert not pattern or match_step_by_step(pattern, name) == _is_expected(pattern, name)
 
 
 @given(pattern=patterns, name=names)
@@ -107,7 +106,6 @@ def test_the_text_of_a_pattern_is_the_longest(pattern: bytes, text: bytes) -> No
 def test_and_so_it_does_when_case_does_not_matter(pattern: bytes, name: bytes) -> None:
     expected = _is_expected(pattern, name, ignore_case=True)
     assert matches(pattern, name, ignore_case=True) == expected
-    assert not pattern or match_step_by_step(pattern, name, ignore_case=True) == expected
 
 
 @pytest.mark.parametrize(

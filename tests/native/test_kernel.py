@@ -14,8 +14,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.keyspace.effects import Housekeeping
-from cluster.keyspace.glob import Glob, GlobSet, match_step_by_step, matches
-from cluster.native import kernel
+from cluster.native import kernel, patterns
 from cluster.native.table import PlainText
 from cluster.replication.unit_encoding import LARGE_BYTES, encode_requests, encode_unit
 from cluster.resp.encode import bulk_array
@@ -101,31 +100,30 @@ def test_plain_writes_are_encoded_like_any_others(compiled: ModuleType, commands
         assert module.encode_writes([], True) is None
 
 
-def test_patterns_of_stars(compiled: ModuleType) -> None:
+def test_all_short_patterns(compiled: ModuleType) -> None:
     def texts(letters: bytes, longest: int) -> list[bytes]:
         return [bytes(each) for size in range(longest + 1) for each in itertools.product(letters, repeat=size)]
 
-    for pattern in texts(b"ab*", 4):
-        rule = pattern.replace(b"a", b"[a]")  # With a class, it becomes a regular expression.
-        for name in texts(b"ab", 4):
-            expected = matches(rule, name)
-            assert compiled.matches_any([[b"c"], pattern.split(b"*")], name) == expected, (pattern, name)
-            assert [GlobSet([Glob(b"c"), Glob(each)]).matches(name) for each in (pattern, rule)] == [expected] * 2
+    for pattern, name in itertools.product(texts(b"ab*?", 4), texts(b"ab", 4)):
+        assert compiled.matches_any([b"c", pattern], name) == patterns.matches_any([b"c", pattern], name), pattern
 
 
-_GLOB_TEXTS = st.lists(st.sampled_from([b"a", b"ab", b"\0", b"\xff", b"]", b"*", b"*"]), min_size=1, max_size=12).map(
-    b"".join
-)
+_GLOB_PIECES = st.sampled_from([b"**", b"[^", b"a-Z", b"ab", *(bytes([byte]) for byte in b"*?[]^-\\aAZ_\0\x80\xff")])
+_GLOB_TEXTS = st.lists(_GLOB_PIECES, max_size=10).map(b"".join)
 
 
 @given(_GLOB_TEXTS, _GLOB_TEXTS)
 @example(b"*a" * 500 + b"*b*", b"a" * 2000)
 @example(b"*a" * 500 + b"*b*", b"a" * 2000 + b"b")
-@example(b"a\0*\0b", b"a\0b")
-def test_patterns_of_stars_with_any_bytes(compiled: ModuleType, pattern: bytes, name: bytes) -> None:
-    for text in (name, pattern.replace(b"*", name[:3]), pattern.replace(b"*", b"")):
-        for module in (compiled, kernel):
-            assert module.matches_any([pattern.split(b"*")], text) == match_step_by_step(pattern, text)
+@example(b"**?" * 1000 + b"*", b"a" * 2000)
+@example(b"*?" * 1001, b"a" * 2000)
+@example(b"[\\Z]", b"z")
+@example(b"[Z-*]", b"_")
+@example(b"[a-\xff]", b"\xff")
+def test_patterns_with_any_bytes(compiled: ModuleType, pattern: bytes, name: bytes) -> None:
+    names = (name, name[:1], pattern.replace(b"*", name[:3]), pattern.replace(b"*", b"").swapcase())
+    for arguments in itertools.product([pattern, b"[" + pattern], names, [False, True]):
+        assert compiled.glob_matches(*arguments) == patterns.glob_matches(*arguments), arguments
 
 
 @given(st.integers(-(2**63), 2**63 - 1))

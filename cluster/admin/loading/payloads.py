@@ -16,7 +16,7 @@ from cluster.compat.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.consumer_groups import RELEASED
 from cluster.keyspace.expiring_hashes import ExpiringHash, has_times
-from cluster.keyspace.glob import compile_glob
+from cluster.keyspace.glob import matcher
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.lists import NODE_BYTES, NODE_ELEMENTS, ListValue
 from cluster.keyspace.packed import MOST_BYTES, MOST_SEARCHED
@@ -46,7 +46,7 @@ __all__ = [
     "Entry",
     "Format",
     "Shape",
-    "compile_glob",
+    "matcher",
     "entry_of",
     "has_exact_size",
     "has_expired",

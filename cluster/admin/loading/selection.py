@@ -11,7 +11,7 @@ from cluster.admin.connection import call, call_text
 from cluster.admin.errors import UnexpectedReply, UsageError
 from cluster.admin.loading.key_loader import BATCH_KEYS
 from cluster.admin.loading.key_router import KeyRouter
-from cluster.admin.loading.payloads import compile_glob
+from cluster.admin.loading.payloads import matcher
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.admin.printable import printable_name
@@ -30,7 +30,7 @@ class Selection:
     _matchers: list[Callable[[bytes], bool]] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._matchers = list(map(compile_glob, self.patterns))
+        self._matchers = list(map(matcher, self.patterns))
 
     @property
     def is_everything(self) -> bool:

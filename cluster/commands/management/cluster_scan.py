@@ -17,7 +17,7 @@ from cluster import errors
 from cluster.commands.management.cluster_shared import cluster_state, parse_slot
 from cluster.errors import CommandError
 from cluster.keyspace.database import Database
-from cluster.keyspace.glob import compile_glob
+from cluster.keyspace.glob import matcher
 from cluster.lazy_attrs import define
 from cluster.native.scan_order import POSITIONS, position_of
 from cluster.resp.encode import array, bulk, bulk_array
@@ -72,7 +72,7 @@ def clusterscan(client: Session, argv: list[bytes]) -> bytes:
             if slot - 1 in state.importing:  # This node has no keys of the owner's other slots.
                 break
     cursor = b"0" if slot > last else b"%b-{%b}-%d" % (process if position else b"0", tag_of_slot(slot), position)
-    matches = compile_glob(options.pattern)
+    matches = matcher(options.pattern)
     keys = visible_keys(client.db, list(filter(matches, keys)), options.wanted_type)
     return array([bulk(cursor), bulk_array(keys)])
 

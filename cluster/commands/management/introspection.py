@@ -11,7 +11,7 @@ from typing import Any, Final
 from cluster import errors
 from cluster.compat.table import COMPAT_MODES
 from cluster.errors import CommandError
-from cluster.keyspace.glob import compile_glob
+from cluster.keyspace.glob import matches
 from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.help import help_reply
@@ -115,8 +115,7 @@ def command_list(client: Session, argv: list[bytes]) -> bytes:
             category = "@" + wanted.lower().decode("latin-1")
             rows = [row for row in rows if category in row.acl_categories]
         elif kind == b"pattern":
-            matches = compile_glob(wanted, ignore_case=True)
-            rows = [row for row in rows if matches(row.name)]
+            rows = [row for row in rows if matches(wanted, row.name, ignore_case=True)]
         else:
             raise CommandError(errors.SYNTAX)
     return bulk_array([row.record[0].encode() for row in rows])

@@ -19,7 +19,7 @@ from typing import Any, Final
 from cluster.compat import module_directives
 from cluster.compat.table import COMPAT_MODES
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
-from cluster.keyspace.glob import compile_glob, is_pattern
+from cluster.keyspace.glob import is_pattern, matches
 from cluster.machine import MACHINE
 from cluster.node.config import file as config_file
 from cluster.node.config.checks import check_whole
@@ -381,10 +381,8 @@ class Config:
                         lower, (pattern, self._shown(directive))
                     )  # The reply repeats the client's spelling.
                 continue
-            # The names are in lower case. Only a class needs the slower match that ignores case.
-            matches = compile_glob(pattern, ignore_case=True) if b"[" in pattern else compile_glob(lower)
-            for name in filter(matches, _listed(compat_mode)):
-                if name not in found:
+            for name in _listed(compat_mode):
+                if name not in found and matches(pattern, name, ignore_case=True):
                     found[name] = name, self._shown(BY_NAME[name])
         return sorted(found.values()) if self.settings.compat_mode.config_get_sorts else list(found.values())
 

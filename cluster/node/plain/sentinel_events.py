@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from cluster.gossip.nodes import Node
-from cluster.keyspace.glob import match_step_by_step
+from cluster.keyspace.glob import matches
 from cluster.resp.encode import bulk_array
 
 NAME_BYTES_MAX: Final = 64
@@ -98,12 +98,9 @@ def names_event(name: bytes, *, is_pattern: bool) -> bool:
 
 
 def message_heads(channel: bytes, channels: Collection[bytes], patterns: Iterable[bytes]) -> list[list[bytes]]:
-    """Return the words before the payload of each message that a client with these subscriptions gets.
-
-    The patterns are not compiled, which clients without a login must not cause.
-    """
+    """Return the words before the payload of each message that a client with these subscriptions gets."""
     heads = [[b"message", channel]] if channel in channels else []
-    return heads + [[b"pmessage", each, channel] for each in patterns if each and match_step_by_step(each, channel)]
+    return heads + [[b"pmessage", each, channel] for each in patterns if each and matches(each, channel)]
 
 
 def encode_message(words: list[bytes], *, is_resp3: bool) -> bytes:
