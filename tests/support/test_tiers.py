@@ -20,8 +20,8 @@ from tests.support.examples import scaled
 
 def test_kill(): print(f"{scaled(1000)} kills")
 
-@pytest.mark.story
-def test_story(): pass
+@pytest.mark.parametrize("nodes", [pytest.param("ours", marks=pytest.mark.story)])
+def test_story(nodes): pass
 """,
     "tests/test_sample.py": """
 import pytest
@@ -130,7 +130,7 @@ def names_with(result: str, output: str) -> set[str]:
 def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
     output = run_suite(tmp_path, TIERS)
 
-    assert names_with("PASSED", output) == {"unit", "costly", "property", "story", "variant[usual]"}
+    assert names_with("PASSED", output) == {"unit", "costly", "property", "story[ours]", "variant[usual]"}
     assert names_with("FAILED", output) == {"node", "program"}
     assert "must not start a process" in output
     assert re.search(r"^\d+\.\d s tests/test_units.py::test_costly$", output, re.MULTILINE)

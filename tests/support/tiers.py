@@ -155,7 +155,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if chosen_tiers(config) != {TEST} or not collection_path.match("test_*.py"):
         return None
     source = collection_path.read_text(encoding="utf-8")
-    markers = set(_MARKS_WHOLE_FILE.findall(source)) | ({"story"} if "\n@pytest.mark.story" in source else set())
+    markers = set(_MARKS_WHOLE_FILE.findall(source)) | ({"story"} if "pytest.mark.story" in source else set())
     path = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
     return _first_rule(path, markers) != TEST or None
 

@@ -117,6 +117,7 @@ def test_scripts_and_the_masters_stream_run_and_count_as_clients_do(
         keyspace.flush_all()
         reset_statistics(server)
         dirty_before = keyspace.dirty
+        bench.clock.per_look_ms = 1
         perform(bench, requests)
         rows = [each for each in server.commands.all_rows() if each.name != b"eval"]
         assert all((each.nanoseconds > 0) == (each.calls > 0) == (sum(each.latencies) > 0) for each in rows)
