@@ -32,7 +32,7 @@ _KEYS: Final = {
 }  # fmt: skip
 _ALL_KEYS: Final = sorted(set(b" ".join(_KEYS.values()).split()))
 _LIMITS: Final = [2**bits + step for bits in (31, 32, 46, 48, 53, 63, 64) for step in (-2, -1, 0)]
-_INTEGERS: Final = [b"%d" % (sign * number) for number in _LIMITS for sign in (1, -1)] + [b"%d" % (2**63 - 1)] * 12
+_INTEGERS: Final = [b"%d" % (sign * number) for number in _LIMITS for sign in (1, -1)] + [b"%d" % (2**63 - 1)] * 40
 _DOUBLES: Final = b"inf -inf nan -0 1e308 -1e308 5e-324 1e4932 0.1 1e17 0x10 3.0".split()
 _LAST: Final = 2**64 - 1
 _IDS: Final = [b"%d-%d" % pair for pair in ((0, 0), (0, 1), (1, _LAST), (_LAST, 0), (_LAST, _LAST - 1), (_LAST, _LAST))]
@@ -45,8 +45,8 @@ _ORDINARY: Final = {
     "double": b"0 1 2 -1 0.5 13.1 52.1 100",
     "string": b"a a b b c x 1 2 num fields oldfields",
     "pattern": b"* * # nosort *->a",
-    "id": b"1-1 2-1 3-1 4-1 5 0 $ > > * * 4-*",
-    "group": b"g g g g h hashslot:producers",
+    "id": b"1-1 1-1 2-1 2-1 3-1 4-1 5 0 $",
+    "group": b"g g g g g g g g h hashslot:producers",
     "consumer": b"c c d hashslot:released",
     "threshold": b"0 1 2 3-1 9",
     "min-idle-time": b"0 0 0 5",
@@ -58,6 +58,19 @@ _ORDINARY: Final = {
     "function": b"f g",
     "library-name": b"lib other",
 }
+_SPECIAL_IDS: Final = {b"xadd": b"* * * 4-*", b"xreadgroup": b">"}
+_USES: Final = {
+    "stream": "XADD stream * f 1; XREADGROUP GROUP g c STREAMS stream >; XAUTOCLAIM stream g d 0 0",
+    "str": "APPEND str x",
+    "num": "INCR num",
+    "fields": "HINCRBY fields a 1",
+    "list": "RPUSH list a",
+    "set": "SADD set a",
+    "zset": "ZINCRBY zset 1 a",
+    "hll": "PFADD hll x y z",
+    "doc": "JSON.NUMINCRBY doc $.n 1",
+}
+"""Ordinary work with a key, which shows the consequences of an earlier extreme argument."""
 _SAME_AS: Final = {
     **dict.fromkeys(("last-id", "lastid", "max-deleted-id", "max_deleted_entry_id"), "id"),
     "groupname": "group",
@@ -98,13 +111,21 @@ class RandomWrites:
         # Most requests concern one type, so that they build on each other. Streams have by far the most state.
         initial = random.choice([b"x"] * 5 + [b"j", b"ft", b"h", b"v"] + [random.choice(self.rows).name[:1]] * 4)
         self._favourites = [row for row in self.rows if row.name.startswith(initial)] or self.rows
+        self._prefers_streams = initial == b"x"
+        self._name = b""
         self._group = ""
         self._count = 0
+
+    def ordinary_work(self) -> str:
+        """Return a script that uses a key, or that creates it anew, since random writes soon make it useless."""
+        key = "stream" if self._prefers_streams else self._random.choice(list(_USES))
+        return _USES[key] if self._random.random() < 0.7 else f"DEL {key}; {DATA[key]}"
 
     def request(self, row: Command | None = None) -> Request:
         random = self._random
         row = row or random.choice(self._favourites if random.random() < 0.8 else self.rows)
         syntaxes, examples = self._syntaxes[row], _EXAMPLES.get(row.name)
+        self._name = row.name
         name = row.name.upper().split(b"|")
         if syntaxes and (not examples or random.random() < 0.7):
             syntax = random.choice(syntaxes)
@@ -136,7 +157,7 @@ class RandomWrites:
 
     def _argument(self, argument: Argument) -> Request:
         random, flags = self._random, argument.get("flags", ())
-        if "optional" in flags and random.random() < 0.6:
+        if "optional" in flags and random.random() < 0.5:
             return []
         times = 1
         if "multiple" in flags:
@@ -171,7 +192,9 @@ class RandomWrites:
             return _LIBRARY % (random.choice((b"lib", b"other")), random.choice((b"f", b"g")))
         if name == "script":
             return b"redis.call('set', KEYS[1], math.random()) return redis.call('spop', 'set')"
-        if random.random() < (0.25 if kind != "string" else 0.1):
+        if name == "id" and self._name in _SPECIAL_IDS and random.random() < 0.6:
+            return random.choice(_SPECIAL_IDS[self._name].split())
+        if random.random() < (0.3 if kind != "string" else 0.08):
             return random.choice(_IDS if name == "id" else _DOUBLES if kind == "double" else _INTEGERS)
         if name.startswith("unix-time") or kind == "unix-time":
             at_ms = self._now_ms + random.choice((-5000, 0, 5, 5000, 10**9))

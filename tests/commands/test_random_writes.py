@@ -68,6 +68,10 @@ class Run:
         if master.client.session.blocked is not None:  # It stays blocked, so that later writes serve it.
             master.client = master.connect()
 
+    def _perform(self, script: str) -> None:
+        self._history.append(script)
+        self._master.perform(script)
+
     def step(self) -> None:
         request, chance = self.writes.request, self._random.random()
         if chance < 0.08:
@@ -77,9 +81,9 @@ class Run:
         elif chance < 0.18:
             self.send(request(), request(), request())
         elif chance < 0.26:
-            script = self._random.choice(("wait 1", "wait 7", "wait 2000", "wait 11000", "expire"))
-            self._history.append(script)
-            self._master.perform(script)
+            self._perform(self._random.choice(("wait 1", "wait 7", "wait 2000", "wait 11000", "expire")))
+        elif chance < 0.4:
+            self._perform(self.writes.ordinary_work())
         else:
             self.send(request())
 

@@ -66,7 +66,7 @@ def test_equal_weights_store_the_same_list_whatever_the_order_of_the_set(client:
 @pytest.mark.parametrize("write", ["ZREMRANGEBYLEX z - [b", "ZRANGESTORE stored z - [b BYLEX"])
 def test_bylex_with_different_scores_has_one_result_in_both_encodings(client: HarnessClient, write: str) -> None:
     """The replica of the invariant has a listpack."""
-    assert b"-" not in client.send(stream_of(f"ZADD z 1 a 2 x 3 a1 4 a2 5 a3; {write}"))
+    assert b"-" not in client.send(stream_of(f"ZADD z 1 b 2 a 3 y 4 x; {write}"))
 
 
 def test_pfadd_changes_nothing_if_a_later_element_finds_the_value_corrupt(client: HarnessClient) -> None:

@@ -16,8 +16,11 @@ from cluster import clock
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.effects import FileOnly
 from cluster.keyspace.expiring_hashes import ExpiringHash
+from cluster.keyspace.packed import class_of, unpack
+from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.values import mix_value, type_name
+from cluster.native.table import PackedValue
 from cluster.node.replication.master_stream import MasterStream
 from cluster.node.server import Server
 from cluster.replication.unit_encoding import NO_DATABASE, encode_requests, encode_unit
@@ -39,7 +42,7 @@ def complete_state(server: Server) -> State:
     for database in server.keyspace.used.values():
         for key, value in database.items():
             at = database.index, key
-            state[*at, "value"] = type_name(value), mix_value(EMPTY_DIGEST, value, expires=False).hex()
+            state[*at, "value"] = type_name(value), _content(value)
             state[*at, "expiry"] = database.expire_at(key)
             if isinstance(value, ExpiringHash):
                 state.update({(*at, "expiry", field): at_ms for field, at_ms in value.times.items()})
@@ -50,6 +53,12 @@ def complete_state(server: Server) -> State:
     for words in [] if server.search is None else server.search.commands():
         state[words[0], words[1]] = words[2:]
     return state
+
+
+def _content(value: Any) -> object:
+    if class_of(value) is SortedSetValue:  # The digest tells -0 from 0, but only one encoding keeps that sign.
+        return dict((unpack(value) if type(value) is PackedValue else value).scores.items())
+    return mix_value(EMPTY_DIGEST, value, expires=False).hex()
 
 
 def _stream_parts(stream: StreamValue) -> Iterator[tuple[tuple[Any, ...], Any]]:
