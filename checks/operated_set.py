@@ -79,6 +79,8 @@ class OperatedSet:
         self._deleted: set[bytes] = set()
         """The keys that the operator has deleted, and has not restored."""
         self._backed_up: set[bytes] = set()
+        self._given_up: set[bytes] = set()
+        """The keys written between an accident and the restore, which the operator is prepared to lose."""
         self._ended: dict[Server, float] = {}
         self._absences: list[float] = []
         self._starts: list[tuple[int, float, float]] = []
@@ -111,7 +113,7 @@ class OperatedSet:
         except (*NOT_YET, subprocess.TimeoutExpired) as error:
             place = f"step {len(taken)} has failed" if len(taken) < len(self._routine.steps) else "at the end"
             problem = f"{place}: {str(error).splitlines()[0]}"
-        writes = list(self._clients.writes)
+        writes = [each for each in self._clients.writes if each.key not in self._given_up]
         lost = [] if found is None else [each for each in writes if (each.key in found) == (each.key in self._deleted)]
         return Outcome(writes, lost, problem, self._starts, self._absences, taken, self._logs())
 
@@ -351,7 +353,7 @@ class OperatedSet:
         (master,) = masters
         shutil.rmtree(self._directories[master])
         shutil.copytree(_archive_of(master), self._directories[master])
-        self._deleted -= self._backed_up
+        self._note_restore()
 
     def _put_snapshot_back(self, masters: Sequence[Server]) -> None:
         """Make the backup the snapshot, and the whole append-only file."""
@@ -363,6 +365,10 @@ class OperatedSet:
             aof.mkdir()
             shutil.copy(snapshot, aof / "appendonly.aof.1.base.rdb")
             (aof / "appendonly.aof.manifest").write_text("file appendonly.aof.1.base.rdb seq 1 type b\n")
+        self._note_restore()
+
+    def _note_restore(self) -> None:
+        self._given_up = self._keys_written() - self._deleted
         self._deleted -= self._backed_up
 
 
