@@ -18,6 +18,7 @@ from hypothesis import HealthCheck, settings
 
 import cluster.lazy_attrs
 import hashslot
+from cluster import clock
 from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
 from tests.support import fake_clock, processes
@@ -165,9 +166,11 @@ def short_tmp_path() -> Iterator[Path]:
 
 
 @pytest.fixture
-def still_time(request: pytest.FixtureRequest) -> fake_clock.FakeClock:
-    """Freeze the clock of this process, if no `ServerHarness` has done so, and let the test advance it."""
-    return fake_clock.freeze(request.node)
+def still_time(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> fake_clock.FakeClock:
+    """Freeze the clock of this process, as `ServerHarness` does. Only the test and sleeps advance it."""
+    frozen = fake_clock.freeze(request.node)
+    monkeypatch.setattr(clock.SOURCE, "sleep", frozen.sleep)
+    return frozen
 
 
 @pytest.fixture

@@ -69,7 +69,8 @@ def thaw(user: object) -> None:
                 setattr(SOURCE, name, real)
 
 
-_REAL = {"monotonic_ns": time.monotonic_ns, "unix_ns": time.time_ns, "sleep": time.sleep}
+_REAL = {"monotonic_ns": time.monotonic_ns, "unix_ns": time.time_ns}
+"""Sleeps stay real, because a server sleeps to wait for its forked children, and those to take a certain time."""
 
 
 def _functions(frozen: FakeClock) -> dict[str, tuple[object, object]]:

@@ -106,7 +106,7 @@ class ServerHarness:
     ) -> None:
         """With ``config_path``, apply that file and the command line's ``overrides``, as a starting node does.
 
-        ``real_clock`` is for code that waits for the clock in a loop, such as a script that runs until it is killed.
+        ``real_clock`` is for a test that involves something outside the process, such as the dates of certificates.
         """
         if not real_clock:
             self.clock = fake_clock.freeze(self)

@@ -55,6 +55,7 @@ def test_a_write_above_the_limit_needs_an_evictable_key_while_scripts_are_being_
         client.ask("SETRANGE", "large", 50 << 20, "x")
         generate(client, 900, 3)
         limit_to(bench, policy, -excess_bytes)
+        bench.clock.per_look_ms = 1
 
         assert client.ask("SET", "page", "1")[:4] == reply
         assert len(bench.server.scripting.cache) > 800

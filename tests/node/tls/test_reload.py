@@ -64,7 +64,7 @@ def renewed() -> Certificates:
 @pytest.fixture
 def bench_settings(secret: Certificates, tmp_path: Path) -> dict[str, Any]:
     settings = {"tls_cluster": True, "tls_auto_reload_interval": 3600, "logfile": str(tmp_path / "log")}
-    return settings | secret.directives()
+    return settings | secret.directives() | {"real_clock": True}  # openssl has dated the certificates by that clock.
 
 
 @pytest.fixture
