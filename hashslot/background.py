@@ -174,7 +174,8 @@ class Keeper:
         try:
             self.servers.find_ended()
             do, needs_status = request.pop("do"), request.pop("needs_status", True)
-            self.servers._follow_failovers()
+            if do not in ("reset", "down"):
+                self.servers._follow_failovers()
             before = {fault: fault.state for fault in self.servers.faults}
             match do:
                 case "status" | "down" | "report":

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 _REAL_TIMEOUT_MS: Final = 500
 _ELECTION_S: Final = 60.0
 """The longest wait for a replica that takes over. On a busy machine, the votes may take many seconds."""
+_NO_ELECTION: Final = "no master can be elected, because too many members"
 _REFRESH_PAUSE: Final = "topology_refresh_min_interval"
 
 
@@ -49,6 +50,8 @@ class Cluster(ServerSet):
         self.replica_count = replicas
         self._ids: dict[str, str] = {}
         self._histories: list[str] = []
+        self._log_sizes: dict[Server, int] = {}
+        """The length of each log when ``heal`` began to wait."""
         self._token = os.urandom(32).hex()
 
     def _forget_faults(self) -> None:
@@ -335,6 +338,7 @@ class Cluster(ServerSet):
             if traffic.ends_with_heal or not only_until_heal:
                 traffic.halt()
 
+    @exclusive
     def _follow_failovers(self) -> None:
         super()._follow_failovers()
         self._migrations.follow_failovers()
@@ -441,21 +445,32 @@ class Cluster(ServerSet):
         return len({frozenset(view.voters) for view in views_of(self._reachable()).values()}) == 1
 
     def _needs_killed_servers(self) -> bool:
-        """Return whether a killed master has no replica left, or too few nodes run to elect a master."""
+        """Return whether a killed master has no replica with its data, or too few nodes run to elect a master."""
         nodes = self._reachable()
         if self._is_durable:
             shards = [self.nodes[first :: self.master_count] for first in range(self.master_count)]
-            if any(2 * sum(node in nodes for node in shard) <= len(shard) for shard in shards):
+            if any(map(self._lacks_majority, shards)):
                 return True
-        views = views_of(nodes).values()
+        views = views_of(nodes)
         running = {self._ids[node.name] for node in nodes}
-        with_successor = running | {view.master for view in views}
+        with_successor = running | {view.master for node, view in views.items() if _may_take_over(node)}
         needs_all_slots = any(b"yes" in node.call("CONFIG", "GET", "cluster-require-full-coverage") for node in nodes)
         return all(
             (needs_all_slots and not view.voters <= with_successor)
             or (not self._is_durable and len(view.voters & running) <= len(view.voters) // 2)
-            for view in views
+            for view in views.values()
         )
+
+    def _lacks_majority(self, shard: list[Server]) -> bool:
+        """Return whether a durable shard needs its killed members. One that has lost its data does not count."""
+        running = [node for node in shard if node.is_reachable]
+        if 2 * len(running) <= len(shard):
+            return True
+        return running != shard and any(_NO_ELECTION in node.log[self._log_sizes[node] :] for node in running)
+
+    def _wait_for_recovery(self) -> None:
+        self._log_sizes = {node: len(node.log) for node in self.nodes}
+        super()._wait_for_recovery()
 
     def _rejoin(self) -> None:
         """Clear the marks of the nodes that are back, and tell these nodes of the losses that the others know."""

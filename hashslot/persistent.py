@@ -16,7 +16,7 @@ from typing import Any, Final
 from hashslot import directories
 from hashslot.clusters import Cluster
 from hashslot.directives import text_of, write_private
-from hashslot.errors import ReplyError
+from hashslot.errors import FaultError, ReplyError
 from hashslot.replicated import Sentinel
 from hashslot.server import Server
 from hashslot.server_set import ServerSet
@@ -58,13 +58,19 @@ class _PersistentSet(ServerSet):
     def _use_files(self) -> None:
         """Prepare servers with existing files for their start."""
 
+    def _prepare_files(self) -> None:
+        """End the faults that would outlast the stop or prevent the save. The next start knows nothing of them."""
+        if self.nodes and self._faults.active():
+            self._restore_servers()
+
     def stop(self) -> None:
         """Shut down all servers, so that they save their data."""
+        self._stop_threads()
+        with contextlib.suppress(RuntimeError):  # A paused server has ended meanwhile.
+            self._prepare_files()
         saving = []
         for node in [node for node in self.nodes if node.pid]:
-            with contextlib.suppress(ReplyError, OSError, RuntimeError):
-                if node.is_paused:
-                    self.resume(node)
+            with contextlib.suppress(ReplyError, OSError):
                 node.send("SHUTDOWN", "SAVE", "NOW")
                 saving.append(node.pid)
         if self._processes is not None:
@@ -105,6 +111,12 @@ class PersistentCluster(_PersistentSet, Cluster):
             if (moved := _NODE_ADDRESS.sub(self._with_current_host, text)) != text:
                 _replace_file(node.directory / "nodes.conf", moved)
             self._write_configuration(node)
+
+    def _prepare_files(self) -> None:
+        super()._prepare_files()
+        for slot in list(self._migrations.open):
+            with contextlib.suppress(FaultError):  # A master is down. The slot stays open, with all its keys.
+                self._migrations.finish(slot)
 
     def _with_current_host(self, found: re.Match[str]) -> str:
         """Return the start of a line of nodes.conf. The set may have listened on another address before."""

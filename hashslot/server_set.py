@@ -80,6 +80,7 @@ class ServerSet(Resettable):
 
     def _start_fresh(self) -> None:
         self.clocks.join()
+        self._stop_threads()
         self._forget_faults()
         super()._start_fresh()
 
@@ -461,9 +462,8 @@ class ServerSet(Resettable):
         self._stop_threads(only_until_heal=True)
         problems = self._restore_servers()
         try:
-            self._refuse_lasting_outage()
             if not problems:
-                self.wait_until_ok()
+                self._wait_for_recovery()
                 problems += self._finish_migrations()
                 self.wait_for_replicas()
         except TimeoutError as outage:
@@ -504,13 +504,12 @@ class ServerSet(Resettable):
 
     def wait_until_ok(self, timeout: float = PATIENCE_S) -> None:
         """Wait until all running servers agree that the set is healthy."""
+        self.wait_for(self._has_recovered, f"{type(self).__name__} to be ok", timeout)
 
-        def is_ok() -> bool:
-            with self._lock:
-                self._follow_failovers()
-                return self._is_ok()
-
-        self.wait_for(is_ok, f"{type(self).__name__} to be ok", timeout)
+    @exclusive
+    def _has_recovered(self) -> bool:
+        self._follow_failovers()
+        return self._is_ok()
 
     def _follow_failovers(self) -> None:
         """Adapt the active faults to new roles. A lagging replica that has become a master would accept no writes."""
@@ -519,12 +518,17 @@ class ServerSet(Resettable):
                 if fault.servers[0].is_reachable and fault.servers[0].info("replication")["role"] == "master":
                     self._faults.undo(fault)
 
-    def _refuse_lasting_outage(self) -> None:
+    def _wait_for_recovery(self) -> None:
+        """Wait until the set is healthy. Raises TimeoutError as soon as that needs a killed server."""
         killed = ", ".join(node.name for node in self.nodes if not node.pid)
-        try:
+        is_lasting = False
+
+        def is_decided() -> bool:
+            nonlocal is_lasting
             is_lasting = bool(killed) and self._needs_killed_servers()
-        except (OSError, ReplyError):  # The wait that follows reports this.
-            return
+            return is_lasting or self._has_recovered()
+
+        self.wait_for(is_decided, f"{type(self).__name__} to be ok")
         if is_lasting:
             raise TimeoutError(
                 f"the faults are cleared, but the servers cannot recover until you restart one of: {killed}"

@@ -41,7 +41,7 @@ STALLING = (*STOPPING, "lagging", "loading", "refuse_connections")
 
 class Link:
     def __init__(self, port):
-        self.socket, self.reader = socket.create_connection(("127.0.0.1", port), 2), Reader()
+        self.socket, self.reader = socket.create_connection(("127.0.0.1", port), 0.5), Reader()
 
     def __call__(self, *words):
         self.socket.sendall(pack([str(word).encode() for word in words]))

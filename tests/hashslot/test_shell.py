@@ -326,3 +326,18 @@ def test_a_set_from_a_directory_listens_as_the_new_command_says(
     assert [node["name"] for node in status["nodes"] if not is_free("127.0.0.2", node["port"])] == []
     with redis.from_url(status["environment"]["REDIS_PLAIN_URL"]) as client:
         assert client.get("order") == b"paid"
+
+
+@pytest.mark.slow
+def test_faults_do_not_outlast_a_set_in_its_directory(shell: Shell, tmp_path: Path) -> None:
+    words = ("up", "--masters", "2", "--replicas", "0", "--directory", str(tmp_path))
+    shell.run(*words)
+    with redis.Redis("127.0.0.1", shell.port) as first:
+        first.set("b", 1)  # Slot 3300.
+    shell.run("half-migrate", "b")
+    shell.run("loading", "master-2")  # A server that is loading would not save.
+    shell.down()
+
+    assert shell.run(*words)["nodes"][1]["slots"] == "3300 8192-16383"
+    with redis.Redis("127.0.0.1", shell.port + 1) as second:
+        assert second.get("b") == b"1"
