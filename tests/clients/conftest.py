@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from itertools import product
+from unittest import mock
 
 import pytest
 
 import hashslot
 from cluster.compat.table import COMPAT_MODES
+
+
+@pytest.fixture(autouse=True)
+def _own_environment() -> Iterator[None]:
+    """Remove the variables that frameworks set, such as Django's TZ."""
+    with mock.patch.dict(os.environ):
+        yield
 
 
 @pytest.fixture(

@@ -31,6 +31,7 @@ SAMPLE_ONE_IN: Final = 10
 
 _RULES: Final = {
     "release": RELEASE,
+    "tests/clients/": RELEASE,
     "story": TEST,
     "ci": TEST_ALL,
     "slow": _SAMPLED,
