@@ -12,7 +12,7 @@ from cluster.simulation.checkers.loss_windows import Succession, window_of_succe
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.ci
 
 MONITORED = "servers 2; watch 1; wait 1100"
 """A Sentinel connects to a server only once a second."""
@@ -62,6 +62,10 @@ def test_a_master_with_older_keys_must_yield(
 )
 def test_a_master_may_keep_its_older_keys_where_the_manual_says(topology: str, restart: str) -> None:
     assert lost(f"{topology}; {OLD_SNAPSHOT}; {restart}; wait 100") == {"unsaved"}
+
+
+def test_a_master_yields_after_a_power_cut_that_follows_its_first_snapshot() -> None:
+    assert lost(f"{MONITORED}; {OLD_SNAPSHOT}; lose-unsynced node0; start node0; wait 1500") == set()
 
 
 def test_a_master_that_drops_new_writes_for_a_late_replica_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

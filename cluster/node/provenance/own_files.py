@@ -6,8 +6,8 @@ server writes ``<dbfilename>.files``, and only once it replicates or has an appe
 
 A crash can come between a save and the update of the record. Each snapshot therefore names the process that saved it
 and a serial number. If the record names save 7, then save 8 of the same process is the node's own, and save 6 is a
-backup. So the record needs no fsync after a save. A running master also records how far its append-only file is
-fsynced, because no crash leaves a shorter one.
+backup. So an existing record needs no fsync after a save. A running master also records how far its append-only file
+is fsynced, because no crash leaves a shorter one.
 
 A copy of the node's own files, or of its whole directory, counts as its own. To restore such a copy, an operator writes
 ``restore`` to the record. The record's inodes and modification times only serve to warn one who has forgotten that.
@@ -21,7 +21,7 @@ import os
 import zlib
 from typing import TYPE_CHECKING, Final
 
-from cluster.files.atomic_files import remove_quietly
+from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.gossip.state import Backup
 from cluster.machine import MACHINE
 from cluster.named_tuples import NamedTuple
@@ -225,7 +225,11 @@ class OwnFiles:
             record = self._with_snapshot(
                 server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path])
             )
-            self._write(record, fsync=is_received)
+            is_first = not self._is_on_disk
+            self._write(record, fsync=is_received or is_first)
+            if is_first and self._is_on_disk:  # Without the record, a master would not yield after a power cut.
+                with contextlib.suppress(OSError):
+                    sync_directory(os.path.dirname(self._base))
 
     def was_snapshot_replaced(self) -> bool:
         """Return whether another program has replaced the snapshot since the start."""
