@@ -95,13 +95,12 @@ def test_a_shutdown_leaves_a_finished_snapshot_alone(options: str) -> None:
     [
         (SNAPSHOTS, "send node0 SAVE", False),
         (CACHE, "send node0 SAVE", False),
-        (SNAPSHOTS, "send node0 SAVE; send node0 CONFIG SET dbfilename other.rdb", False),
         (CACHE, "wait 1", True),
         (AOF, "send node0 SAVE", True),
         (SNAPSHOTS, "send node0 SAVE; send nodes CONFIG SET appendonly yes; wait 500", True),
         ({**AOF, "durable_writes": True}, "send node0 SAVE", True),
     ],
-    ids=["save points", "old snapshot", "renamed snapshot", "no file", "aof", "aof until the restart", "durable"],
+    ids=["save points", "old snapshot", "no file", "aof", "aof until the restart", "durable"],
 )
 def test_a_failover_drill_with_nosave_loses_nothing(settings: Configuration, steps: str, hands_over: bool) -> None:
     world, key = World(1, cluster_node_timeout=3000, **settings), tag_of(0).decode()

@@ -137,10 +137,12 @@ class StateSaver:
     def _prepare_moved_save(self, text: str) -> None:
         """Prepare a save after a change of ``dir``. Raises OSError.
 
-        A member of a durable shard also updates its first file, so that it cannot vote twice after a start from there.
-        That may fail, because a failing disk is a reason to change ``dir``.
+        The next start may use the first file. So a member of a durable shard updates it too, and cannot vote twice. So
+        does a node that stops: after a handover, a file that shows it as the master would cause a failback. That save
+        may fail, because a failing disk is a reason to change ``dir``.
         """
-        if self._state.durable_record and MACHINE.files.exists(self._first_file.path):
+        state = self._state
+        if (state.durable_record or state.myself.is_stopping) and MACHINE.files.exists(self._first_file.path):
             with contextlib.suppress(OSError):
                 self._first_file.save(text, fsync=True)
         if not self._file.is_locked:

@@ -25,7 +25,7 @@ from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.gossip.state import Backup
 from cluster.machine import MACHINE
 from cluster.named_tuples import NamedTuple
-from cluster.node.provenance.file_digests import NO_CONTENT, aof_paths, content_digest
+from cluster.node.provenance.file_digests import NO_CONTENT, aof_paths, aof_paths_in, content_digest
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import SAVE_FIELD
 from cluster.persistence.snapshot_head import read_head
@@ -74,6 +74,8 @@ class OwnFiles:
         self._server = server
         self._record = FileRecord()
         self._base = self._snapshot_path = ""
+        self._first_snapshot_path = ""
+        """The path of the start. The next start uses it again, unless the configuration has followed CONFIG SET."""
         self._is_on_disk = False
         self._is_adopted = False
         self._has_lost_aof = False
@@ -92,7 +94,7 @@ class OwnFiles:
         server, settings = self._server, self._server.settings
         name = settings.cluster_config_file if settings.cluster_enabled else settings.dbfilename
         self._base = MACHINE.files.abspath(os.path.join(settings.dir, name))
-        self._snapshot_path = server.saving.path()
+        self._snapshot_path = self._first_snapshot_path = server.saving.path()
         digest = content_digest([self._snapshot_path])
         if sidecars.is_restore_declared(self._base):
             self.of_snapshot, self._is_on_disk = Provenance.DECLARED, True
@@ -244,8 +246,7 @@ class OwnFiles:
         server, state = self._server, self._server.replication.state
         if state.is_replica or not state.rules.can_lose_data or self._stands_in():
             return False
-        is_renamed = server.saving.path() != self._snapshot_path
-        is_outdated = server.keyspace.dirty > 0 or server.settings.appendonly or is_renamed
+        is_outdated = server.keyspace.dirty > 0 or server.settings.appendonly
         return is_outdated and MACHINE.files.exists(self._snapshot_path)
 
     def _stands_in(self) -> bool:
@@ -260,8 +261,7 @@ class OwnFiles:
     def process_ends(self) -> None:
         """Record how the shutdown has left the files."""
         server, record = self._server, self._record
-        if server.saving.path() != self._snapshot_path:  # CONFIG SET has named a file that the record does not cover.
-            remove_quietly(self._base + sidecars.FILES.suffix)
+        if server.saving.path() != self._snapshot_path:  # CONFIG SET dbfilename: the record stays as after a crash.
             return
         if server.stopping.has_saved:
             record = record._replace(ending=Ending.FINAL)
@@ -281,7 +281,15 @@ class OwnFiles:
         return [
             DataFiles(content_digest([] if is_foreign else [server.saving.path()]), is_current=has_saved),
             DataFiles(content_digest(aof_paths(server)), is_current=server.settings.appendonly),
+            *[DataFiles(content_digest(paths)) for paths in self._outdated_files()],
         ]
+
+    def _outdated_files(self) -> list[list[str]]:
+        """Return the files that the next start may load, although CONFIG SET has made the node write elsewhere."""
+        server, first = self._server, self._first_snapshot_path
+        if server.saving.path() == first and not server.aof.directory.left_in:
+            return []
+        return [[first], aof_paths_in(server, os.path.dirname(first)), aof_paths_in(server, server.settings.dir)]
 
     # The files ----------------------------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ import pytest
 
 from cluster.replication.data_files import Provenance
 from cluster.simulation.machines.node import DIR, Node
+from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.support.servers import OurNode
 from tests.support.simulated_clusters import given_cluster
@@ -114,6 +115,52 @@ def test_a_node_that_saves_elsewhere_and_returns_keeps_its_own_files() -> None:
     crash_and_start_alone(master, DIR)
     assert master.state.myself.slot_count == 16383
     assert master.server.own_files.loaded.provenance is Provenance.OWN
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("appendonly", "change", "stop"),
+    [
+        (False, f"dir {NEW}", ""),
+        (True, f"dir {NEW}", ""),
+        (True, f"dir {NEW}; send node0 BGREWRITEAOF", ""),
+        (False, "dbfilename other.rdb", ""),
+        (False, "dbfilename other.rdb; send node0 SAVE", "NOSAVE"),
+    ],
+)
+def test_a_start_with_the_former_setting_causes_no_failback(appendonly: bool, change: str, stop: str) -> None:
+    world, master = given_master(appendonly=appendonly, save="3600 1")
+    successor = world.nodes[1]
+    perform(world, f"send node0 SAVE; send node0 SET unsaved 1; send node0 CONFIG SET {change}; wait 500")
+
+    perform(world, f"stop node0 {stop}; expect node1 master 500; send node1 SET after 1; start node0; wait 3000")
+
+    assert successor.is_master and key_count(successor) == key_count(master) == 3
+    assert "reason=backup" not in str(master.command("INFO", "persistence"))
+
+
+def test_an_outdated_aof_in_the_present_directory_causes_no_failback() -> None:
+    world, master = given_master(appendonly=True)
+    master.command("CONFIG", "SET", "dir", NEW)
+    rewrite_aof(master)
+    perform(world, f"send node0 SET later 1; wait 100; send node0 CONFIG SET dir {DIR}")
+
+    perform(world, "stop node0; expect node1 master 500; send node1 SET after 1; start node0; wait 3000")
+
+    assert world.nodes[1].is_master and key_count(master) == 3
+
+
+@pytest.mark.parametrize("change", [f"dir {NEW}", "dbfilename other.rdb"])
+def test_a_backup_wins_if_the_final_save_was_sent_elsewhere_to_protect_it(change: str) -> None:
+    world, master = given_master(appendonly=False, save="3600 1")
+    master.command("SAVE")
+    backup = master.disk.read(f"{DIR}/dump.rdb")
+    perform(world, f"send node0 SET after 1; send node0 SAVE; send node0 CONFIG SET {change}")
+    master.disk.write(f"{DIR}/dump.rdb", backup)
+
+    perform(world, "stop node0; expect node1 master 500; start node0; expect node0 master 5000")
+
+    assert key_count(master) == 1
 
 
 def test_the_lock_of_nodes_conf_follows(tmp_path: Path) -> None:
