@@ -333,6 +333,12 @@ class OperatedSet:
                 self._await_files([server])
             self._send([server], *[("CLUSTER", "SAVECONFIG")] * self._routine.scenario.is_cluster, REWRITE)
 
+    def _save_elsewhere(self, servers: Sequence[Server]) -> None:
+        for server in servers:
+            directory = server.directory / "backup"
+            directory.mkdir()
+            self._send([server], ("CONFIG", "SET", "dir", str(directory)), ("SAVE",))
+
     def _keys_written(self) -> set[bytes]:
         return {write.key for write in self._clients.writes if write.shard == self._routine.shard}
 
@@ -410,6 +416,7 @@ STEPS: Final[Mapping[str, Action]] = {
     "fsync-always": _sending(("CONFIG", "SET", "appendfsync", "always")),
     "rewrite-config": _sending(REWRITE),
     "move-directory": OperatedSet._move_directory,
+    "save-elsewhere": OperatedSet._save_elsewhere,
     "save": _sending(("SAVE",)),
     "flush": OperatedSet._flush,
     "back-up": OperatedSet._back_up,

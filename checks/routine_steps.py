@@ -141,6 +141,8 @@ class _Author:
         persistence, waits = self._persistence(), rng.choice(((), ("WAIT",), ("WAITAOF",), ("WAIT", "WAITAOF")))
         if task == self._crash_repeatedly:
             persistence, waits = ("aof",) * self._shape.nodes, rng.choice((waits, ("WAITAOF",)))
+        if change == self._move_directory and task in (self._drill, self._roll):
+            change = rng.choice((change, self._save_elsewhere))
         steps = [wait(600), *change(), *task(), wait(2000)]
         return Routine(
             self._scenario,
@@ -181,6 +183,10 @@ class _Author:
 
     def _move_directory(self) -> list[Step]:
         return [step("move-directory", *self._some_of_the_shard()), wait(500)]
+
+    def _save_elsewhere(self) -> list[Step]:
+        """Save a backup in another directory, and forget to set ``dir`` back. The next start uses the former one."""
+        return [step("save", self._master), wait(500), step("save-elsewhere", self._master), wait(500)]
 
     # Tasks that stop servers ------------------------------------------------------------------------------------------
 
