@@ -38,7 +38,7 @@ def test_a_reader_of_the_blocks_misses_nothing_during_splits():
     assert wanted <= seen
 
 
-def test_a_large_mapping_is_freed_in_steps(own_reclaimer):
+def test_a_large_mapping_is_freed_in_steps():
     mapping = filled(2 * BLOCK_ENTRIES)
     mapping.clear()
     assert (len(mapping), list(mapping), mapping.get(b"1")) == (0, [], None)

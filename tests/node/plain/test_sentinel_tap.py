@@ -49,7 +49,7 @@ def test_the_first_message_of_an_ordinary_subscriber_ends_the_tap(name: bytes) -
 
 
 def test_a_request_causes_no_matching_before_the_master_has_allowed_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(sentinel_events, "match_step_by_step")
+    monkeypatch.delattr(sentinel_events, "matches")
     assert Tap().note_requests(encode("PSUBSCRIBE", "*[" + "0-9" * 20 + "]"))
 
 
