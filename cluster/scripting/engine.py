@@ -118,6 +118,11 @@ class LuaMissing(Exception):
 MISSING: Final = b"ERR scripts need Lua: install the Python package lupa (pip install lupa)"
 
 
+def has_lua() -> bool:
+    """Return whether lupa could be imported."""
+    return lua51 is not None
+
+
 class CompileError(Exception):
     """A script that does not compile; the text is the compiler's."""
 

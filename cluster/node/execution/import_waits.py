@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.late_imports import JSON, LATE_IMPORTS, NUMPY, SEARCH, features_of_indexes
 from cluster.persistence.added_types import DOCUMENT, added_type_in
-from cluster.scripting import engine
+from cluster.scripting.engine import has_lua
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import BlockedState
 
@@ -43,7 +43,7 @@ def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True)
                 reason = LATE_IMPORTS.failure_of(NUMPY)
         elif _uses_json(cmd, argv):
             reason = LATE_IMPORTS.failure_of(JSON)
-    elif engine.lua51 is None and (cmd.runs_script or cmd.name in _LOAD_LUA):
+    elif not has_lua() and (cmd.runs_script or cmd.name in _LOAD_LUA):
         reason = "lupa cannot be imported"
     return reason and f"cannot load the code of {cmd.name.upper().replace(b'|', b' ').decode()}: {reason}"
 
