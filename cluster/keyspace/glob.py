@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
+from typing import Final
 
-from cluster.native.patterns import ESCAPE, GLOB_MATCHES, OPEN, literal_at, read_class
+from cluster.native.patterns import ESCAPE, GLOB_MATCHES, OPEN, STAR, glob_matches, literal_at, read_class
 
 Matcher = Callable[[bytes], bool]
+_TRANSLATED_BYTES_MAX: Final = 512
+"""A longer pattern would take too long to translate into a regular expression."""
 
 
 def matches(pattern: bytes, name: bytes, *, ignore_case: bool = False) -> bool:
@@ -16,8 +20,13 @@ def matches(pattern: bytes, name: bytes, *, ignore_case: bool = False) -> bool:
 
 
 def matcher(pattern: bytes) -> Matcher:
-    """Return a function that returns True if the whole name matches ``pattern``."""
-    return partial(GLOB_MATCHES, pattern)
+    """Return a function that returns True if the whole name matches ``pattern``, for use on many names.
+
+    The matcher of the Python build tries ``?``, classes and escapes byte by byte, which makes KEYS with ``*[0-9]``
+    dozens of times slower than a regular expression does.
+    """
+    is_slow = GLOB_MATCHES is glob_matches and pattern.translate(None, b"?[\\") != pattern
+    return _translated(pattern) if is_slow and len(pattern) <= _TRANSLATED_BYTES_MAX else partial(GLOB_MATCHES, pattern)
 
 
 def text_within(pattern: bytes) -> bytes:
@@ -54,3 +63,27 @@ def _after_element(pattern: bytes, at: int) -> int:
     if pattern[at] == OPEN:
         return read_class(pattern, at)[1]
     return at + (2 if pattern[at] == ESCAPE else 1)
+
+
+@lru_cache(maxsize=64)
+def _translated(pattern: bytes) -> Matcher:
+    """Return a matcher that uses a regular expression. Only the last star backtracks, because the others are atomic."""
+    parts, at = [b""], 0
+    while at < len(pattern):
+        after = _after_element(pattern, at)
+        if pattern[at] == STAR:
+            parts.append(b"")
+        else:
+            parts[-1] += _translated_element(pattern[at:after])
+        at = after
+    middle = b"".join([b"(?>.*?%b)" % part for part in parts[1:-1]])
+    match = re.compile(parts[0] + middle + (b".*" + parts[-1] if parts[1:] else b""), re.DOTALL).fullmatch
+    return lambda name: match(name) is not None
+
+
+@lru_cache(maxsize=256)
+def _translated_element(element: bytes) -> bytes:
+    if element[0] != OPEN:
+        return b"." if element == b"?" else re.escape(element[-1:])
+    members = bytes([byte for byte in range(256) if read_class(element, 0, byte)[0]])
+    return b"[%b]" % re.escape(members) if members else b"(?!)"

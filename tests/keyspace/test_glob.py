@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from cluster.keyspace.glob import is_pattern, matches, text_within
+from cluster.keyspace.glob import is_pattern, matcher, matches, text_within
 
 
 def obeys(pattern: bytes, name: bytes, *, ignore_case: bool = False) -> bool:
@@ -83,7 +83,13 @@ names = st.lists(
 @example(pattern=b"*b*a*", name=b"ab")
 @example(pattern=b"**", name=b"")
 def test_a_pattern_matches_what_the_rules_say(pattern: bytes, name: bytes) -> None:
-    assert matches(pattern, name) == _is_expected(pattern, name)
+    assert matches(pattern, name) == matcher(pattern)(name) == _is_expected(pattern, name)
+
+
+def test_a_matcher_does_not_read_its_classes_again_for_each_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    ends_with_digit = matcher(b"*[0-9]")
+    monkeypatch.delattr("cluster.native.patterns.read_class")
+    assert list(filter(ends_with_digit, [b"a1", b"1a", b""])) == [b"a1"]
 
 
 @given(pattern=patterns, name=names)
