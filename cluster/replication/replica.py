@@ -87,8 +87,6 @@ class Announcement:
     """The values that a connection has sent with REPLCONF."""
 
     listening_port: int = 0
-    names_source_port: bool = False
-    """True if the listening port is the one from which the connection comes."""
     greets_like_a_server: bool = False
     """True if a single REPLCONF has named both eof and psync2, as in every Redis since 4.0 and every Valkey."""
     ip: str = ""
@@ -131,19 +129,14 @@ class Announcement:
     def is_tool(self) -> bool:
         """True if the connection only reads the stream, and so cannot be a replica that might be promoted.
 
-        Every server that can load our snapshots announces a port and psync2. redis-cli announces no port, RedisShake
-        no psync2, and redis-replicator the source port of its connection. Behind NAT a server's port can equal its
-        source port by chance, so that sign alone is not enough.
+        Every server that can load our snapshots announces a port, and names eof and psync2 in one REPLCONF. redis-cli
+        announces no port, RedisShake no psync2, and redis-replicator sends a command for each capability.
         """
-        if self.rdb_only or not self.listening_port:
-            return True
-        if self.reads_any_family or self.has_version or self.greets_like_a_server:
-            return False
-        return self.names_source_port or Capability.PSYNC2 not in self.capabilities
+        return self.rdb_only or not (self.listening_port and self.greets_like_a_server)
 
     @property
     def family(self) -> Family | None:
-        """The only family whose data the replica reads. None for our own nodes, and for tools, which have no port."""
+        """The only family whose data the replica reads. None for our own nodes, and for tools that name no port."""
         if self.reads_any_family or not (self.has_version or self.listening_port):
             return None
         return Family.VALKEY if self.has_version else Family.REDIS

@@ -255,7 +255,6 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + option.partition(b"\0")[0])
         announced = feed.announcement(client.id)
         handler(announced, value)
-        announced.names_source_port = client.address.endswith(f":{announced.listening_port}")
         announced.greets_like_a_server |= name == b"capa" and b"eof" in argv and b"psync2" in argv
     return OK
 

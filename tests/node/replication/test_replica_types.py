@@ -102,8 +102,8 @@ HANDSHAKES = {
     "RedisShake": ([("listening-port", 6479), ("capa", "eof")], True),
     "redis-replicator": ([SOURCE_PORT, ("ip-address", "10.0.0.2"), ("capa", "eof"), ("capa", "psync2")], True),
     "Redis behind NAT": ([SOURCE_PORT, ("ip-address", "10.0.0.2"), ("capa", "eof", "capa", "psync2")], False),
-    "Valkey behind NAT": ([SOURCE_PORT, ("capa", "eof"), ("capa", "psync2"), ("version", "9.0.0")], False),
-    "unknown server": ([("listening-port", 7001), ("capa", "eof"), ("capa", "psync2")], False),
+    "Valkey behind NAT": ([SOURCE_PORT, ("capa", "eof", "capa", "psync2"), ("version", "9.0.0")], False),
+    "redis-replicator behind NAT": ([("listening-port", 50000), ("capa", "eof"), ("capa", "psync2")], True),
 }
 
 
