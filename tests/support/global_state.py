@@ -6,6 +6,7 @@ the old value is restored, so that the failure names the cause and not a later t
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import resource
@@ -25,6 +26,8 @@ from cluster.native.members import ABANDONED
 from cluster.persistence.added_types import met_types
 from cluster.sessions import registry
 from tests.support import fake_clock
+
+_IS_CHECKED: Final = pytest.StashKey[bool]()
 
 State = tuple[Callable[[], Any], Callable[[Any], object]]
 """The functions that read and restore a value."""
@@ -87,8 +90,22 @@ def _difference(old: Any, new: Any) -> str:
 
 
 @pytest.fixture(autouse=True)
-def _global_state() -> Iterator[None]:
-    """Surround the test and its own fixtures. Fixtures of a wider scope begin earlier and end later."""
+def _global_state(request: pytest.FixtureRequest) -> None:
+    """Surround the test and its own fixtures. Fixtures of a wider scope begin earlier and end later.
+
+    The check belongs to the test and not to this fixture, because a simulated test renews its fixtures between runs.
+    """
+    test = request.node
+    if _IS_CHECKED not in test.stash:
+        test.stash[_IS_CHECKED] = True
+        stack = contextlib.ExitStack()
+        test.addfinalizer(stack.close)
+        stack.callback(test.stash.__delitem__, _IS_CHECKED)
+        stack.enter_context(_checked())
+
+
+@contextlib.contextmanager
+def _checked() -> Iterator[None]:
     gc.collect()  # Or the finalizers of earlier tests would run at some point of this one.
     gc.freeze()  # The next collection examines only the objects of this test.
     reset_reclaimer()
