@@ -472,6 +472,18 @@ class Cluster(ServerSet):
         self._log_sizes = {node: len(node.log) for node in self.nodes}
         super()._wait_for_recovery()
 
+    def _take_back(self, server: Server, stops: list[Fault]) -> None:
+        """Return a replaced master to its shard. In Redis 7.0, it may follow the new owner of a slot that has moved."""
+        super()._take_back(server, stops)
+        if self.is_hashslot or not stops or not self._served[stops[-1]]:
+            return
+        views = views_of(self._reachable())
+        with contextlib.suppress(LookupError):  # Its shard has no master now.
+            successor = views[master_of_slots(views, self._served[stops[-1]])].id
+            if "slave" in views[server].flags and views[server].master != successor:
+                server.call("CLUSTER", "REPLICATE", successor)
+                self._wait_for_role(server)
+
     def _rejoin(self) -> None:
         """Clear the marks of the nodes that are back, and tell these nodes of the losses that the others know."""
         for side in self._sides or [self.nodes]:

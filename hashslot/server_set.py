@@ -314,9 +314,9 @@ class ServerSet(Resettable):
     def resume(self, node: AnyServer | None = None) -> Server:
         """Continue a paused server."""
         server = self._disturb(node)
+        stops = self._faults.active("pause", on=server)
         self._continue(server)
-        self._rejoin()
-        self._wait_for_role(server)
+        self._take_back(server, stops)
         return server
 
     def _continue(self, server: Server) -> None:
@@ -334,16 +334,21 @@ class ServerSet(Resettable):
         """
         server = self._disturb(node)
         self.find_ended()
+        stops = self._faults.active("kill", on=server)
         with self._faults.during(Fault("restart", [server])):
             if server.pid:
                 self._shut_down(server)
             self._launch([server])
-            self._faults.end(*self._faults.active("kill", on=server))
+            self._faults.end(*stops)
             self._bring_up_to_date(server)
             self._restore_memory_settings(server)  # A Sentinel may have had it write them to its file.
-            self._rejoin()
-            self._wait_for_role(server)
+            self._take_back(server, stops)
         return server
+
+    def _take_back(self, server: Server, stops: list[Fault]) -> None:
+        """Give a server its place in the set again, after these faults have stopped it."""
+        self._rejoin()
+        self._wait_for_role(server)
 
     def _shut_down(self, server: Server) -> None:
         """Stop a server with its data saved. Raises ReplyError if it cannot save, and leaves it running then."""

@@ -45,6 +45,7 @@ def plant_duplicate(server, key):
         connection.call("SET", key, "planted")
 
 
+@pytest.mark.ci
 def test_a_slot_does_not_come_round_again_before_a_slow_client_has_followed_its_ask(cluster):
     source, target = cluster.nodes[:2]
     cluster.half_migrate(KEYS[0])
@@ -79,6 +80,7 @@ def test_an_open_slot_outlasts_a_failover_until_heal(cluster, fault, end):
     ]
 
 
+@pytest.mark.ci
 def test_heal_fails_for_as_long_as_a_slot_stays_open(cluster):
     target = cluster.half_migrate(KEYS[0])
     target.call("CONFIG", "SET", "maxmemory", 1)  # The set does not know of this.

@@ -221,7 +221,7 @@ def assert_whole(servers):
 def cases():
     for name, seed in itertools.product(SETS, range(FIRST_SEED, LAST_SEED + 1)):
         marks = [pytest.mark.real_redis if name.startswith("redis") else pytest.mark.slow]
-        yield pytest.param(name, seed, marks=marks if (name, seed) in IN_CI else [*marks, pytest.mark.release])
+        yield pytest.param(name, seed, marks=[*marks, pytest.mark.ci if (name, seed) in IN_CI else pytest.mark.release])
 
 
 @pytest.mark.parametrize(("topology", "seed"), list(cases()))
