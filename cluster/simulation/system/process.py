@@ -249,6 +249,12 @@ class SimulatedProcess(Process):
     def on_signal(self, number: int, handler: Handler) -> None:
         self._handlers[number] = handler
 
+    def block_signals(self, numbers: Collection[int]) -> None:
+        """Do nothing. The real call would block the signals of the simulator's own thread."""
+
+    def unblock_signals(self, numbers: Collection[int]) -> None:
+        pass
+
     def start_thread(self, work: Callable[[], object]) -> None:
         self.check_alive()
         Thread(self, work)
