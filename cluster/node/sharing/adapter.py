@@ -117,7 +117,7 @@ class Sharing:
             return False
         if (
             not self._alive_ms
-            and self._may_be_revoked(client)
+            and self._may_be_revoked(client, cmd)
             and not (cmd.flags & Flag.NO_AUTH or cmd.name == b"info")
         ):
             cmd.rejected_calls += 1  # The bus starts only after the load, so the request cannot wait for it.
@@ -128,18 +128,20 @@ class Sharing:
         if self.users is None and self.libraries is None:
             return bool(cmd.name.startswith(b"ft."))
         is_node = self.users is not None and client.user is self.users.node_user
-        is_probe = cmd.name in _PROBES and not self._may_be_revoked(client)
+        is_probe = cmd.name in _PROBES and not self._may_be_revoked(client, cmd)
         return not (is_node or is_probe or (cmd.name == b"auth" and argv[1] == NODE_USER))
 
-    def _may_be_revoked(self, client: Session) -> bool:
+    def _may_be_revoked(self, client: Session, cmd: Command) -> bool:
         """Return whether the cluster may have deleted or disabled a client's user while this node was down.
 
-        ``default`` does not count, because operators need it to inspect or stop a node that is loading.
+        Operators need ``default`` to watch or stop a loading node, so it counts only for other administrative commands.
         """
         users, user = self.users, client.user
         if users is None or users.engine.has_caught_up or len(self._ctx.state.nodes) == 1:
             return False
-        return is_shared(user.name) and user is not users.node_user and user is not self._server.acl.default
+        if user is self._server.acl.default:
+            return cmd.flags & Flag.ADMIN != 0 and cmd.name != b"shutdown"
+        return is_shared(user.name) and user is not users.node_user
 
     def shares_any(self, names: list[bytes]) -> bool:
         """Return whether a change of the users with these names is for :meth:`change_users`."""

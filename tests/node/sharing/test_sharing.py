@@ -307,6 +307,25 @@ def test_a_revoked_user_runs_nothing_on_a_node_that_restarts(change: str, by_cer
     assert away.server.settings.maxclients != 77
 
 
+def test_a_default_user_that_was_disabled_meanwhile_can_only_watch_or_stop_a_loading_node() -> None:
+    world = start(replicas=1, key_load_delay=2000, loading_process_events_interval_bytes=1024)
+    master, away = world.nodes
+    ask(master, *(["SET", f"key{number}", bytes(range(256))] for number in range(100)), ["WAIT", 1, 0])
+    assert do(away, "SAVE") == b"OK"
+    away.kill()
+    assert do(master, "ACL", "SETUSER", "default", "off") == b"OK"
+    away.start()
+    step_until(world, lambda: away.server.loader.is_loading and has_user(away, b"former"))
+
+    assert do(away, "ACL", "LIST") == "LOADING"
+    assert do(away, "CONFIG", "SET", "maxclients", 77) == "LOADING"
+    assert b"loading:1" in do(away, "INFO") and do(away, "ROLE")[0] in (b"master", b"slave")
+    assert do(away, "SHUTDOWN", "ABORT") == "ERR"
+
+    step_until(world, lambda: not away.server.acl.default.enabled)
+    assert do(away, "PING") == "NOAUTH"
+
+
 def test_a_lone_node_serves_soon_and_says_what_it_waits_for() -> None:
     world = start()
     node = world.nodes[1]
