@@ -91,6 +91,19 @@ def test_a_member_saves_its_state_in_both_directories_after_a_change_of_dir() ->
     assert before != replica.disk.read(first, is_synced=True) == replica.disk.read("/elsewhere/nodes.conf")
 
 
+def test_a_member_also_saves_its_state_in_an_intermediate_directory() -> None:
+    replica = ShardHarness(appendfsync="always", enable_protected_configs=True).nodes[1]
+    for directory in ("/second", "/third"):
+        replica.disk.make_directory(directory)
+        replica.command("CONFIG", "SET", "dir", directory)
+        replica.command("CLUSTER", "SAVECONFIG")
+    before = replica.disk.read("/second/nodes.conf")
+
+    replica.command("CLUSTER", "BUMPEPOCH")
+
+    assert before != replica.disk.read("/second/nodes.conf", is_synced=True) == replica.disk.read("/third/nodes.conf")
+
+
 @pytest.mark.ci
 def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchronisation() -> None:
     shard = ShardHarness(appendfsync="always")

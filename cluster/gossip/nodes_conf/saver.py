@@ -37,8 +37,8 @@ class StateSaver:
         self._state = state
         self._settings = settings
         self._file = file
-        self._first_file = file
-        """The file of the start. It stays locked after a change of ``dir``, because the next start may use it."""
+        self._former_files: list[NodesConfFile] = []
+        """The files before each change of ``dir``. They stay locked, because the next start may use one of them."""
         self._actions = actions
         self._written: object = None
         """The persistent fields that nodes.conf holds; None: not known."""
@@ -112,8 +112,8 @@ class StateSaver:
 
     def close(self) -> None:
         """Unlock nodes.conf."""
-        self._file.close()
-        self._first_file.close()
+        for file in (self._file, *self._former_files):
+            file.close()
 
     def continue_at(self, path: str) -> None:
         """Make further saves to another path. Raises ConfigError if a file there cannot be locked.
@@ -123,28 +123,31 @@ class StateSaver:
         """
         if self._file.follow_to(path):
             return
-        file = self._first_file if self._first_file.follow_to(path) else NodesConfFile(path)
-        if MACHINE.files.exists(path) and not file.is_locked:
+        files = [*self._former_files, self._file]
+        known = next((file for file in files if file.follow_to(path)), None)
+        file = known or NodesConfFile(path)
+        if known is None and MACHINE.files.exists(path):
             file.lock()
         with contextlib.suppress(OSError):
             self._file.sync()
-        if self._file is not self._first_file:
-            self._file.close()
         self._file, self._written, self._durable = file, None, None
-        if file is self._first_file:
+        self._former_files = files if known is None else files[: files.index(known)]
+        if known is not None:
+            for undone in files[files.index(known) + 1 :]:
+                undone.close()
             self.save_or_go_on(fsync=True)  # It has missed the saves in between.
 
     def _prepare_moved_save(self, text: str) -> None:
         """Prepare a save after a change of ``dir``. Raises OSError.
 
-        The next start may use the first file. So a member of a durable shard updates it too, and cannot vote twice. So
-        does a node that stops: after a handover, a file that shows it as the master would cause a failback. That save
-        may fail, because a failing disk is a reason to change ``dir``.
+        A member of a durable shard also updates its former files, so that it cannot vote twice after a start from one.
+        So does a node that stops: after a handover, a file that shows it as the master would cause a failback. These
+        saves may fail, because a failing disk is a reason to change ``dir``.
         """
-        state = self._state
-        if (state.durable_record or state.myself.is_stopping) and MACHINE.files.exists(self._first_file.path):
-            with contextlib.suppress(OSError):
-                self._first_file.save(text, fsync=True)
+        for file in self._former_files if self._state.durable_record or self._state.myself.is_stopping else ():
+            if file.is_locked and MACHINE.files.exists(file.path):
+                with contextlib.suppress(OSError):
+                    file.save(text, fsync=True)
         if not self._file.is_locked:
             try:
                 self._file.lock()
@@ -154,7 +157,7 @@ class StateSaver:
     def _write(self, content: tuple[object, ...], *, fsync: bool) -> None:
         self._written = self._durable = None  # Not known if writing fails.
         text = format_nodes_conf(self._state, self._settings)
-        if self._file is not self._first_file:
+        if self._former_files:
             self._prepare_moved_save(text)
         self._file.save(text, fsync=fsync)
         self._written = content

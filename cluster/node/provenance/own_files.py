@@ -74,8 +74,8 @@ class OwnFiles:
         self._server = server
         self._record = FileRecord()
         self._base = self._snapshot_path = ""
-        self._first_snapshot_path = ""
-        """The path of the start. The next start uses it again, unless the configuration has followed CONFIG SET."""
+        self._former_paths: list[str] = []
+        """The snapshot's paths before each change of ``dir`` that has not been undone."""
         self._is_on_disk = False
         self._is_adopted = False
         self._has_lost_aof = False
@@ -94,7 +94,7 @@ class OwnFiles:
         server, settings = self._server, self._server.settings
         name = settings.cluster_config_file if settings.cluster_enabled else settings.dbfilename
         self._base = MACHINE.files.abspath(os.path.join(settings.dir, name))
-        self._snapshot_path = self._first_snapshot_path = server.saving.path()
+        self._snapshot_path = server.saving.path()
         digest = content_digest([self._snapshot_path])
         if sidecars.is_restore_declared(self._base):
             self.of_snapshot, self._is_on_disk = Provenance.DECLARED, True
@@ -190,7 +190,8 @@ class OwnFiles:
         server, settings = self._server, self._server.settings
         name = os.path.basename(self._snapshot_path)
         self._base = os.path.join(settings.dir, settings.cluster_config_file if settings.cluster_enabled else name)
-        self._snapshot_path = os.path.join(settings.dir, name)
+        paths, self._snapshot_path = [*self._former_paths, self._snapshot_path], os.path.join(settings.dir, name)
+        self._former_paths = paths[: paths.index(self._snapshot_path)] if self._snapshot_path in paths else paths
         self._is_on_disk = MACHINE.files.exists(self._base + sidecars.FILES.suffix)
         digest = content_digest([self._snapshot_path])
         self._write(FileRecord(server.run_id, server.saving.saver.files_begun, digest), fsync=True)
@@ -286,10 +287,10 @@ class OwnFiles:
 
     def _outdated_files(self) -> list[list[str]]:
         """Return the files that the next start may load, although CONFIG SET has made the node write elsewhere."""
-        server, first = self._server, self._first_snapshot_path
-        if server.saving.path() == first and not server.aof.directory.left_in:
+        server, paths = self._server, [*self._former_paths, self._snapshot_path]
+        if paths == [server.saving.path()] and not server.aof.directory.left_in:
             return []
-        return [[first], aof_paths_in(server, os.path.dirname(first)), aof_paths_in(server, server.settings.dir)]
+        return [files for path in paths for files in ([path], aof_paths_in(server, os.path.dirname(path)))]
 
     # The files ----------------------------------------------------------------------------------------------
 

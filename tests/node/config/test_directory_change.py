@@ -139,6 +139,18 @@ def test_a_start_with_the_former_setting_causes_no_failback(appendonly: bool, ch
     assert "reason=backup" not in str(master.command("INFO", "persistence"))
 
 
+def test_a_start_from_an_intermediate_directory_causes_no_failback() -> None:
+    world, master = given_master(appendonly=False, save="3600 1")
+    master.disk.make_directory("/backup")
+    perform(world, f"send node0 CONFIG SET dir {NEW}; send node0 SAVE; send node0 CLUSTER SAVECONFIG")
+    master.directives["dir"] = NEW
+    perform(world, "send node0 CONFIG SET dir /backup; send node0 SET later 1; wait 100")
+
+    perform(world, "stop node0; expect node1 master 500; send node1 SET after 1; start node0; wait 3000")
+
+    assert world.nodes[1].is_master and key_count(master) == 3
+
+
 def test_an_outdated_aof_in_the_present_directory_causes_no_failback() -> None:
     world, master = given_master(appendonly=True)
     master.command("CONFIG", "SET", "dir", NEW)
@@ -173,6 +185,9 @@ def test_the_lock_of_nodes_conf_follows(tmp_path: Path) -> None:
         for directory in (str(tmp_path), first):
             with pytest.raises(ReplyError, match="already used"):
                 other.call("CONFIG", "SET", "dir", directory)
+
+        one.call("CONFIG", "SET", "dir", first)
+        assert other.call("CONFIG", "SET", "dir", str(tmp_path)) == b"OK"
 
 
 def test_a_renamed_directory_stays_in_use(tmp_path: Path) -> None:
