@@ -383,7 +383,7 @@ class Stopping:
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if self.has_saved and self._options.with_cluster:
             server.shutdown_snapshot.write_note()
-        if server.cluster is None and self._keeps_role():
+        if server.cluster is None and server.replication.is_monitored() and self._keeps_role():
             server.channels.publish(hello_message.CHANNEL.encode(), hello_message.ROLLBACK_NOTICE)
         server.shutdown_snapshot.check()
         server.discarded_files.process_ends()

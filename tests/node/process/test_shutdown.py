@@ -9,6 +9,7 @@ import pytest
 from cluster import clock
 from cluster.node.execution import scripts
 from cluster.node.process.shutdown import ShutdownOptions
+from cluster.sentinel import hello_message
 from tests.support.sessions import HarnessClient, ServerHarness
 
 
@@ -89,3 +90,18 @@ def test_scripts_have_no_time_limit_until_cluster_stop_wait_expires(
 
     bench.server.stopping.serves_until_ms = clock.monotonic_ms()
     assert b"Script killed" in stopping_client.ask("EVAL", FINITE, "0")
+
+
+@pytest.mark.parametrize("has_sentinel", [False, True])
+def test_nosave_publishes_its_notice_only_if_a_sentinel_listens(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, has_sentinel: bool
+) -> None:
+    monkeypatch.setattr(bench.server.own_files, "can_roll_back", lambda: True)
+    application = bench.connect()
+    application.ask("PSUBSCRIBE", "*")
+    if has_sentinel:
+        bench.connect().ask("SUBSCRIBE", hello_message.CHANNEL)
+
+    bench.connect().ask("SHUTDOWN", "NOSAVE")
+
+    assert (hello_message.ROLLBACK_NOTICE in application.read()) is has_sentinel
