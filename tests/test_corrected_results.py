@@ -52,6 +52,7 @@ def test_lpos_refuses_the_rank_without_a_positive_counterpart(bench: ServerHarne
     assert bench.connect().ask("LPOS", "l", "a", "RANK", -(2**63)).startswith(b"-ERR value is out of range")
 
 
+@pytest.mark.slow
 def test_a_cached_result_of_a_script_is_invalidated_by_a_key_that_it_did_not_declare(bench: ServerHarness) -> None:
     client = bench.connect()
     client.pipeline(("HELLO", 3), ("CLIENT", "TRACKING", "ON"), ("EVAL_RO", "return redis.call('GET', 'k')", 0))

@@ -177,6 +177,7 @@ def test_a_description_leads_back_to_the_same_user(rules: list[bytes]) -> None:
         )
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.one_of(st.binary(max_size=12), user_rules.flatmap(lambda rule: st.binary(max_size=3).map(rule.__add__)))

@@ -41,6 +41,7 @@ def stop(cluster: ModelCluster, address: str) -> None:
     next(node for node in cluster.nodes if str(node.address) == address).is_down = True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "silent"),
     [
@@ -73,6 +74,7 @@ def test_a_node_that_the_command_does_not_need_is_no_omission(
     assert f"No answer from {REPLICA}" in errors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["check", "doctor", "history"])
 def test_a_report_names_a_replica_that_the_cluster_has_given_up(
     cluster: ModelCluster, run: Run, monkeypatch: pytest.MonkeyPatch, name: str

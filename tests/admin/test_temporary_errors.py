@@ -219,6 +219,7 @@ def test_a_reshard_reports_libraries_that_its_user_may_not_list(answer: Answer, 
     assert scene.person.context.console.has_left_out == bool(count)
 
 
+@pytest.mark.slow
 def test_add_node_reports_the_users_of_a_busy_node(answer: Answer) -> None:
     cluster = healthy()
     new, context = cluster.add("10.0.0.9", 7000), person_at(cluster).context
@@ -249,6 +250,7 @@ def test_a_reshard_does_not_go_key_by_key_because_a_master_was_busy(answer: Answ
         transfers.route(scene.nodes[0].node_id, scene.nodes[1].node_id, [0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "is_healthy", "is_named"), [(LOADING, False, True), (HIDDEN, True, True), (REDIS_6_NOPERM, True, False)]
 )
@@ -317,6 +319,7 @@ def test_a_busy_node_passes_no_check(answer: Answer, start: str, check: Callable
         check(view, node)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "is_safe"), [(BUSY, True), (LOADING, False)])
 def test_a_restore_survives_a_master_that_is_busy_or_loading_after_the_writes(
     answer: Answer, error: ErrorReply, is_safe: bool

@@ -9,6 +9,7 @@ from cluster.bootstrap.rejoin import is_dropped, is_undecided
 from tests.bootstrap.harness import ME, empty, entry, member, view_of
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("own", "lacks_asker", "expected"),
     [(entry(ME), False, False), (entry(ME), True, True), (entry("z"), False, True), ("", True, False)],

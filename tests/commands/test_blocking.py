@@ -254,6 +254,7 @@ def test_who_waits_for_a_slot_that_goes_is_sent_after_it(
     assert stays.read() == popped("a", "1")
 
 
+@pytest.mark.slow
 def test_who_waits_when_the_cluster_goes_down_is_told(bench: ServerHarness, state: ClusterState) -> None:
     taker = waiting(bench, "BLMOVE", "{a}", "{a}b", "LEFT", "LEFT", "0")
     state.set_health(ClusterHealth.FAIL)
@@ -262,6 +263,7 @@ def test_who_waits_when_the_cluster_goes_down_is_told(bench: ServerHarness, stat
     assert taker.read() == b"-CLUSTERDOWN The cluster is down\r\n"
 
 
+@pytest.mark.slow
 def test_who_waits_in_a_slot_on_its_way_here_goes_on_waiting(
     bench: ServerHarness, client: HarnessClient, state: ClusterState
 ) -> None:

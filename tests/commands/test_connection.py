@@ -89,6 +89,7 @@ def test_quit_without_replies_closes_too(client: HarnessClient) -> None:
     assert client.closed
 
 
+@pytest.mark.slow
 def test_nothing_runs_after_quit_while_its_reply_is_stuck(bench: ServerHarness, client: HarnessClient) -> None:
     # Given a reply that is larger than the socket's buffer, followed by QUIT
     big = "x" * 1_000_000

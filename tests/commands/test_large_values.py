@@ -43,6 +43,7 @@ def move(bench: ServerHarness, value: Any, at_ms: int | None = None, *, replace:
             return outcome
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     [LIST, SetValue.of(NAMES, 512), HashValue.of(dict.fromkeys(NAMES, b"v"), Settings()), sorted_set()],

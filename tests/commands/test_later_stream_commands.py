@@ -88,6 +88,7 @@ def test_xnack_acknowledges_a_deleted_entry(bench: ServerHarness, client: Harnes
     assert units == [["XACK s g 1-0"]]
 
 
+@pytest.mark.slow
 def test_deliveries_in_one_millisecond_are_claimed_once(client: HarnessClient, time: Time) -> None:
     deliver_one(client)
     for count in range(1, 200, 2):

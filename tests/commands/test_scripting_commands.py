@@ -125,6 +125,7 @@ def test_every_call_of_a_script_is_checked_for_what_can_change(bench: ServerHarn
     assert b"can't access at least one of the keys" in other_key
 
 
+@pytest.mark.slow
 def test_a_script_uses_only_slots_that_the_node_serves(bench: ServerHarness, client: HarnessClient) -> None:
     state = new_state("a" * 40, 1)
     state.add_node(Node("b" * 40, NodeFlags.MASTER, ip="10.0.0.2", port=7001, bus_port=17001))
@@ -176,6 +177,7 @@ def test_scripts_do_not_run_scripts(client: HarnessClient) -> None:
     assert client.ask(b"EVAL", b"return 1", b"0") == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "reply"),
     [
@@ -192,6 +194,7 @@ def test_named_arguments_that_belong_to_the_server(client: HarnessClient, argume
     assert reply in client.ask("FUNCTION", "LOAD", code)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", ["'nan'", "'inf'", "'1e400'", "0/0", "2^63", "'0x4'"])
 def test_replication_flags_out_of_range_are_refused(client: HarnessClient, flags: str) -> None:
     assert b"Invalid replication flags" in client.ask("EVAL", f"redis.set_repl({flags})", 0)
@@ -211,6 +214,7 @@ def test_a_library_that_fails_changes_nothing(client: HarnessClient) -> None:
     assert client.ask(b"FCALL", b"W", b"1", b"a", b"b") == b"+OK\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("callback", "reply"),
     [

@@ -198,6 +198,7 @@ def test_every_changed_member_counts_and_is_notified(bench: ServerHarness, clien
     ]
 
 
+@pytest.mark.slow
 def test_a_walk_of_a_big_set_finds_each_member(client: HarnessClient) -> None:
     members = {f"m{n}" for n in range(3000)}
     client.ask("SADD", "big", *members)

@@ -307,6 +307,7 @@ def test_the_table_is_kept_to_its_limit(bench: ServerHarness) -> None:
     assert told.startswith(b"_\r\n" * 11 + invalidated("k0"))
 
 
+@pytest.mark.slow
 def test_a_table_far_above_its_limit_is_shortened_with_growing_effort(bench: ServerHarness) -> None:
     table = bench.server.tracking
     client = tracking_client(bench)

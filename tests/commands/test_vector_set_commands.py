@@ -51,6 +51,7 @@ def test_memory_follows_the_elements(arc: HarnessClient) -> None:
     assert decode(arc.ask("MEMORY", "USAGE", "v")) <= before
 
 
+@pytest.mark.slow
 def test_limits(client: HarnessClient) -> None:
     refusal = b"-ERR invalid vector specification\r\n"
     assert client.ask("VADD", "v", "FP32", bytes(4 * DIMENSIONS_MAX + 4), "a") == refusal
@@ -78,6 +79,7 @@ def test_a_filter_is_refused_or_runs(words: list[bytes]) -> None:
     assert expression.accepts(rb'{"a": "\ud800", "b": [null, {}], "c": %b}' % (b"9" * 5000)) in (True, False)
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(width=32), min_size=3, max_size=3), st.sampled_from(Quantization))
 @example([3e38, 3e38, 1e-45], Quantization.INT8)
 def test_any_floats_give_scores_from_0_to_1(vector: list[float], quantization: Quantization) -> None:

@@ -233,6 +233,7 @@ def test_memory_follows_every_change(bench: ServerHarness, client: HarnessClient
     assert stored.memory_bytes(0) == sum(map(sys.getsizeof, (stored, stored.text, stored.size)))
 
 
+@pytest.mark.slow
 def test_a_change_in_a_large_document_costs_by_the_change(client: HarnessClient) -> None:
     client.ask("JSON.SET", "k", "$.long", json.dumps(["x" * 100] * 10_000))
     requests = [request.split() for request, *_ in CHANGES if "$" not in request and ".." not in request]

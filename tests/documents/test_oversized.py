@@ -44,6 +44,7 @@ _OVERSIZED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", _OVERSIZED)
 def test_nothing_is_parsed(client: HarnessClient, name: str) -> None:
     client.ask("JSON.SET", "k", "$", f'{{"s":"","a":{_records(150_000)}}}')
@@ -70,6 +71,7 @@ def test_a_large_invalid_text_gets_no_tree(client: HarnessClient) -> None:
         assert client.ask("JSON.SET", "k", "$", "[" + "1," * 100 + "x]") == b"-expected value at line 1 column 202\r\n"
 
 
+@pytest.mark.slow
 def test_a_full_document_is_not_parsed_to_refuse_a_small_value(client: HarnessClient) -> None:
     assert client.ask("JSON.SET", "k", "$", _records(_LIMIT - 1)) == b"+OK\r\n"
     with patch("cluster.documents.editing.load", side_effect=AssertionError):

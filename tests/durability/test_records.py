@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -37,6 +38,7 @@ def test_parents_and_removed_ids_have_the_form_of_migrations_without_slots() -> 
     assert re.fullmatch(r"f{40}=\+[0-9a-f]{40}=", importing)
 
 
+@pytest.mark.ci
 @given(st.integers(0, len(PAYLOAD)), st.integers(0, 50), st.text("0179 /,+=-;aä", max_size=4))
 def test_a_damaged_message_is_refused_or_valid(at: int, length: int, text: str) -> None:
     with suppress(ValueError):

@@ -410,6 +410,7 @@ def test_an_empty_replica_of_a_cache_replaces_a_master_that_stays_away() -> None
     assert any("What is missing here is lost" in line for line in logged(effects))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("reason", ["append-only file", "snapshots", "sibling", "keys", "master"])
 def test_an_empty_replica_waits_while_a_server_can_have_data(reason: str) -> None:
     settings = {"append-only file": {"appendonly": True}, "snapshots": {"save": [SavePoint(60, 1)]}}

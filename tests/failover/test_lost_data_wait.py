@@ -41,6 +41,7 @@ class Master(EngineHarness):
         return [NOBODY, *of_kind(self.effects, RefuseReplicas)][-1]
 
 
+@pytest.mark.ci
 def test_the_replica_with_most_data_gets_the_request_and_the_master_serves_no_client_and_no_replica() -> None:
     bench = Master()
     bench.start()

@@ -58,6 +58,7 @@ def test_replicas_with_greater_ids_stay() -> None:
     assert bench.my_master is bench.rich
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("barrier", "migrations"), [(1, True), (2, True), (3, False)])
 def test_the_barrier_keeps_replicas_at_home(barrier: int, migrations: bool) -> None:
     bench = Scene(cluster_migration_barrier=barrier)
@@ -78,6 +79,7 @@ def test_a_replica_of_a_failed_master_stays_if_no_other_master_has_replicas() ->
     assert bench.my_master is bench.rich
 
 
+@pytest.mark.ci
 def test_a_replica_that_loads_a_snapshot_stays_until_it_is_done() -> None:
     bench = Scene()
     bench.data.is_complete = False
@@ -89,6 +91,7 @@ def test_a_replica_that_loads_a_snapshot_stays_until_it_is_done() -> None:
     assert bench.my_master is bench.poor
 
 
+@pytest.mark.ci
 def test_a_node_that_shuts_down_stays_in_its_shard() -> None:
     bench = Scene()
     bench.myself.is_stopping = True
@@ -149,6 +152,7 @@ def test_a_master_that_never_had_replicas_is_no_orphan() -> None:
     assert bench.my_master is bench.rich
 
 
+@pytest.mark.ci
 def test_nor_is_one_without_slots() -> None:
     bench = Scene()
     for slot in third(1):
@@ -159,6 +163,7 @@ def test_nor_is_one_without_slots() -> None:
     assert bench.my_master is bench.rich
 
 
+@pytest.mark.ci
 def test_only_replicas_of_the_richest_master_move() -> None:
     bench = Scene()
     for letter in "stuv":

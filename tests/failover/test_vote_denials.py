@@ -115,6 +115,7 @@ def test_a_candidate_without_news_asks_each_unresponsive_voter_once_for_an_updat
     assert bench.state.current_epoch == epoch
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_sibling", [False, True])
 def test_votes_that_a_candidate_of_another_shard_has_split_are_requested_again(is_sibling: bool) -> None:
     """No node wins, so none raises the epoch. The voters of a sibling would refuse the repeated request."""
@@ -216,6 +217,7 @@ def test_in_a_large_cluster_a_request_waits_longer_for_a_rival_and_spares_other_
     assert told == {bench.master, bench.b, bench.c, rival, rival.master}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("do_rivals_win", [False, True])
 def test_only_rivals_that_win_postpone_a_request_for_long(do_rivals_win: bool) -> None:
     """Candidates that get no majority request votes for ever. Together they can leave no pause for this replica."""

@@ -431,6 +431,7 @@ def test_a_new_master_does_not_tell_all_nodes_that_it_begins_to_serve() -> None:
     assert not sent(bench.effects, MessageType.PONG)
 
 
+@pytest.mark.ci
 def test_new_replicas_of_other_shards_are_saved_once_a_second() -> None:
     bench, peers = given_crowd()
     newcomers = [bench.peer(chr(0x200 + index)) for index in range(20)]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.gossip import membership
 from cluster.history.events import Event, EventKind, Party
 from cluster.history.journal import KEPT, Journal
@@ -9,6 +11,7 @@ from cluster.history.observer import SAME_MOVE_MS, Observer
 from tests.support.engines import EngineHarness
 
 
+@pytest.mark.slow
 def test_a_resharding_is_one_event_for_each_pair_and_displaces_no_failover() -> None:
     node, journal = EngineHarness(slots=range(300)), Journal()
     targets = [node.peer("a", slots=[300]), node.peer("b")]

@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from cluster.keyspace.block_dict import BLOCK_ENTRIES, BlockDict
 from cluster.keyspace.reclaim import RECLAIMER
 
@@ -13,6 +15,7 @@ def filled(count):
     return mapping
 
 
+@pytest.mark.slow
 def test_it_behaves_as_a_dict_while_no_block_grows_large():
     rng, mapping, model = random.Random(1), BlockDict(), {}
     for step in range(12 * BLOCK_ENTRIES):
@@ -27,6 +30,7 @@ def test_it_behaves_as_a_dict_while_no_block_grows_large():
     assert max(map(len, mapping.blocks)) < 3 * BLOCK_ENTRIES < len(model)
 
 
+@pytest.mark.slow
 def test_a_reader_of_the_blocks_misses_nothing_during_splits():
     mapping = filled(3 * BLOCK_ENTRIES)
     wanted, seen = set(mapping), set()

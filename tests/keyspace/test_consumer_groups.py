@@ -6,6 +6,7 @@ import gc
 import random
 import weakref
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -56,6 +57,7 @@ def test_ids_are_never_hashed() -> None:
     assert ids_of(PendingList.of(list(group.pending.ascending())[::-1])) == [ids[0], ids[1], ids[3], ids[4]]
 
 
+@pytest.mark.slow
 def test_entries_in_many_blocks_stay_in_order() -> None:
     rng = random.Random(1)
     ids = rng.sample(range(50_000), 5 * BLOCK_ENTRIES)
@@ -86,6 +88,7 @@ def test_entries_may_go_while_they_are_walked_through() -> None:
     assert ids_of(pending) == list(range(100))
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(

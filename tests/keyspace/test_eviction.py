@@ -129,6 +129,7 @@ def test_large_containers_are_freed_in_pieces() -> None:
     assert (reclaimer.pending_objects, reclaimer.freed_objects) == (0, 7)
 
 
+@pytest.mark.slow
 def test_a_large_value_ends_in_pieces_however_it_ends() -> None:
     for count in (2 * LARGE, 300):
         table: MemberTable[None] | None = MEMBER_TABLE()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -17,6 +18,7 @@ names = st.one_of(st.integers(0, 300).map(lambda n: b"%d" % n), st.binary(max_si
 steps = st.lists(st.tuples(st.booleans(), names, st.binary(max_size=18)), max_size=400)
 
 
+@pytest.mark.slow
 @given(steps=steps)
 def test_behaves_like_a_dict_and_changes_its_encoding_once(steps: list[tuple[bool, bytes, bytes]]) -> None:
     value, model, compact = HashValue(), dict[bytes, bytes](), True

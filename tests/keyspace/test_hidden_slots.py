@@ -112,6 +112,7 @@ steps = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(50))
 @given(st.lists(steps, min_size=20, max_size=60))
 def test_hidden_keys_keep_their_times_and_all_others_expire(history: list[Any]) -> None:
@@ -158,6 +159,7 @@ def test_many_hidden_keys_that_expire_are_estimated_until_all_are_counted(monkey
     assert [keyspace.hidden.count_visible_expiring(keyspace.databases[0].table) for _ in range(2)] == [50, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", [policy for policy in Policy if policy is not Policy.NOEVICTION])
 def test_eviction_takes_all_visible_keys_and_no_hidden_one(policy: Policy) -> None:
     keyspace = new_keyspace()
@@ -204,6 +206,7 @@ def test_the_size_of_slots_covers_all_databases() -> None:
     assert keyspace.size_of(C) == Size()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [0, 20 * SAMPLES])
 @pytest.mark.parametrize("huge_key", [b"{a}huge", b"{c}huge"])
 def test_the_estimate_of_bytes_is_not_misled_by_a_huge_key(huge_key: bytes, others: int) -> None:

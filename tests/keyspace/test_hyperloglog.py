@@ -45,6 +45,7 @@ def test_registers_are_those_of_the_reference() -> None:
     assert hll.describe_runs(content) == b"Z:8436 v:1,1 Z:4274 v:2,1 Z:3068 v:1,1 Z:603"  # As redis-server shows it.
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(30))
 @given(seed=st.integers(0, 2**32), counts=st.lists(st.sampled_from((1, 3, 40, 700)), min_size=1, max_size=4))
 def test_both_encodings_hold_the_same_registers(seed: int, counts: list[int]) -> None:
@@ -141,6 +142,7 @@ def test_forged_runs_are_given_up_before_they_need_memory(run: bytes) -> None:
             tracemalloc.stop()
 
 
+@pytest.mark.slow
 @given(registers=st.binary(min_size=1, max_size=64))
 def test_any_dense_registers_have_an_estimate(registers: bytes) -> None:
     body = (registers * hll.DENSE_BYTES)[: hll.DENSE_BYTES - hll.HEADER_BYTES]

@@ -106,6 +106,7 @@ def expect(model: list[bytes], step: tuple[Any, ...]) -> Any:
     return None
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(150), deadline=None)
 @given(st.lists(_elements, max_size=300), _steps)
 def test_does_what_a_plain_list_does(initial: list[bytes], steps: list[tuple[Any, ...]]) -> None:
@@ -123,6 +124,7 @@ def test_does_what_a_plain_list_does(initial: list[bytes], steps: list[tuple[Any
         assert value._text_bytes == sum(map(len, model))
 
 
+@pytest.mark.slow
 def test_removing_most_of_a_long_list_leaves_full_nodes() -> None:
     value = ListValue.of([b"keep" if number % 50 == 0 else b"drop" for number in range(100_000)])
     long_bytes = value.memory_bytes(0)
@@ -131,6 +133,7 @@ def test_removing_most_of_a_long_list_leaves_full_nodes() -> None:
     assert value.memory_bytes(0) < long_bytes / 20
 
 
+@pytest.mark.slow
 def test_inserting_at_one_place_over_and_over_splits_nodes() -> None:
     value, model = ListValue.of([b"%d" % number for number in range(1000)]), [b"%d" % number for number in range(1000)]
     for number in range(1000):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.keyspace.keyspace import Keyspace
 from cluster.slots.hashing import key_slot
 from tests.support.costs import allocated_bytes
@@ -10,6 +12,7 @@ KEY = b"key"
 SLOT = key_slot(KEY)
 
 
+@pytest.mark.slow
 def test_a_database_without_keys_costs_next_to_nothing() -> None:
     kept: list[Keyspace] = []
     assert allocated_bytes([lambda: kept.append(Keyspace(1000))]) < 1000 * 1600

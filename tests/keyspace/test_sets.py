@@ -32,6 +32,7 @@ def members_of(value: SetValue) -> set[bytes]:
     return set(found)
 
 
+@pytest.mark.slow
 @given(steps=st.lists(st.tuples(st.booleans(), members), max_size=60), only_integers=st.booleans())
 def test_behaves_like_a_set_and_changes_its_encoding_once(steps: list[tuple[bool, bytes]], only_integers: bool) -> None:
     value, model, compact = SetValue(), set[bytes](), True

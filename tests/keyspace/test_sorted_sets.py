@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -69,6 +70,7 @@ def test_behaves_like_a_dict_and_changes_its_encoding_once(steps: list[tuple[str
     assert len(value) == 0 and dict(copied.scores.items()) == model
 
 
+@pytest.mark.slow
 def test_a_big_sorted_set_is_walked_in_steps() -> None:
     value = SortedSetValue()
     for number in range(5000):

@@ -161,6 +161,7 @@ def test_a_large_value_is_freed_in_slices_before_its_key_goes(
     RECLAIMER.drain(60_000_000)
 
 
+@pytest.mark.slow
 def test_a_key_that_is_made_anew_meanwhile_stays(bench: ServerHarness, still_time: FakeClock) -> None:
     client = bench.connect()
     client.ask("SADD", "s", *(f"m{number}" for number in range(10_000)))

@@ -65,6 +65,7 @@ def link(bench: ServerHarness) -> Iterator[Any]:
         yield link
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 @pytest.mark.parametrize("size", [len(WRITE), STREAM_BYTES * 3 // 4, STREAM_BYTES, 3 * STREAM_BYTES])
 def test_a_replica_empties_its_socket_before_it_sleeps(bench: ServerHarness, link: Any, size: int) -> None:
@@ -130,6 +131,7 @@ def test_a_replica_frees_deleted_values_as_fast_as_the_stream_adds_data(link: An
     assert RECLAIMER.pending_bytes() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("messages", "reads"), [(set(), 3), ({SNAPSHOT_EOF}, 3 * CATCH_UP_WEIGHT)])
 def test_a_busy_target_of_a_migration_reads_in_proportion_to_its_clients(
     bench: ServerHarness, messages: set[bytes], reads: int
@@ -259,6 +261,7 @@ def test_a_replica_that_is_behind_gets_output_between_two_polls(bench: ServerHar
     assert replica.read()
 
 
+@pytest.mark.slow
 def test_expiry_deletes_more_keys_than_clients_add(bench: ServerHarness, still_time: FakeClock) -> None:
     client, cron, sizes = bench.connect(), Cron(bench.server), []
     for batch, count in enumerate((1000, 250, 250)):

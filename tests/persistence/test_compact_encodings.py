@@ -198,6 +198,7 @@ SAMPLES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLES)
 @hypothesis.given(data=st.data())
 def test_mutations_decode_or_raise_rdb_error(name: str, data: st.DataObject) -> None:

@@ -187,6 +187,7 @@ def test_damage_inside_is_repaired_and_logged(name: str) -> None:
     assert warnings == [f"RDB: repaired {what}. Keys: 1 ('k')"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece_bytes", [1, 50, 1 << 30])
 @pytest.mark.parametrize("place", [0, 10, 19])
 def test_a_damaged_node_is_repaired_wherever_the_pieces_of_its_list_end(place: int, piece_bytes: int) -> None:

@@ -31,6 +31,7 @@ SOUND = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("body", "version"), SOUND)
 def test_a_changed_byte_gives_an_error_or_a_value_that_can_be_saved(body: bytes, version: int) -> None:
     value = restore(payload(body, version), check_crc=False)

@@ -53,6 +53,7 @@ def test_a_run_of_one_byte_is_three_bytes_per_264() -> None:
     assert len(packed) <= 3 * 1001 + 4
 
 
+@pytest.mark.slow
 def test_bytes_that_do_not_repeat_are_given_up() -> None:
     data = os.urandom(1 << 20)
     assert lzf.compress(data, len(data) - 4) is None

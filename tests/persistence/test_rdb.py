@@ -211,6 +211,7 @@ TABLES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece_bytes", [1, 997])
 @pytest.mark.parametrize("code", [*TABLES, RdbType.LIST_QUICKLIST_2])
 def test_a_large_collection_is_consumed_as_it_arrives(code: RdbType, piece_bytes: int) -> None:
@@ -300,6 +301,7 @@ def test_what_follows_the_end_is_left_alone_even_if_it_looks_like_a_key() -> Non
     assert parser.leftover() == b"\x00\x01x\x01y" * 3
 
 
+@pytest.mark.slow
 def test_output_comes_in_chunks_and_a_large_value_is_not_copied_into_one() -> None:
     chunks: list[bytes] = []
     writer = RdbWriter(chunks.append, ENCODERS, Settings())

@@ -174,6 +174,7 @@ def test_so_are_those_of_any_stream(stream: StreamValue) -> None:
 _TEXTS = [b"", b"7", b"-12", b"text", b":", b"x" * 20, b"x" * 21, b"x" * 63, b"x" * 64, b"y" * 5000, b"99999999999999"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress_up_to", [0, 100, NO_LIMIT])
 @pytest.mark.parametrize("texts", [_TEXTS, _TEXTS[3:6], [text for text in _TEXTS if len(text) < 4096]])
 def test_strings_laid_out_many_at_a_time_are_as_each_by_itself(texts: list[bytes], compress_up_to: int) -> None:

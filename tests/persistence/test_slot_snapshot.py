@@ -36,6 +36,7 @@ def test_the_commands_end_in_database_0() -> None:
     assert written(keyspace, SlotSnapshotRequest(SLOT_OF_A))[1].endswith(encode("SELECT", 0))
 
 
+@pytest.mark.slow
 def test_each_key_of_small_and_large_slots_is_written_once_and_without_select(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(slot_parts, "WHOLE_SLOT_KEYS_MAX", 600)
     keyspace = Keyspace(1, has_slots=True)

@@ -76,6 +76,7 @@ def test_it_stays_near_its_size() -> None:
     assert 1 << 20 <= backlog.histlen <= (1 << 20) + 2 * CHUNK_BYTES
 
 
+@pytest.mark.ci
 @given(sizes=st.lists(SIZES, max_size=200), data=st.data())
 def test_its_memory_is_the_sum_of_its_parts(sizes: list[int], data: st.DataObject) -> None:
     backlog = Backlog.starting_after(1000, MIN_SIZE_BYTES)
@@ -127,6 +128,7 @@ def test_which_bytes_are_its_own_objects() -> None:
     assert not backlog.shares(chunk, 101 + len(chunk))
 
 
+@pytest.mark.ci
 def test_a_huge_append_leaves_room_to_trim() -> None:
     backlog = Backlog.starting_after(0, 1 << 20)
     backlog.append(bytes(50 << 20))
@@ -145,6 +147,7 @@ def test_however_it_was_filled_it_shrinks_to_its_size_and_one_chunk(sizes: list[
     assert backlog.histlen < MIN_SIZE_BYTES + CHUNK_BYTES
 
 
+@pytest.mark.ci
 def test_small_appends_do_not_keep_one_object_each() -> None:
     backlog = Backlog.starting_after(0, 1 << 20)
     for _ in range(20_000):

@@ -79,6 +79,7 @@ def test_an_empty_unit_is_nothing() -> None:
     assert stream_of(world) == b""
 
 
+@pytest.mark.ci
 @given(
     st.lists(
         st.lists(st.tuples(st.integers(0, 15), st.lists(st.binary(max_size=20), min_size=1, max_size=4)), max_size=3)
@@ -198,6 +199,7 @@ def test_a_slow_replica_holds_a_place_in_the_shared_stream_and_no_copy_of_it() -
     assert backlog.histlen < 3 << 20
 
 
+@pytest.mark.ci
 def test_who_has_not_sent_what_it_was_given_is_given_no_more() -> None:
     world = World()
     slow = world.online_replica()

@@ -91,6 +91,7 @@ def test_it_keeps_a_limited_amount() -> None:
     assert KEPT_BYTES_MAX <= backlog.histlen < KEPT_BYTES_MAX + (2 << 20)
 
 
+@pytest.mark.ci
 def test_it_keeps_it_also_for_replicas_that_are_unresponsive() -> None:
     world = World()
     replica = world.online_replica()
@@ -105,6 +106,7 @@ def test_it_keeps_it_also_for_replicas_that_are_unresponsive() -> None:
     assert backlog_start(world) <= shared + 1
 
 
+@pytest.mark.ci
 def test_a_new_master_keeps_its_history_from_the_beginning() -> None:
     """Its predecessor asks which keys have changed since."""
     world = World()
@@ -202,6 +204,7 @@ def test_imported_keys_are_no_lost_writes() -> None:
     assert [words[1] for _, words in lost_since(world, shared).commands] == [b"own1", b"own2", b"own3"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_pipeline", [False, True])
 def test_each_write_has_its_database_although_the_select_has_left_the_backlog(is_pipeline: bool) -> None:
     world = World()

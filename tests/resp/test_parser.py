@@ -239,6 +239,7 @@ def variations(data: bytes) -> list[bytes]:
     return sorted(found)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", [b"", PING, b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n"], ids=["", "PING", "GET"])
 @pytest.mark.parametrize("arguments", [1, 2, 3, 4])
 def test_one_byte_wrong_anywhere_is_read_as_the_exact_parser_reads_it(arguments: int, before: bytes) -> None:

@@ -96,6 +96,7 @@ def test_the_scanner_takes_what_the_exact_parser_takes(stream: bytes) -> None:
     assert not exact.pending and exact.error is None
 
 
+@pytest.mark.slow
 @given(pipelines)
 def test_the_scanner_takes_all_that_is_usual(pipeline: list[list[bytes]]) -> None:
     pipeline = [request for request in pipeline if max(map(len, request)) < 32768]
@@ -210,6 +211,7 @@ def test_words_are_what_a_byte_by_byte_reading_finds(line: bytes) -> None:
     assert split_inline(line) == naive_split_inline(line)
 
 
+@pytest.mark.slow
 @given(cut(streams) | cut(pipelines.map(lambda pipeline: b"".join(map(bulk_array, pipeline)))))
 @example([b"*1\r\n$4\r\nPING\r\n", b"PING\r\n", b"*01\r\n$1\r\na\r\n"])
 def test_an_exact_chunk_is_the_encoding_of_its_requests(chunks: list[bytes]) -> None:

@@ -90,6 +90,7 @@ def test_a_long_build_after_a_load_is_named_to_the_client_and_the_operator(
     assert "Building search indexes: 1 left" in log and "Finished building search indexes" in log
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("building")
 @pytest.mark.parametrize("alters", [False, True])
 def test_a_query_waits_for_the_whole_build_of_a_command(

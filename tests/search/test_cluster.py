@@ -19,6 +19,8 @@ from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from cluster.slots.hashing import key_slot
 
+pytestmark = pytest.mark.slow
+
 CREATE: list[Word] = ["FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC", "SORTABLE"]
 SEARCH: list[Word] = ["FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 1000]
 SUM: list[Word] = ["FT.AGGREGATE", "i", "*", "GROUPBY", 0, "REDUCE", "SUM", 1, "@n", "AS", "sum"]
@@ -79,7 +81,6 @@ def query_until(world: World, is_done: Callable[[], bool], nodes: list[Node], pa
     return [str(reply) for reply, _ in pairs if isinstance(reply, Exception)]
 
 
-@pytest.mark.slow
 def test_sharing_begins_with_the_first_index_and_any_node_answers_for_all_shards() -> None:
     world = start(2, 1)
     assert not any(
@@ -103,7 +104,6 @@ def test_sharing_begins_with_the_first_index_and_any_node_answers_for_all_shards
     assert b"own" not in ask(world.nodes[1], ["ACL", "USERS"])
 
 
-@pytest.mark.slow
 def test_tags_and_the_default_dialect_hold_for_all_shards() -> None:
     node = start(2).nodes[0]
     ask(node, ["FT.CREATE", "i", "SCHEMA", "n", "TAG", "n", "AS", "m", "NUMERIC"])
@@ -113,7 +113,6 @@ def test_tags_and_the_default_dialect_hold_for_all_shards() -> None:
     assert "not supported in a cluster" in ask(node, ["FT.SEARCH", "i", "*", "SCORER", "BM25STD.NORM"])
 
 
-@pytest.mark.slow
 def test_dd_deletes_on_all_shards_and_their_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shard, "PURGED_AT_ONCE", 7)
     world = start(2, 1)
@@ -124,7 +123,6 @@ def test_dd_deletes_on_all_shards_and_their_replicas(monkeypatch: pytest.MonkeyP
     assert [(names(node), ask(node, ["DBSIZE"])) for node in world.nodes] == [([], 1), ([], 0)] * 2
 
 
-@pytest.mark.slow
 def test_definitions_reach_later_nodes_and_a_dropped_index_stays_away() -> None:
     world = start(cluster_require_full_coverage=False)
     first, second, away = world.nodes
@@ -144,7 +142,6 @@ def test_definitions_reach_later_nodes_and_a_dropped_index_stays_away() -> None:
     assert [names(node) for node in world.nodes] == [[]] * 4
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("way", ["whole", "key by key"])
 def test_results_have_each_document_once_while_slots_move(way: str) -> None:
     world = start()
@@ -167,7 +164,6 @@ def pause_always(world: World) -> None:
         node.server.time_slices.query_slice_ms = 0
 
 
-@pytest.mark.slow
 def test_a_short_query_passes_long_ones_that_fill_the_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     world = start(2)
     first = world.nodes[0]
@@ -190,7 +186,6 @@ def test_a_short_query_passes_long_ones_that_fill_the_connections(monkeypatch: p
     assert replies == [SUMMED] * 24
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("masters", [1, 2])
 @pytest.mark.parametrize("way", ["whole", "key by key"])
 def test_results_have_each_document_once_if_a_slot_leaves_during_pauses(way: str, masters: int) -> None:
@@ -221,7 +216,6 @@ def test_results_have_each_document_once_if_a_slot_leaves_during_pauses(way: str
     assert sorted(replies, key=len) == [SUMMED, SUMMED, FOUND]
 
 
-@pytest.mark.slow
 def test_queries_wait_for_masters_that_work_through_others(monkeypatch: pytest.MonkeyPatch) -> None:
     world = start(2)
     ask(world.nodes[0], CREATE)
@@ -242,7 +236,6 @@ def test_queries_wait_for_masters_that_work_through_others(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("way", ["whole", "key by key", "deletion"])
-@pytest.mark.slow
 def test_the_indexes_of_masters_and_replicas_follow_the_keys_of_a_slot(way: str) -> None:
     world = start(2, 1, compatible_with="valkey-9.1")
     source, target = world.nodes[:2]
@@ -262,7 +255,6 @@ def test_the_indexes_of_masters_and_replicas_follow_the_keys_of_a_slot(way: str)
         assert sorted(node.server.search.followers[b"i"].index.keys()) == sorted(dict(database.items()))
 
 
-@pytest.mark.slow
 def test_a_key_that_is_on_both_ends_of_a_move_to_a_master_without_slots_counts_once() -> None:
     world = start(1)
     (source,) = world.nodes
@@ -275,7 +267,6 @@ def test_a_key_that_is_on_both_ends_of_a_move_to_a_master_without_slots_counts_o
     assert [(ask(node, SEARCH), ask(node, SUM)) for node in world.nodes] == [(FOUND, SUMMED)] * 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "partition", "durable"])
 def test_results_are_complete_or_errors_during_a_failover(fault: str) -> None:
     world = start(3, 1) if fault != "durable" else start(2, 2, durable_writes="yes")
@@ -294,7 +285,6 @@ def test_results_are_complete_or_errors_during_a_failover(fault: str) -> None:
     assert ask(others[0], SEARCH) == FOUND
 
 
-@pytest.mark.slow
 def test_an_unresponsive_master_ends_the_query_at_its_time_limit_and_a_client_may_leave() -> None:
     world = start(2)
     first, second = world.nodes
@@ -318,7 +308,6 @@ def test_an_unresponsive_master_ends_the_query_at_its_time_limit_and_a_client_ma
     assert 9900 < world.now_ms - began_ms < 10_100
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "works"),
     [
@@ -336,7 +325,6 @@ def test_nodes_log_in_or_name_the_remedy(settings: dict[str, str | bool], works:
     assert reply == FOUND if works else "Set masterauth" in reply
 
 
-@pytest.mark.slow
 def test_each_node_checks_the_prefixes_of_a_shared_index_and_the_internal_commands() -> None:
     world = start(2)
     first, second = world.nodes
@@ -365,7 +353,6 @@ def test_a_request_with_key_patterns_is_refused_with_the_way_to_upgrade() -> Non
     assert ask(first, ["DBSIZE"]) == len(KEYS)
 
 
-@pytest.mark.slow
 def test_dd_spares_a_foreign_index_that_has_taken_the_name_meanwhile() -> None:
     world = start(2)
     first, second = world.nodes
@@ -390,7 +377,6 @@ def test_dd_spares_a_foreign_index_that_has_taken_the_name_meanwhile() -> None:
     assert names(first) == names(second) == [b"i"]
 
 
-@pytest.mark.slow
 def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
     world = start(2)
     first, second = world.nodes
@@ -405,7 +391,6 @@ def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
     assert ask(second, ["FT.SEARCH", "a", *SEARCH[2:]]) == FOUND
 
 
-@pytest.mark.slow
 def test_the_cli_overlooks_no_index_that_its_user_may_not_read() -> None:
     world = start(1)
     first, tool = world.nodes[0], world.cli
@@ -420,7 +405,6 @@ def test_the_cli_overlooks_no_index_that_its_user_may_not_read() -> None:
     assert f"the indexes of {address} are not compared" in str(tool.lines)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("rules", ["+@search -ft.search -ft.dropindex", "+@all db=1"])
 def test_the_internal_commands_give_no_user_a_further_command_or_database(rules: str) -> None:
     first = start(1, compatible_with="valkey-9.1", cluster_databases=2).nodes[0]
@@ -434,7 +418,6 @@ def test_the_internal_commands_give_no_user_a_further_command_or_database(rules:
     assert ask(first, ["DBSIZE"]) == len(KEYS)
 
 
-@pytest.mark.slow
 def test_nodes_can_ask_with_the_user_that_the_error_names() -> None:
     world = start(2, masteruser="nodes", masterauth="word")
     for node in world.nodes:
@@ -445,7 +428,6 @@ def test_nodes_can_ask_with_the_user_that_the_error_names() -> None:
 
 
 @pytest.mark.parametrize("master", ["without slots", "that has started empty"])
-@pytest.mark.slow
 def test_the_flush_of_a_master_that_serves_no_keys_drops_no_index(master: str) -> None:
     world = start(2, 1, appendonly=False, save="")
     first, flushed, *_ = world.nodes
@@ -463,7 +445,6 @@ def test_the_flush_of_a_master_that_serves_no_keys_drops_no_index(master: str) -
     assert [names(flushed), names(first)] == [[b"i"]] * 2
 
 
-@pytest.mark.slow
 def test_a_durable_client_sees_no_uncommitted_write_of_another_shard() -> None:
     world = start(2, 2, durable_writes="on-request")
     first, second = world.nodes[:2]

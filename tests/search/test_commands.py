@@ -372,6 +372,7 @@ def building(client: HarnessClient, still_time: FakeClock) -> None:
     assert info(client)[b"indexing"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("building")
 def test_a_query_waits_for_the_whole_index_while_others_are_served(bench: ServerHarness, client: HarnessClient) -> None:
     assert client.pipeline(("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 0), ("PING",)) == b""

@@ -419,6 +419,7 @@ def test_a_query_pauses_within_the_documents_of_one_word() -> None:
     assert max(after - before for before, after in pairwise(steps)) <= 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_batch", [False, True])
 def test_a_frequency_may_need_more_than_16_bits(is_batch: bool) -> None:
     index, counts = new_index(b"i SCHEMA t TEXT"), {b"a": 256, b"b": 65_537, b"c": 1}

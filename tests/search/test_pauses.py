@@ -73,6 +73,7 @@ def test_pauses_change_no_reply_and_a_transaction_makes_none(pauses: Pauses, sho
         assert pauses.reply(pauses.begin(line)) == expected
 
 
+@pytest.mark.slow
 def test_batches_change_no_order_and_no_reducer(pauses: Pauses) -> None:
     for reducer, expected in REDUCERS.items():
         client = pauses.begin(f"FT.AGGREGATE i * APPLY 1 AS one GROUPBY 0 REDUCE {reducer} AS r")
@@ -82,6 +83,7 @@ def test_batches_change_no_order_and_no_reducer(pauses: Pauses) -> None:
         assert pauses.reply(client) == [12, *(f"h:{number}" for number in numbers)]
 
 
+@pytest.mark.slow
 def test_documents_that_change_in_every_pause_come_once(pauses: Pauses) -> None:
     def write() -> None:
         pauses.other.pipeline(*(("HINCRBY", f"h:{number}", "price", 1) for number in range(12)))

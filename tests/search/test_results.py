@@ -156,6 +156,7 @@ def over_shards(bench: ServerHarness, client: HarnessClient, line: str, shards: 
     return decoded(finished(request.finish(parts, client.session, Budget())))
 
 
+@pytest.mark.slow
 def test_reducers_give_the_same_on_one_node_and_over_shards(bench: ServerHarness, shop: HarnessClient) -> None:
     for reducer, expected in REDUCERS.items():
         line = f"FT.AGGREGATE i * APPLY 1 AS one GROUPBY 0 REDUCE {reducer} AS r"

@@ -13,6 +13,8 @@ from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.sentinel.scenarios import break_link, connections, events, has_new_master, is_master, refresh, started, write
 
+pytestmark = pytest.mark.ci
+
 DOWN_AFTER_MS = 4000
 WAIT_MS = 2000
 """A time in which a crash is noticed, and silence is not."""
@@ -26,7 +28,6 @@ def given_sentinels(seed: int = 1, *, has_crash_timeout: bool = True, **options:
     return world
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])
 def test_a_master_that_has_crashed_is_replaced_within_a_second(seed: int) -> None:
     world = given_sentinels(seed, nodes=3, sentinels=3)
@@ -40,7 +41,6 @@ def test_a_master_that_has_crashed_is_replaced_within_a_second(seed: int) -> Non
     assert "-sdown" not in events(world)
 
 
-@pytest.mark.ci
 def test_a_master_that_restarts_sooner_is_not_down() -> None:
     world = given_sentinels()
 
@@ -50,7 +50,6 @@ def test_a_master_that_restarts_sooner_is_not_down() -> None:
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("firewall", ["", "inbound", "inbound drop"])
 def test_a_master_behind_a_firewall_that_refuses_connections_has_not_crashed(firewall: str) -> None:
     world = given_sentinels()
@@ -61,7 +60,6 @@ def test_a_master_behind_a_firewall_that_refuses_connections_has_not_crashed(fir
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.ci
 def test_a_master_whose_replicas_are_connected_has_not_crashed() -> None:
     """The proxy between it and the Sentinel has crashed."""
     world = given_sentinels()
@@ -76,7 +74,6 @@ def test_a_master_whose_replicas_are_connected_has_not_crashed() -> None:
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.ci
 def test_without_a_working_replica_the_master_has_the_usual_time_to_return() -> None:
     """A failover that fails would delay the next one by minutes."""
     world = given_sentinels(priorities=[0])
@@ -87,7 +84,6 @@ def test_without_a_working_replica_the_master_has_the_usual_time_to_return() -> 
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("down_ms", [700, 2500])
 def test_a_master_whose_replicas_were_not_in_sync_has_the_usual_time_to_return(down_ms: int) -> None:
     world = given_sentinels()
@@ -100,7 +96,6 @@ def test_a_master_whose_replicas_were_not_in_sync_has_the_usual_time_to_return(d
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.ci
 def test_a_replica_that_was_loading_its_snapshot_was_not_in_sync() -> None:
     """Its link comes up after the load, and so seems to have lasted until the crash."""
     world = given_sentinels()
@@ -113,7 +108,6 @@ def test_a_replica_that_was_loading_its_snapshot_was_not_in_sync() -> None:
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.ci
 def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> None:
     """Its link seems to be up, but delivers nothing."""
     world = given_sentinels()
@@ -129,7 +123,6 @@ def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> 
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.ci
 def test_after_a_crash_a_replica_that_was_in_sync_wins_against_a_better_priority() -> None:
     world = given_sentinels(nodes=3, priorities=[1])
     break_link(world, 1)
@@ -141,7 +134,6 @@ def test_after_a_crash_a_replica_that_was_in_sync_wins_against_a_better_priority
     assert not is_master(world.nodes[1])
 
 
-@pytest.mark.ci
 def test_by_default_a_master_that_restarts_stays_the_master() -> None:
     world = given_sentinels(has_crash_timeout=False)
 
@@ -151,7 +143,6 @@ def test_by_default_a_master_that_restarts_stays_the_master() -> None:
     assert not has_new_master(world)
 
 
-@pytest.mark.ci
 def test_0_turns_it_off() -> None:
     world = given_sentinels()
     world.sentinels[0].command("SENTINEL", "SET", MASTER, "crash-timeout", 0)

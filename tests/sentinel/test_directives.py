@@ -86,6 +86,7 @@ def test_refusals(line: str, reason: str) -> None:
         load(FILE.replace("myid", "sentinel-user") + line)  # A file that no Sentinel has written.
 
 
+@pytest.mark.ci
 @given(st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=1, max_size=8))
 def test_any_name_and_password_survives_the_file(text: str) -> None:
     ctx = load(FILE)

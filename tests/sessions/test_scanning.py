@@ -44,6 +44,7 @@ def _is_page(found: list[str], count: int) -> bool:
     return len({position_of(member.encode()) for member in found[count - 1 :]}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scan", _ADDING)
 @pytest.mark.parametrize("members", [72, 3000])
 @pytest.mark.parametrize(
@@ -79,6 +80,7 @@ def test_a_compact_value_of_thousands_is_returned_at_once() -> None:
         assert _step(client, "SSCAN", "0", "COUNT", "10") == ("0", names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scan", _ADDING)
 @pytest.mark.parametrize("members", [50, 600])
 def test_a_scan_ends_from_any_cursor(client: HarnessClient, scan: str, members: int) -> None:

@@ -204,6 +204,7 @@ def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() 
     assert window_of_migration(world.checker, slot, target, source) is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_expired", [False, True])
 def test_a_deletion_must_count_as_a_change_unless_the_key_has_expired(
     has_expired: bool, monkeypatch: pytest.MonkeyPatch

@@ -89,6 +89,7 @@ def test_the_seed_draws_the_compat_mode_unless_an_option_names_it() -> None:
     }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("rest", "warns"), [("wait 1", True), ("expect node0 not-running", True), ("kill node0; start node0", False)]
 )
@@ -166,6 +167,7 @@ def test_a_mistake_in_an_option_gets_a_message(
     assert message in capsys.readouterr().err
 
 
+@pytest.mark.ci
 def test_a_script_can_be_utf_16_and_its_outcome_names_the_steps_without_a_machine(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -71,6 +71,7 @@ def test_consecutive_seeds_try_an_operation_whose_set_up_is_rare(step: str, firs
     assert any(step in generate(seed, [], GeneratorOptions()) for seed in range(first, first + 100))
 
 
+@pytest.mark.ci
 def test_only_a_script_with_files_ends_by_reading_them() -> None:
     assert generate(1, ["aof-everysec"], GeneratorOptions())[-1] == "read-files"
     assert generate(1, ["no-files"], GeneratorOptions())[-1] == "heal"
@@ -84,6 +85,7 @@ def test_a_mate_is_down_from_before_a_disruptive_fault_until_after_it() -> None:
     assert places == sorted(places)
 
 
+@pytest.mark.ci
 def test_a_wish_replaces_the_size_of_a_drawn_cluster() -> None:
     assert "cluster 2 2 2 2" in generate(1, ["three-shards"], GeneratorOptions(nodes=8))
     assert "cluster 3:yes 3:yes 3:yes" in generate(1, ["one-durable-shard"], GeneratorOptions(nodes=9))

@@ -145,6 +145,7 @@ def test_the_order_of_a_list_is_free_and_config_set_can_repair_it() -> None:
         world.nodes[1].command("CONFIG", "SET", "cluster-members", "")
 
 
+@pytest.mark.ci
 def test_a_resolver_that_hangs_costs_few_threads_and_does_not_delay_the_stop() -> None:
     world = machines(3, 0)
     give_list(world.nodes, " ".join(f"name{number}:6379" for number in range(40)))

@@ -10,6 +10,8 @@ from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.machines.node import Node
 from cluster.simulation.world import World
 
+pytestmark = pytest.mark.ci
+
 STARTED = b"Background append only file rewriting started"
 SCHEDULED = b"Background append only file rewriting scheduled"
 
@@ -47,7 +49,6 @@ def count_until(node: Node, state: tuple[int, ...]) -> None:
     raise AssertionError(f"the rewrite stays in the state {rewrite_state(node)}")
 
 
-@pytest.mark.ci
 def test_no_client_waits_and_all_see_a_rewrite_in_progress(node: Node) -> None:
     assert node.command("BGREWRITEAOF") == STARTED
     assert rewrite_state(node) == (1, 0, 0)
@@ -59,7 +60,6 @@ def test_no_client_waits_and_all_see_a_rewrite_in_progress(node: Node) -> None:
     assert node.server.aof.current_size < SYNC_AHEAD_BYTES
 
 
-@pytest.mark.ci
 def test_a_transaction_schedules_the_rewrite_and_no_client_waits(node: Node) -> None:
     replies: list[Reply] = []
     requests: list[list[Word]] = [["MULTI"], ["BGREWRITEAOF"], ["EXEC"]]
@@ -70,7 +70,6 @@ def test_a_transaction_schedules_the_rewrite_and_no_client_waits(node: Node) -> 
     count_until(node, (0, 0, 1))
 
 
-@pytest.mark.ci
 def test_an_idle_node_forks_when_the_sync_ends(node: Node) -> None:
     node.world.run(3000)
     node.command("BGREWRITEAOF")
@@ -79,7 +78,6 @@ def test_an_idle_node_forks_when_the_sync_ends(node: Node) -> None:
     assert rewrite_state(node) == (0, 0, 1)
 
 
-@pytest.mark.ci
 def test_no_client_waits_if_a_snapshot_comes_between(node: Node) -> None:
     node.child_ms = 1500
     node.command("BGREWRITEAOF")
@@ -107,7 +105,6 @@ def test_appendonly_no_ends_the_rewrite(node: Node) -> None:
     assert rewrite_state(node) == (0, 0, 0)
 
 
-@pytest.mark.ci
 def test_the_old_file_is_on_disk_when_the_next_one_begins(node: Node) -> None:
     node.child_ms = 1000
     path = node.server.aof.directory.path("appendonly.aof.1.incr.aof")
@@ -120,7 +117,6 @@ def test_the_old_file_is_on_disk_when_the_next_one_begins(node: Node) -> None:
     assert len(synced) == len(written)
 
 
-@pytest.mark.ci
 def test_no_client_waits_for_the_rewrite_after_one_that_was_ended(node: Node) -> None:
     node.command("BGREWRITEAOF")
     node.world.run(200)

@@ -33,6 +33,7 @@ run = st.builds(lambda start, length: range(start, min(start + length, SLOT_COUN
 slot_sets = st.lists(run, max_size=12).map(lambda runs: {s for r in runs for s in r}) | st.sets(slot, max_size=30)
 
 
+@pytest.mark.ci
 @given(slot_sets)
 def test_compress_covers_exactly_the_slots_with_the_fewest_ranges(slots: set[int]) -> None:
     ranges = compress(slots)
@@ -41,6 +42,7 @@ def test_compress_covers_exactly_the_slots_with_the_fewest_ranges(slots: set[int
     assert all(before.end + 1 < after.start for before, after in itertools.pairwise(ranges))
 
 
+@pytest.mark.ci
 @given(slot_sets)
 def test_text_round_trip(slots: set[int]) -> None:
     pieces = map(str, compress(slots))

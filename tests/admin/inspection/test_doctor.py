@@ -124,6 +124,7 @@ def test_a_replaced_member_gets_one_finding() -> None:
     assert finding.severity is Severity.ERROR and "replaced" in finding.text and "empty its directory" in finding.advice
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["disk-error", "fail"])
 def test_check_and_doctor_name_a_failing_disk_and_advise_no_takeover(
     state: str, monkeypatch: pytest.MonkeyPatch
@@ -196,6 +197,7 @@ def test_what_is_wrong_is_found(damage: Callable[[ModelCluster], None], expected
     assert expected in texts(examine(facts_of(cluster)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "is_connected", "expected"),
     [
@@ -216,6 +218,7 @@ def test_what_nodes_hold_against_each_other(flags: tuple[str, ...], is_connected
     assert texts(examine([attrs.evolve(first, rows=rows), *others])) == [expected]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lines", "expected"),
     [
@@ -234,6 +237,7 @@ def test_what_a_node_says_of_itself(lines: list[str], expected: str) -> None:
     assert texts(examine([with_info(first, *lines), *others])) == [expected]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "limit", "count"), [("allkeys-lru", "0", 1), ("allkeys-lru", "10%", 0), ("noeviction", "0", 0)]
 )
@@ -255,6 +259,7 @@ def test_a_replica_without_its_master_is_an_error() -> None:
     assert texts(examine(facts)) == ["ERR: 10.0.0.1:7001 is not connected to its master"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("listed", "down_s", "is_receiving", "severity"),
     [
@@ -389,6 +394,7 @@ def test_fewer_replicas_than_cluster_replicas_are_an_error() -> None:
     assert found[0] == "ERR: 10.0.0.1:7000 has 1 of the 2 replicas that cluster-replicas asks for"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("zones", "expected"),
     [
@@ -408,6 +414,7 @@ def test_the_zones_of_shards_and_masters_are_examined(zones: str, expected: list
     assert all(part in text for part, text in zip(expected, texts(examine(facts_of(cluster))), strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
@@ -496,6 +503,7 @@ def test_a_node_that_no_member_lists_is_named() -> None:
     assert examine([new, *members])[0].text.startswith(f"{new.node.address} lists other nodes, but none")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rules", "shares_users", "severity"),
     [

@@ -246,6 +246,7 @@ def test_zones_place_the_nodes_and_a_weak_plan_is_named(zones: str, warnings: li
     assert all(text in line for text, line in zip(warnings, person.complaints.splitlines(), strict=True))
 
 
+@pytest.mark.slow
 def test_a_node_that_is_busy_with_joining_may_answer_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, addresses = given_nodes(3)
     receive, waits_s = ModelLink.receive, []

@@ -93,6 +93,7 @@ def add_to_info(monkeypatch: pytest.MonkeyPatch, lines: Mapping[Address, bytes])
     monkeypatch.setattr(ModelNode, "do_info", lambda node, words: info(node, words) + lines.get(node.address, b""))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusal", ["has keys in database 1", "vectors is a vector set"])
 @pytest.mark.parametrize("command", [add_node, replicate])
 def test_a_replica_that_cannot_hold_the_keys_is_refused(
@@ -135,6 +136,7 @@ def add_master(context: Context) -> bool:
     return add_node(context, NEW, A, as_replica=False, master_name=None) and not context.console.has_left_out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("refusal", "is_ok"), [("ERR unknown command 'FUNCTION'", True), ("NOPERM no", False)])
 def test_libraries_that_cannot_be_read_are_left_out(monkeypatch: pytest.MonkeyPatch, refusal: str, is_ok: bool) -> None:
     monkeypatch.setattr(ModelNode, "do_function", lambda _node, _words: ErrorReply(refusal))
@@ -142,6 +144,7 @@ def test_libraries_that_cannot_be_read_are_left_out(monkeypatch: pytest.MonkeyPa
     assert add_master(person_at(three_masters()).context) is is_ok
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_refused", [False, True])
 def test_a_new_node_gets_the_users_that_all_nodes_have(monkeypatch: pytest.MonkeyPatch, is_refused: bool) -> None:
     created: list[bytes] = []
@@ -162,6 +165,7 @@ def test_a_new_node_gets_the_users_that_all_nodes_have(monkeypatch: pytest.Monke
     assert ("Left out: user app" in person.complaints) is is_refused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("master", [A, B])
 def test_a_user_that_a_new_replica_lacks_and_its_master_has_is_left_out(
     monkeypatch: pytest.MonkeyPatch, master: Address

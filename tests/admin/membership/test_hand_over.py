@@ -306,6 +306,7 @@ def test_check_names_a_replica_that_missed_a_command(monkeypatch: pytest.MonkeyP
     assert findings.errors == [f"[ERR] The replica {OLD[3]} could not run the command ARSET of its master."]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "complaint"),
     [

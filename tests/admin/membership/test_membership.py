@@ -93,6 +93,7 @@ def test_replicate_refuses_a_node_with_slots() -> None:
         replicate(person_at(cluster).context, A, str(B))
 
 
+@pytest.mark.slow
 def test_replicate_refuses_a_replica_as_master() -> None:
     cluster = three_masters()
     meet(person_at(cluster).context, A, [NEW])
@@ -159,6 +160,7 @@ def test_a_new_master_with_functions_of_its_own_is_refused() -> None:
         add_node(person_at(cluster).context, NEW, A, as_replica=False, master_name=None)
 
 
+@pytest.mark.slow
 def test_a_new_replica_goes_where_replicas_are_fewest() -> None:
     cluster = three_masters()
     first = cluster.add("10.0.0.4", 7000)
@@ -210,6 +212,7 @@ def test_a_deleted_node_is_forgotten_and_forgets() -> None:
     )
 
 
+@pytest.mark.slow
 def test_the_replicas_of_a_deleted_master_get_another_one() -> None:
     cluster = three_masters()
     replica = cluster.add("10.0.0.4", 7000)
@@ -251,6 +254,7 @@ def test_a_dead_replica_is_deleted(named_by: str) -> None:
     assert "was not reset" in person.complaints
 
 
+@pytest.mark.slow
 def test_the_replicas_of_a_dead_master_without_slots_get_another_one() -> None:
     cluster, master, replica = with_extra_nodes()
     master.is_down = True
@@ -268,6 +272,7 @@ def test_a_dead_master_with_slots_is_not_deleted() -> None:
     assert len(cluster.nodes[0].known) == 3
 
 
+@pytest.mark.slow
 def test_a_second_run_tells_the_nodes_that_were_down() -> None:
     cluster, master, replica = with_extra_nodes()
     master.is_down = replica.is_down = True
@@ -280,6 +285,7 @@ def test_a_second_run_tells_the_nodes_that_were_down() -> None:
     assert replica.node_id not in master.known
 
 
+@pytest.mark.slow
 def test_a_stranger_at_the_address_of_a_dead_node_is_not_reset() -> None:
     cluster, _, replica = with_extra_nodes()
     stranger = cluster.add("10.0.0.5", 7000)

@@ -32,6 +32,7 @@ def test_a_shard_whose_nodes_all_leave_only_gives_its_slots_away() -> None:
     assert (plan.moves, plan.masters) == ([], {"a1": "a1", "b2": "b2", "c2": "c2"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("shards", "replicas"), [(FOUR, 1), ("a1 b1 c1, b2 c2 a2, c3 a3 b3", 2)])
 def test_any_members_can_leave_and_no_shard_is_short_of_replicas_meanwhile(shards: str, replicas: int) -> None:
     names = shards.replace(",", "").split()

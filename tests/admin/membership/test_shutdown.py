@@ -111,6 +111,7 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> Stoppable:
     return Stoppable(monkeypatch, "no")
 
 
+@pytest.mark.slow
 def test_all_nodes_have_their_order_before_the_first_one_is_awaited(nodes: Stoppable) -> None:
     """Otherwise the nodes that still run would replace a master whose snapshot takes long."""
     assert nodes.run()
@@ -119,6 +120,7 @@ def test_all_nodes_have_their_order_before_the_first_one_is_awaited(nodes: Stopp
     assert {process.settings[STOPS_WRITES] for process in nodes.processes} == {"yes"}
 
 
+@pytest.mark.slow
 def test_a_rewrite_that_begins_with_the_pause_is_awaited(nodes: Stoppable) -> None:
     info, context = nodes.processes[4].info, nodes.person.context
     sleep_s = context.sleep_s
@@ -173,6 +175,7 @@ def test_a_node_that_does_not_answer_is_an_obstacle(nodes: Stoppable) -> None:
     assert nodes.down == [5]
 
 
+@pytest.mark.slow
 def test_a_failed_trial_does_not_make_a_node_refuse_writes(nodes: Stoppable) -> None:
     nodes.processes[1].can_save = False
     with pytest.raises(Refused):
@@ -188,11 +191,13 @@ def test_an_atomic_migration_is_awaited(nodes: Stoppable) -> None:
     assert nodes.run() and "Waiting: an atomic slot migration is in progress: [7]" in nodes.person.seen
 
 
+@pytest.mark.slow
 def test_a_user_who_may_not_list_migrations_is_warned(nodes: Stoppable) -> None:
     nodes.processes[0].refuses["CLUSTER GET"] = "NOPERM no permissions to run the 'cluster|getslotmigrations' command"
     assert nodes.run() and "the stop may interrupt one" in nodes.person.complaints
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_the_pause(nodes: Stoppable) -> None:
     def interrupt() -> None:
         if nodes.paused == [0, 1, 2]:
@@ -204,6 +209,7 @@ def test_ctrl_c_ends_the_pause(nodes: Stoppable) -> None:
     assert not nodes.down and not nodes.paused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_during_the_trial_restores_the_setting(nodes: Stoppable, number: signal.Signals) -> None:
     def interrupt(value: str) -> None:
@@ -220,6 +226,7 @@ def test_a_signal_during_the_trial_restores_the_setting(nodes: Stoppable, number
     assert not nodes.down and {process.settings[STOPS_WRITES] for process in nodes.processes} == {"yes"}
 
 
+@pytest.mark.slow
 def test_only_members_of_durable_shards_hear_that_the_whole_cluster_stops(nodes: Stoppable) -> None:
     nodes.processes[3].info["durable_state"] = "ok"
     assert nodes.run()
@@ -227,6 +234,7 @@ def test_only_members_of_durable_shards_hear_that_the_whole_cluster_stops(nodes:
     assert names == [CLUSTER_STOPPER.encode()]
 
 
+@pytest.mark.slow
 def test_a_node_that_fails_at_the_end_is_named_and_not_left_paused(nodes: Stoppable) -> None:
     nodes.processes[1].refuses["SHUTDOWN SAVE"] = "ERR Errors trying to SHUTDOWN. Check logs."
     console = nodes.person.context.console

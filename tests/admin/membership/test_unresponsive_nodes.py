@@ -18,8 +18,9 @@ from tests.admin.fake_user import person_at
 from tests.admin.membership.test_create import create, given_nodes
 from tests.admin.membership.test_membership import NEW, A, with_extra_nodes
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize("has_failed", [False, True])
 @pytest.mark.parametrize("command", ["del-node", "rebalance"])
 def test_an_unresponsive_master_without_slots(monkeypatch: pytest.MonkeyPatch, command: str, has_failed: bool) -> None:
@@ -56,7 +57,6 @@ def test_del_node_takes_no_loading_node_for_an_unresponsive_one(monkeypatch: pyt
     assert list(replica.known) == [replica.node_id]
 
 
-@pytest.mark.slow
 def test_a_node_that_the_last_check_of_create_does_not_reach_is_left_out() -> None:
     cluster, addresses = given_nodes(6)
     person = person_at(cluster)

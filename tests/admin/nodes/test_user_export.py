@@ -21,6 +21,8 @@ from cluster.settings import Settings
 from tests.support.servers import Kind, OurNode, make_server
 from tools.redis_cluster_cli import main
 
+pytestmark = pytest.mark.slow
+
 ACLS = [AccessControl(Settings(compatible_with=mode), read_records, key_positions_or_none) for mode in COMPAT_MODES]
 _PARTS = [b"a", b"*a", b"'", b'"', b"(", b")", b"\\", b"\xff", b"\xc2\xa0"]
 _PATTERNS = st.lists(st.sampled_from(_PARTS), max_size=3).map(b"".join)
@@ -58,7 +60,6 @@ INEXACT = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("server", ["ours", pytest.param("valkey-9.1", marks=pytest.mark.newer_servers)])
 def test_an_overridden_rule_with_a_space_adds_no_permission(server: Kind) -> None:
     """Newer servers list the rules that they were given. Valkey crashes if the misread text allows other commands."""
@@ -79,7 +80,6 @@ def test_an_overridden_rule_with_a_space_adds_no_permission(server: Kind) -> Non
         assert b"~*" not in b"".join(line for line in target.call("ACL", "LIST") if b"default" not in line)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("server", ["ours", pytest.param("real", marks=pytest.mark.real_redis)])
 def test_users_arrive_exactly_or_are_named(server: Kind, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def left_out(*words: object) -> set[str]:

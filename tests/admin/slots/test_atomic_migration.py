@@ -140,6 +140,7 @@ def interrupt(times: int) -> Callable[[], object]:
     return lambda: [signal.raise_signal(signal.SIGINT) for _ in range(times)]
 
 
+@pytest.mark.slow
 def test_one_job_moves_the_slots_with_the_usual_lines_and_all_nodes_agree() -> None:
     scene = Scene.make()
 
@@ -151,6 +152,7 @@ def test_one_job_moves_the_slots_with_the_usual_lines_and_all_nodes_agree() -> N
     assert {node.owners[2] for node in scene.nodes} == {scene.nodes[1].node_id}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failure", "note"),
     [
@@ -167,6 +169,7 @@ def test_ordinary_shards_go_key_by_key_past_an_obstacle(failure: str, note: str)
     assert scene.nodes[1].data == {b"{06S}key": b"value"}
 
 
+@pytest.mark.slow
 def test_a_user_without_permissions_is_named_as_the_obstacle() -> None:
     scene = Scene.make()
     scene.nodes[0].is_durable, scene.nodes[0].failure = True, "NOPERM this user has no permissions"
@@ -185,6 +188,7 @@ def test_a_replica_without_atomic_migrations_is_named_once() -> None:
     assert scene.person.complaints.count(f"{B2} does not support atomic slot migration") == 1
 
 
+@pytest.mark.slow
 def test_any_other_failure_ends_the_command() -> None:
     scene = Scene.make()
     scene.nodes[0].failure = "OOM"
@@ -195,6 +199,7 @@ def test_any_other_failure_ends_the_command() -> None:
     assert (scene.sent(b"MIGRATESLOTS"), scene.sent(b"SETSLOT")) == (1, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["does not support it", "--key-by-key was given", "cannot log in"])
 def test_a_durable_shard_opens_no_slot(cause: str) -> None:
     scene = Scene.make()
@@ -254,6 +259,7 @@ def test_a_later_source_may_fail_over_during_the_first_job() -> None:
     assert f"Moving slot 48 from {A2} to {C}: \n" in scene.person.seen
 
 
+@pytest.mark.slow
 def test_the_cli_gives_up_on_a_shard_without_a_master() -> None:
     scene = Scene.make()
     scene.during_job(scene.nodes[0], lambda: setattr(scene.nodes[0], "is_down", True))
@@ -380,6 +386,7 @@ def test_del_node_can_move_the_slots_first() -> None:
     assert scene.nodes[0].node_id not in scene.nodes[1].known
 
 
+@pytest.mark.slow
 def test_the_command_for_the_rest_names_the_slots_that_the_user_has_named() -> None:
     scene = Scene.make()
     scene.during_job(scene.nodes[0], interrupt(1))
@@ -400,6 +407,7 @@ def test_an_ordinary_target_of_durable_shards_is_named_once(durable: set[int], n
     assert scene.person.complaints.count(f"The shard of {C} is not durable") == notes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_by_key", [False, True])
 def test_the_target_gets_missing_libraries_and_keeps_its_own(key_by_key: bool) -> None:
     scene = Scene.make()

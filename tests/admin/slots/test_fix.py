@@ -103,6 +103,7 @@ def test_an_open_slot_is_closed_and_its_keys_are_in_one_place(
     assert_whole(cluster, owner)
 
 
+@pytest.mark.slow
 def test_stray_keys_beside_a_migration_are_gathered_at_its_target() -> None:
     cluster = three_masters()
     several_importing(cluster)
@@ -114,6 +115,7 @@ def test_stray_keys_beside_a_migration_are_gathered_at_its_target() -> None:
     assert_whole(cluster, B)
 
 
+@pytest.mark.slow
 def test_a_half_done_migration_is_finished_with_every_key_readable_at_every_step() -> None:
     """redis-cli first closes the slot on the source, so that the moved keys are unreachable for a while."""
     cluster = three_masters()
@@ -153,6 +155,7 @@ def test_each_master_claims_all_its_uncovered_slots_at_once() -> None:
     assert sum(words[1] == b"ADDSLOTS" for words in changes(cluster)) == 3
 
 
+@pytest.mark.slow
 def test_uncovered_slots_stay_so_when_not_accepted() -> None:
     cluster = three_masters()
     for node in cluster.nodes:
@@ -163,6 +166,7 @@ def test_uncovered_slots_stay_so_when_not_accepted() -> None:
     assert f"[ERR] Still not covered: [{SLOT}]\n" in person.complaints
 
 
+@pytest.mark.slow
 def test_uncovered_slots_with_keys_go_where_the_keys_are() -> None:
     cluster = three_masters()
     for node in cluster.nodes:
@@ -174,6 +178,7 @@ def test_uncovered_slots_with_keys_go_where_the_keys_are() -> None:
     assert_whole(cluster, C)
 
 
+@pytest.mark.slow
 def test_uncovered_slots_with_keys_in_several_nodes_are_gathered_where_most_are() -> None:
     cluster = three_masters()
     for node in cluster.nodes:
@@ -206,6 +211,7 @@ def test_with_a_master_out_of_reach_nothing_is_touched() -> None:
     assert SLOT in cluster.nodes[0].migrating
 
 
+@pytest.mark.slow
 def test_a_failed_master_that_was_replaced_is_not_needed() -> None:
     """It failed while a slot moved to node B, which did not accept the successor's claim, as in Redis."""
     cluster = three_masters()
@@ -240,6 +246,7 @@ def test_a_healthy_cluster_is_only_looked_at() -> None:
 # Two copies of a key
 
 
+@pytest.mark.slow
 def test_a_migration_is_finished_with_the_copies_of_the_source() -> None:
     cluster = three_masters()
     half_migrated(cluster)
@@ -287,6 +294,7 @@ def test_a_listed_node_that_looks_for_its_place_gets_no_slots(monkeypatch: pytes
     assert not changes(cluster)
 
 
+@pytest.mark.slow
 def test_an_unresponsive_target_without_slots_prevents_the_repair_of_all_slots() -> None:
     cluster = three_masters()
     one, two, _ = cluster.nodes
@@ -335,6 +343,7 @@ def test_a_source_that_has_not_heard_of_its_targets_successor_stays_open_until_i
     assert_whole(cluster, str(successor.address))
 
 
+@pytest.mark.slow
 def test_a_plan_that_the_cluster_has_outdated_does_not_run() -> None:
     cluster = three_masters()
     for node in cluster.nodes:
@@ -364,6 +373,7 @@ def granted(cluster: ModelCluster, state: str = "failover-granted") -> None:
     one.owners[SLOT], one.data, two.data = two.node_id, keys(*range(12)), keys(*range(12))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "is_open"), [("failover-granted", True), ("failed", False)])
 def test_check_names_an_open_atomic_migration_and_finds_no_fault_in_its_slots(state: str, is_open: bool) -> None:
     cluster = three_masters()

@@ -163,6 +163,7 @@ def test_a_replaced_master_does_not_announce_the_end_of_its_reports() -> None:
     assert not sent(cluster.run(100), MessageType.PONG)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "loading", "behind", "saves less", "stop"])
 def test_only_a_replica_that_was_in_sync_reports_it_and_requests_votes_before_the_node_timeout(flaw: str) -> None:
     cluster = Cluster()
@@ -221,6 +222,7 @@ def test_a_report_of_an_earlier_crash_does_not_count() -> None:
     assert cluster.a.is_pfail
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("timeout_ms", [0, 3000])
 def test_the_timeout_is_configurable_and_0_turns_it_off(timeout_ms: int) -> None:
     cluster = Cluster(cluster_crash_timeout=timeout_ms)
@@ -231,6 +233,7 @@ def test_the_timeout_is_configurable_and_0_turns_it_off(timeout_ms: int) -> None
     assert (timeout_ms or NODE_TIMEOUT_MS) <= took_ms <= (timeout_ms or NODE_TIMEOUT_MS) + 100
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("signs", [{"hangs_up": False}, {"drops_link": False}])
 def test_a_firewall_that_refuses_connections_to_a_living_master_is_no_crash(signs: dict[str, bool]) -> None:
     """A firewall closes no connection in order, and the master closes only a silent one."""
@@ -267,6 +270,7 @@ def test_a_node_that_was_never_connected_is_not_suspected() -> None:
     assert not cluster.a.is_suspected
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("replica_flags", [NodeFlags.FAIL, NodeFlags.NOFAILOVER])
 def test_a_master_that_no_replica_can_replace_has_the_node_timeout(replica_flags: NodeFlags) -> None:
     cluster = Cluster()

@@ -480,6 +480,7 @@ def rest_and_tick(bench: EngineHarness) -> int:
     return wait_ms
 
 
+@pytest.mark.ci
 def test_ticks_may_rest_while_all_nodes_answer() -> None:
     bench = EngineHarness(cluster_node_timeout=TYPICAL_TIMEOUT_MS)
     peers = [bench.peer(letter) for letter in "abcde"]

@@ -155,6 +155,7 @@ def test_a_restarted_master_does_not_serve_until_the_majority_answered() -> None
     assert bench.state.health is OK, "me and one of two others are a majority"
 
 
+@pytest.mark.ci
 def test_a_restarted_master_whose_slots_moved_learns_it_before_it_serves() -> None:
     bench, _, _ = three_masters()
     bench.restart()
@@ -199,6 +200,7 @@ def test_a_master_that_stood_still_stops_serving_before_anything_else() -> None:
     assert [close.link for close in of_kind(bench.do([]), CloseLink)] == old_links
 
 
+@pytest.mark.ci
 def test_what_arrived_while_it_stood_still_is_no_evidence() -> None:
     """The kernel's buffers hold old PONGs and PINGs. Only answers over new links are recent."""
     bench, a, b = three_masters()

@@ -45,6 +45,7 @@ def time_of_service(bench: EngineHarness, answering: Sequence[Node], step: Calla
     return bench.now_ms - began_ms
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [3, 4, 5, 12, 45])
 def test_the_word_of_others_does_not_keep_a_master_serving(count: int) -> None:
     bench, peers = given_masters(count)
@@ -54,6 +55,7 @@ def test_the_word_of_others_does_not_keep_a_master_serving(count: int) -> None:
     assert TIMEOUT_MS < time_of_service(bench, [teller, *near], lambda: vouch(bench, teller, far)) <= BOUND_MS
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [2, 3, 4, 5, 12])
 def test_a_bare_majority_of_answers_keeps_a_master_serving_also_without_its_witnesses(count: int) -> None:
     bench, peers = given_masters(count)

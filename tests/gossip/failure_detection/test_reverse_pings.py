@@ -55,6 +55,7 @@ class Firewalled:
                 bench.do(bench.engine.link_failed(opened.link, "refused", bench.now_ms, is_refused=True))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("refuse", [False, True])
 def test_the_master_serves_without_a_pause(refuse: bool) -> None:
     master = Firewalled()

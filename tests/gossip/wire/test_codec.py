@@ -248,6 +248,7 @@ def messages(draw: st.DrawFn) -> Message:
     return Message(header, body)
 
 
+@pytest.mark.ci
 @given(messages())
 def test_round_trip(original: Message) -> None:
     packet = encode(original)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -27,6 +28,7 @@ def rounded(unix_ms: int) -> int:
     return unix_ms // UNIT_MS * UNIT_MS
 
 
+@pytest.mark.ci
 @given(notes, notes, st.integers(0, STEP_MS))
 def test_a_merge_keeps_the_later_time_of_each_node(
     mine: list[tuple[str, int]], theirs: list[tuple[str, int]], later_ms: int

@@ -346,6 +346,7 @@ def _limit(bench: ServerHarness, *, hard: int = 0, soft: int = 0, seconds: int =
     bench.server.settings.client_output_buffer_limit = {**limits, "normal": OutputBufferLimit(hard, soft, seconds)}
 
 
+@pytest.mark.slow
 def test_the_hard_limit_of_output(bench: ServerHarness, client: HarnessClient) -> None:
     _limit(bench, hard=10 * MEGABYTE)
     _put(bench, "small", _big_value(5 * MEGABYTE))
@@ -516,6 +517,7 @@ def test_a_client_that_leaves_in_the_middle_of_a_request(bench: ServerHarness, c
     assert bench.connect().ask("GET", "k") == b"$1\r\nv\r\n"
 
 
+@pytest.mark.slow
 def test_hundreds_of_connections(bench: ServerHarness) -> None:
     clients = [bench.connect() for _ in range(300)]
     for index, client in enumerate(clients):
@@ -530,6 +532,7 @@ def test_hundreds_of_connections(bench: ServerHarness) -> None:
     assert len(bench.server.sessions.by_id) == 1
 
 
+@pytest.mark.slow
 def test_the_other_poller_does_as_well(bench: ServerHarness) -> None:
     """Platforms without epoll use this poller."""
     bench.server.reactor.poller.close()

@@ -231,6 +231,7 @@ TEXTS = st.lists(
 ).map(b"\n".join)
 
 
+@pytest.mark.slow
 @given(TEXTS)
 def test_any_text_is_taken_or_refused(text: bytes) -> None:
     """Any text is accepted or raises ConfigError. Accepted values can be shown."""

@@ -92,6 +92,7 @@ def test_a_mistake_in_every_mode_names_none(text: str) -> None:
     assert "compatible-with" not in str(refusal.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rule", "is_newer"), [("+client|setinfo", True), ("-hexpire", True), ("+nothing", False)])
 def test_an_acl_file_with_newer_commands_names_the_mode(tmp_path: Path, rule: str, is_newer: bool) -> None:
     (path := tmp_path / "users.acl").write_text(f"user shop on nopass ~* +@read {rule}\r\n")

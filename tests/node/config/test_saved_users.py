@@ -57,6 +57,7 @@ def test_a_saved_password_outlasts_the_command_line_as_in_redis(overrides: bytes
     assert has_only_new_password(run(overrides=overrides)[b"default"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_included", [True, False])
 def test_users_from_elsewhere_stay_changed_or_deleted(is_included: bool) -> None:
     INCLUDED.write_text("user amy on >old\nuser bob on\nuser zoe on")

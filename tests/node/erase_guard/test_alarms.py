@@ -239,6 +239,7 @@ def test_the_replaced_dump_gives_way_when_the_disk_is_short() -> None:
     assert not save_replaced(server)
 
 
+@pytest.mark.ci
 def test_a_replaced_dump_of_release_0_3_ages_from_the_first_start(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(directory, "AGE_S_MAX", 5)
     scene = Scene.of_replication("snapshot", servers=1)

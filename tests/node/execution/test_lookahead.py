@@ -9,6 +9,7 @@ from cluster.node.execution import lookahead
 from tests.support.sessions import ServerHarness
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fill", "request_", "place"),
     [

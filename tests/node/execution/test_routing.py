@@ -30,6 +30,7 @@ def state(bench: ServerHarness) -> ClusterState:
     return state
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("databases", [1, 16])
 @pytest.mark.parametrize("side", ["migrating", "importing"])
 @pytest.mark.parametrize("call", ["EVAL", "FCALL"])

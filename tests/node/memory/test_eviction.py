@@ -294,6 +294,7 @@ GROWING: dict[str, Callable[[int], list[tuple[Any, ...]]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-random"])
 @pytest.mark.parametrize("name", GROWING)
 def test_the_limit_holds_within_one_pipeline(name: str, policy: str, still_time: FakeClock) -> None:

@@ -33,6 +33,7 @@ def size(bench: ServerHarness, client: HarnessClient, still_time: FakeClock) -> 
     RECLAIMER.drain(60_000_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["DEL k", "UNLINK k", "SET k v", "RENAME small k", "FLUSHALL ASYNC"])
 @pytest.mark.parametrize("adding", ["SADD", "RPUSH"])
 def test_a_deleted_value_counts_until_it_is_freed(
@@ -77,6 +78,7 @@ def test_deleting_frees_nothing_while_the_client_waits(
     assert RECLAIMER.pending_bytes() > 3.9 * size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
 def test_a_deleted_value_gives_way_at_the_limit(
     bench: ServerHarness, client: HarnessClient, size: int, policy: str

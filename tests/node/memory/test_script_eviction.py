@@ -9,6 +9,8 @@ from cluster.scripting.api import sha1_hex
 from tests.node.memory.test_eviction import fill, limit_to, used
 from tests.support.sessions import HarnessClient, ServerHarness
 
+pytestmark = pytest.mark.slow
+
 ONE = b":1\r\n"
 
 
@@ -36,7 +38,6 @@ def test_generated_scripts_are_evicted_before_keys(mode: str, policy: str) -> No
         assert client.ask("EVALSHA", sha1_hex(b"return 1"), 0) == ONE
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "excess_bytes", "reply"),
     [
@@ -61,7 +62,6 @@ def test_a_write_above_the_limit_needs_an_evictable_key_while_scripts_are_being_
         assert len(bench.server.scripting.cache) > 800
 
 
-@pytest.mark.slow
 def test_a_full_cache_keeps_the_500_last_used_scripts() -> None:
     with ServerHarness(maxmemory_eviction_tenacity=100) as bench:
         client = bench.connect()
@@ -77,14 +77,12 @@ def test_a_full_cache_keeps_the_500_last_used_scripts() -> None:
         assert client.ask("EVALSHA", sha1_hex(b"return 1"), 0) == ONE
 
 
-@pytest.mark.slow
 def test_generated_scripts_do_not_exhaust_lua_without_maxmemory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "MEMORY_MAX_BYTES", 8 << 20)
     with ServerHarness() as bench:
         generate(bench.connect(), 1200, 6000)
 
 
-@pytest.mark.slow
 def test_fewer_than_500_large_scripts_do_not_exhaust_lua(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "MEMORY_MAX_BYTES", 16 << 20)
     with ServerHarness() as bench:

@@ -116,6 +116,7 @@ def test_every_write_and_every_type_arrive_with_the_documented_rights(compat_mod
         assert denied <= set(UNLISTED_WRITES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words", [("FUNCTION", "LOAD", "REPLACE"), ("FUNCTION", "LOAD"), ("CLUSTER", "SYNCSLOTS", "LIBRARY")]
 )

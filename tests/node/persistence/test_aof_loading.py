@@ -141,6 +141,7 @@ def test_a_file_that_was_damaged(loader: ServerHarness, damages: list[tuple[int,
     assert result in LoadResult
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100), deadline=None)
 @given(
     st.lists(

@@ -52,6 +52,7 @@ def test_a_long_script_that_starts_during_the_wait_is_killed_unless_it_has_writt
     assert client.ask("EVAL", FINITE, "0") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_a_script_that_has_started_before_the_signal_runs_to_its_end(
     bench: ServerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

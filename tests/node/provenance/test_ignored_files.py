@@ -97,6 +97,7 @@ def test_a_new_aof_begins_with_the_data_of_the_snapshot(preamble: bool) -> None:
     assert (story.data(), story.kept()) == ([b"later", b"order"], [])
 
 
+@pytest.mark.ci
 def test_a_crash_before_the_manifest_names_the_new_base_loses_nothing() -> None:
     story = Story(appendonly=False)
     story.send("SET order paid")
@@ -360,6 +361,7 @@ def test_an_aof_that_is_newer_than_the_loaded_snapshot_is_kept_once(save: str, h
     assert state in story.node.command("INFO", "persistence")
 
 
+@pytest.mark.ci
 def test_an_aof_that_was_turned_off_before_the_last_save_is_not_kept() -> None:
     story = Story()
     story.send("SET job 1", "CONFIG SET appendonly no", "DEL job", "SET order paid")
@@ -367,6 +369,7 @@ def test_an_aof_that_was_turned_off_before_the_last_save_is_not_kept() -> None:
     assert (story.data(), story.kept()) == ([b"order"], [])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("change", "match"), [("PING", Match.SAMPLE), ("SET extra 1", Match.NO)])
 def test_a_large_snapshot_is_compared_by_a_sample_and_its_size(
     change: str, match: Match, monkeypatch: pytest.MonkeyPatch

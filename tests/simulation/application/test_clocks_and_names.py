@@ -96,6 +96,7 @@ def test_each_instance_and_each_start_has_its_own_random_streams(stage: Any) -> 
     assert random.getstate() == state
 
 
+@pytest.mark.ci
 def test_other_threads_keep_the_real_system(stage: Any) -> None:
     question, answer = socket.socketpair()
     seen: list[Any] = []

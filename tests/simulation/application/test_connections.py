@@ -149,6 +149,7 @@ def call_in_c(name: str, *arguments: object) -> None:
         raise RuntimeError(os.strerror(ctypes.get_errno()))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_in_thread", [False, True])
 def test_code_in_c_can_neither_connect_nor_send(stage: Any, listener: socket.socket, is_in_thread: bool) -> None:
     with ThreadPoolExecutor(1) as pool:
@@ -180,6 +181,7 @@ def test_with_services_code_in_c_can_send_on_a_connection_but_to_no_address(list
         assert seccomp.has_caused(pool.submit(fresh.sendto, b"x", listener.getsockname()).exception())
 
 
+@pytest.mark.ci
 @pytest.mark.linux
 @pytest.mark.parametrize(
     ("has_keepalive", "outage_s", "error", "seconds"),

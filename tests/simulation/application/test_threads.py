@@ -95,6 +95,7 @@ def test_a_process_outlasts_main_for_its_threads_but_not_for_daemons(stage: Any)
     assert seen == [1]
 
 
+@pytest.mark.ci
 def test_an_event_connects_the_test_with_its_instances(stage: Any) -> None:
     stop = threading.Event()
     with stage() as s:
@@ -198,6 +199,7 @@ def test_signals_reach_the_handlers_of_the_instance_only(stage: Any) -> None:
         )
 
 
+@pytest.mark.ci
 def test_asyncio_runs_in_virtual_time_and_in_a_fixed_order(stage: Any) -> None:
     async def work() -> Any:
         loop = asyncio.get_running_loop()

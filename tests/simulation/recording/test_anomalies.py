@@ -73,6 +73,7 @@ def test_replaced_master_loses_writes_and_answers_stale_reads() -> None:
     assert "node1 had already replaced it" in run.recording.suspects()[1].sentence
 
 
+@pytest.mark.ci
 def test_only_the_read_of_a_lagging_replica_is_stale() -> None:
     run = Run("servers 2")
     master, replica = run.connect().send("SET k 1", "SET other 1"), run.connect(1).send("GET k")
@@ -96,6 +97,7 @@ def test_slot_that_moves_away_and_back_loses_nothing(move: str) -> None:
     assert [request.reply for request in run.recording.requests if request.text == "INCR {3560}n"] == ["1", "2", "3"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("commands", [["INCR n"], ["MULTI", "INCR n", "INCR m", "EXEC"]])
 def test_write_that_is_repeated_after_a_lost_reply_runs_twice(commands: list[str]) -> None:
     run = Run("servers 1")
@@ -138,6 +140,7 @@ def test_one_repetition_doubles_one_write() -> None:
     assert run.suspects() == [("doubled", "INCR n")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("before", ["BLPOP none 0", "WAIT 1 0", "CLIENT REPLY OFF"])
 def test_write_that_has_not_run_or_asks_for_no_reply_is_not_doubled(before: str) -> None:
     run = Run("servers 1")
@@ -149,6 +152,7 @@ def test_write_that_has_not_run_or_asks_for_no_reply_is_not_doubled(before: str)
     assert run.suspects() == []
 
 
+@pytest.mark.ci
 def test_requests_without_an_effect_are_not_lost_with_their_neighbour() -> None:
     run = Run("servers 2; partition node0")
     run.connect().send("SET k 1", "MULTI", "INCR k", "DISCARD", "MULTI", "SET k 2 NX", "EXEC")
@@ -157,6 +161,7 @@ def test_requests_without_an_effect_are_not_lost_with_their_neighbour() -> None:
     assert run.suspects() == [("lost", "SET k 1")]
 
 
+@pytest.mark.ci
 def test_evicted_key_is_no_lost_write_after_a_restart() -> None:
     run = Run("set appendfsync always; servers 1")
     link = run.connect().send("SET k 1")
@@ -191,6 +196,7 @@ def test_lost_writes_to_added_types_and_to_the_times_of_fields_count() -> None:
     assert run.suspects() == [("lost", text) for text in lost]
 
 
+@pytest.mark.ci
 def test_repeated_write_runs_once_if_a_failover_has_lost_the_first() -> None:
     run = Run("servers 2; partition node0")
     send_without_reply(run, run.connect(), "INCR n")

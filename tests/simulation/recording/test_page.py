@@ -85,6 +85,7 @@ def test_large_run_keeps_all_around_the_failure(tmp_path: Path, monkeypatch: pyt
     assert {event.text for event in run.recording.events[:near]} | {"ECHO last"} <= {row[3] for row in data["events"]}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("ending", "status"), [("", 0), ("; kill node0; expect node0 running", 1)])
 def test_command_writes_a_page_also_for_a_failure(
     ending: str, status: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
