@@ -87,6 +87,8 @@ class Announcement:
     """The values that a connection has sent with REPLCONF."""
 
     listening_port: int = 0
+    names_port: bool = False
+    """True after REPLCONF listening-port, also for the 0 of a server that has only a TLS port or a Unix socket."""
     greets_like_a_server: bool = False
     """True if a single REPLCONF has named both eof and psync2, as in every Redis since 4.0 and every Valkey."""
     ip: str = ""
@@ -132,7 +134,7 @@ class Announcement:
         Every server that can load our snapshots announces a port, and names eof and psync2 in one REPLCONF. redis-cli
         announces no port, RedisShake no psync2, and redis-replicator sends a command for each capability.
         """
-        return self.rdb_only or not (self.listening_port and self.greets_like_a_server)
+        return self.rdb_only or not (self.names_port and self.greets_like_a_server)
 
     @property
     def family(self) -> Family | None:

@@ -299,7 +299,7 @@ def _acknowledge(client: Session, value: bytes, options: list[bytes]) -> None:
 
 
 def _listening_port(announced: Announcement, value: bytes) -> None:
-    announced.listening_port = parse_integer(value)
+    announced.listening_port, announced.names_port = parse_integer(value), True
 
 
 def _ip_address(announced: Announcement, value: bytes) -> None:

@@ -103,6 +103,7 @@ HANDSHAKES = {
     "redis-replicator": ([SOURCE_PORT, ("ip-address", "10.0.0.2"), ("capa", "eof"), ("capa", "psync2")], True),
     "Redis behind NAT": ([SOURCE_PORT, ("ip-address", "10.0.0.2"), ("capa", "eof", "capa", "psync2")], False),
     "Valkey behind NAT": ([SOURCE_PORT, ("capa", "eof", "capa", "psync2"), ("version", "9.0.0")], False),
+    "Redis with port 0": ([("listening-port", 0), ("capa", "eof", "capa", "psync2")], False),
     "redis-replicator behind NAT": ([("listening-port", 50000), ("capa", "eof"), ("capa", "psync2")], True),
 }
 
