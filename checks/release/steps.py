@@ -33,6 +33,7 @@ _PYTHON_BUILD_GROUPS: Final = ("simulation", "hashslot", "admin", "node")
 """The directories whose tests of the tier `release` have a step of their own."""
 _WHEEL_GROUPS: Final = ("interop", "chaos")
 """The directories whose tests of all tiers run against the wheel that will be published."""
+_CHAOS_SETUPS: Final = "shard-always shard-everysec shard-none durable ordinary mixed"
 _MUTATION_PARTS: Final = 3
 _SLOW_CLUSTER_FILES: Final = {"04": "cluster/04*", "12": "cluster/12-*", "12.1": "cluster/12.1*"}
 _OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
@@ -64,15 +65,14 @@ def _redis_suites(name: str, files: str) -> Step:
 
 def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
     """Return the steps in the order in which they start. ``minutes`` is the length of each random search."""
-    search = f"--minutes {minutes:g} --seed {seed}"
     wheels = f"dist/hashslot-{__version__}-*manylinux*_x86_64.whl dist/hashslot_kit-{__version__}-*.whl"
     more_wheels = f".ci/make-wheels {more_pythons} && MORE_PYTHONS='{more_pythons}' " if more_pythons else ""
     without_groups = " ".join(f"--ignore=tests/{group}" for group in (*_PYTHON_BUILD_GROUPS, *_WHEEL_GROUPS))
     fuzz = f"PYTHONPATH=build/wheel:. {_PYTHON} -P -m tests.fuzz --minutes {minutes:g}"
     return [
         Step("wheel", f"{_WITH_WHEEL}{more_wheels}.ci/test-wheels {wheels}", ("README.md",)),
-        _check("routines", f"routines {search}"),
-        _check("chaos", f"chaos {search} --only shard-always shard-everysec shard-none durable ordinary mixed"),
+        _check("routines", f"routines --minutes {2 * minutes:g} --seed {seed}"),  # Routines mostly wait.
+        _check("chaos", f"chaos --minutes {minutes:g} --seed {seed} --only {_CHAOS_SETUPS}"),
         _check("backups", "backups"),
         _check("cli-faults", f"tool_faults --seed {seed}"),
         _check("bootstrap", f"forming --seed {seed}"),
@@ -81,7 +81,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         Step("kubernetes", "make test-kubernetes", ("checks/", "docs/how-to/run-in-containers.md")),
         *(_tests(group, _RELEASE_TIER) for group in _PYTHON_BUILD_GROUPS),
         *(_tests(group, f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST}") for group in _WHEEL_GROUPS),
-        Step("tests-other", f"{_RELEASE_TIER} {without_groups}", _ALL_TESTS),
+        Step("tests-other", f"make docs && {_RELEASE_TIER} {without_groups}", _ALL_TESTS),
         Step("python-build", "make test-python-build", _ALL_TESTS),
         Step("lowest", "make test-lowest", _ALL_TESTS),
         Step("pythons", "make test-pythons", _ALL_TESTS),
