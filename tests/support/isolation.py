@@ -63,7 +63,8 @@ class _Template:
         self._session = session
         self._places = {item: place for place, item in enumerate(session.items)}
         self._child: int | None = None
-        session.config._tmp_path_factory.getbasetemp()  # Its first use empties the directory.
+        # Its first use empties the directory.
+        session.config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
         self._ours, self._theirs = Pipe()
         self._pid = _fork(self._serve)
         self._theirs.close()
@@ -94,7 +95,7 @@ class _Template:
             self._ours.send(True)
             self._child = self._ours.recv()
         is_last = not _share_child(item, following)
-        self._ours.send((self._places[item], None if is_last else self._places[following]))
+        self._ours.send((self._places[item], None if is_last or following is None else self._places[following]))
         try:
             answer = self._ours.recv()
         except pytest.fail.Exception as timeout:
