@@ -257,7 +257,7 @@ def test_a_failed_import_is_reported_and_repeated(node: GatedNode) -> None:
         assert client.call("JSON.SET", "k", "$", "1") == b"OK"
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_replica_skips_no_write_after_a_failed_import(node: GatedNode) -> None:
     with OurNode(repl_diskless_sync_delay=0) as master, master.raw() as writer:
         node.call("REPLICAOF", "127.0.0.1", master.port)

@@ -12,7 +12,7 @@ from checks.release.runner import Runner
 from checks.release.steps import BUDGET_S, Step, all_steps
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.ci  # No step of a release is repeated for a change of the runner.
 
 FILES = {
     ".gitignore": "build/\n",

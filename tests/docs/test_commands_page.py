@@ -135,7 +135,7 @@ def updated(document: str) -> str:
     return with_generated(document, f"{supported()}\n\n{of_sentinels()}")
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_the_document_lists_the_table_as_it_is() -> None:
     document = DOCUMENT.read_text()
 

@@ -114,7 +114,7 @@ def test_every_field_has_a_meaning() -> None:
     assert described == [field.name for field in attrs.fields(Settings) if field.init]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_what_is_said_to_work_is_read_somewhere() -> None:
     """A field that no other module uses cannot have an effect."""
     words = words_of_the_server()

@@ -18,7 +18,7 @@ _FROM_ELSEWHERE = {"Address already in use", "Not all 16384 slots are covered"}
 """The system words the first message, and the CLI puts the number into the second."""
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_the_cli_accepts_every_call() -> None:
     calls = [
         (page.name, re.sub(r"<[^<>]*>", "x", in_block or in_sentence))

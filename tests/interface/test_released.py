@@ -8,7 +8,7 @@ import hashslot
 from tests.interface.describe import arguments, current_lines, released_lines
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_nothing_of_any_release_has_disappeared():
     assert sorted(released_lines() - current_lines()) == []
 

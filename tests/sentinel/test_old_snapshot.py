@@ -118,6 +118,7 @@ def test_a_backup_wins_within_down_after_milliseconds_or_if_it_is_declared(
     assert ("reason=backup" in str(master.command("INFO", "persistence"))) is not wins
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_sentinels", [True, False])
 def test_a_declared_restore_that_starts_with_replicaof_wins_if_sentinels_can_promote_it(has_sentinels: bool) -> None:
     world = ahead(servers(down_after_milliseconds=2000))
@@ -133,6 +134,7 @@ def test_a_declared_restore_that_starts_with_replicaof_wins_if_sentinels_can_pro
     assert ("reason=backup" in str(former.command("INFO", "persistence"))) is not has_sentinels
 
 
+@pytest.mark.ci
 def test_a_restore_that_started_with_replicaof_does_not_yield_to_the_data_that_it_has_undone() -> None:
     world = ahead(servers(down_after_milliseconds=2000))
     former, successor = world.nodes
@@ -162,6 +164,7 @@ def test_copied_files_that_the_replica_has_synced_raise_no_alarm_at_a_later_fail
     assert len(values(world)) == 1 and "reason=backup" not in str(world.nodes[0].command("INFO", "persistence"))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("down_ms", "value"), [(2500, SAVED), (7000, NEWEST)], ids=["rollback", "drill"])
 def test_crash_timeout_does_not_apply_to_a_nosave_that_can_roll_back(down_ms: int, value: bytes) -> None:
     world = ahead(servers(down_after_milliseconds=5000, crash_timeout=500))
@@ -174,6 +177,7 @@ def test_crash_timeout_does_not_apply_to_a_nosave_that_can_roll_back(down_ms: in
     assert values(world) == {value}
 
 
+@pytest.mark.ci
 def test_nosave_takes_no_role_back_from_sentinels_that_have_missed_the_notice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.node.process.shutdown.Stopping._keeps_role", lambda _stopping: False)
     world = ahead(servers(down_after_milliseconds=5000, crash_timeout=500))

@@ -59,7 +59,7 @@ def test_a_master_that_wipes_its_replica_is_reported(monkeypatch: pytest.MonkeyP
     assert restarts.Case("cluster 2 1 1", "snapshots", "in sync", "kill a", "together").run() == "WIPE"
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("case", "outcome"),
     [

@@ -90,6 +90,7 @@ def test_a_shutdown_leaves_a_finished_snapshot_alone(options: str) -> None:
     assert world.nodes[0].disk.read(DUMP) == snapshot
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("settings", "steps", "hands_over"),
     [

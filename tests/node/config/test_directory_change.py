@@ -74,6 +74,7 @@ def test_all_files_follow() -> None:
     assert not master.server.erase_guard.files
 
 
+@pytest.mark.ci
 def test_the_former_directory_gets_all_writes_until_the_aof_is_rewritten() -> None:
     world, master = given_master(appendonly=True)
     node_id = master.node_id
@@ -88,6 +89,7 @@ def test_the_former_directory_gets_all_writes_until_the_aof_is_rewritten() -> No
     assert master.server.own_files.loaded.provenance is Provenance.OWN
 
 
+@pytest.mark.ci
 def test_a_snapshot_whose_aof_has_stayed_behind_is_no_restored_backup() -> None:
     world, master = given_master(appendonly=True)
     master.command("CONFIG", "SET", "dir", NEW)
@@ -139,6 +141,7 @@ def test_a_start_with_the_former_setting_causes_no_failback(appendonly: bool, ch
     assert "reason=backup" not in str(master.command("INFO", "persistence"))
 
 
+@pytest.mark.ci
 def test_a_start_from_an_intermediate_directory_causes_no_failback() -> None:
     world, master = given_master(appendonly=False, save="3600 1")
     master.disk.make_directory("/backup")
@@ -151,6 +154,7 @@ def test_a_start_from_an_intermediate_directory_causes_no_failback() -> None:
     assert world.nodes[1].is_master and key_count(master) == 3
 
 
+@pytest.mark.ci
 def test_an_outdated_aof_in_the_present_directory_causes_no_failback() -> None:
     world, master = given_master(appendonly=True)
     master.command("CONFIG", "SET", "dir", NEW)

@@ -238,7 +238,7 @@ def test_a_login_by_certificate_survives_joining_unless_the_client_has_replaced_
     assert [ask(new, ["ACL", "WHOAMI"], link=link) for link in (kept, reset)] == [b"former", b"default"]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_stalled_node_keeps_old_logins_of_disabled_users_and_refuses_new_ones() -> None:
     world = start()
     master, _, away = world.nodes
@@ -307,6 +307,7 @@ def test_a_revoked_user_runs_nothing_on_a_node_that_restarts(change: str, by_cer
     assert away.server.settings.maxclients != 77
 
 
+@pytest.mark.ci
 def test_a_default_user_that_was_disabled_meanwhile_can_only_watch_or_stop_a_loading_node() -> None:
     world = start(replicas=1, key_load_delay=2000, loading_process_events_interval_bytes=1024)
     master, away = world.nodes
