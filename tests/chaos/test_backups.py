@@ -1,18 +1,17 @@
-"""Backups of real nodes while a client writes and slots move: a short run of ``checks.backups``."""
+"""The verdict of ``checks.backups``, and backups of real servers in situations that this check does not create."""
 
 from __future__ import annotations
 
-import contextlib
 import os
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from checks.backups import TAGS, Load, fault_of, read_backup, repeating
+from checks.backups import TAGS, fault_of, read_backup
 from cluster.admin.backups.manifest import read_manifest
 from tests.support.certificates import shared_certificates, tls_server
-from tests.support.clusters import ClusterFixture, key_slot
+from tests.support.clusters import ClusterFixture
 from tests.support.servers import hashslot_cli
 from tests.support.waiting import eventually
 
@@ -29,26 +28,10 @@ def test_the_checker_notices_a_later_write_without_an_earlier_one_and_a_lost_key
     assert "missing" in fault_of(ring, [b"k"])
 
 
-def test_a_backup_is_one_moment_or_names_its_cause(tmp_path: Path) -> None:
-    with ClusterFixture(2) as cluster, contextlib.closing(Load(cluster.prevent_failovers())) as load:
-        first, second = cluster.nodes
-        with repeating(load.write), repeating(load.migrate_atomically, load.move_key_by_key):
-            busy = hashslot_cli("backup", first.address, str(tmp_path / "busy"), *PATIENT)
-        if busy.returncode:  # Each attempt can meet the switch of a slot.
-            assert "slots" in busy.stdout + busy.stderr, busy
-        else:
-            assert not fault_of(read_backup(tmp_path / "busy"), load.constant_keys)
-
-        slot = key_slot(TAGS[0])
-        source, target = (first, second) if cluster.master_of(slot) is first else (second, first)
-        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.node_id(source))
-        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(target))
-        source.call("MIGRATE", "127.0.0.1", target.port, TAGS[0], 0, 60_000)
-        assert hashslot_cli("backup", first.address, str(tmp_path / "open"), *PATIENT).returncode == 0
-        assert not fault_of(read_backup(tmp_path / "open"), load.constant_keys)
-
-        for node in cluster.nodes:
-            node.call("CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
+def test_a_master_that_dies_during_its_snapshot_is_named_and_no_file_stays(tmp_path: Path) -> None:
+    with ClusterFixture(2, rdb_key_save_delay=100_000_000) as cluster:
+        first, second = cluster.prevent_failovers().nodes
+        first.call("SET", "{b}", 1)
         second.call("SET", "{a}", 1)
         with ThreadPoolExecutor(1) as pool:
             running = pool.submit(hashslot_cli, "backup", first.address, str(tmp_path / "broken"), *PATIENT)

@@ -1,4 +1,4 @@
-"""A selection of ``python -m checks.tool_faults``: each command that changes data, and each fault."""
+"""Tests of ``checks.tool_faults``, which runs each command that changes data under each fault, and two fixed cases."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from checks.tool_faults import runs
 from checks.tool_faults.contents import names_on
-from checks.tool_faults.faults import FAULTS, NONE, OTHER_VERSION
+from checks.tool_faults.faults import NONE
 from checks.tool_faults.jobs import JOBS, READ_ONLY
 from checks.tool_faults.runs import Case, run
 from checks.tool_faults.site import CLUSTER, started
@@ -22,56 +22,19 @@ from tests.support.clusters import SLOTS
 
 pytestmark = pytest.mark.linux
 
-SELECTION = [
-    Case("create", "cut", 3),
-    Case("meet", "loading", 3),
-    Case("add-node", OTHER_VERSION, 3),
-    Case("add-node --slave", "full-disk", 3),
-    Case("replicate", "down", 3),
-    Case("del-node --move-slots", "loading", 3),
-    Case("hand-over", "cut", 3),
-    Case("hand-over", "full", 3),
-    Case("shrink", "cut", 3),
-    Case("shutdown", "down", 3),
-    Case("reshard --key-by-key", "down", 3),
-    Case("rebalance", "full", 3),
-    Case("rebalance --key-by-key", "empty", 3),
-    Case("fix", "empty", 3),
-    Case("copy-config", "full-disk", 3),
-    Case("call", "cut", 3),
-    Case("set-timeout", "cut", 3),
-    Case("backup", "empty", 3),
-    Case("restore", "full", 3),
-    Case("restore --replace", "loading", 3),
-    Case("restore --replace", "full-disk", 1),
-    Case("import", "full", 3),
-    Case("import --copy", OTHER_VERSION, 3),
-    Case("lost-writes", "loading", 3),
-]
 
-
-def command_of(job: str) -> str:
-    return job.partition(" ")[0]
-
-
+@pytest.mark.ci
 def test_each_command_is_covered_or_changes_nothing() -> None:
     changing = {name for name, command in COMMANDS.items() if not command.is_local} - READ_ONLY
 
-    assert set(map(command_of, JOBS)) == changing
-    assert {command_of(case.job) for case in SELECTION} == changing
-    assert {case.fault for case in SELECTION} == FAULTS.keys() - {NONE}
+    assert {job.partition(" ")[0] for job in JOBS} == changing
 
 
-def parameter(case: Case) -> object:
-    marks = (pytest.mark.real_redis, pytest.mark.newer_servers) if case.fault == OTHER_VERSION else ()
-    return pytest.param(case, marks=marks, id=f"{case.job.replace(' ', '')}-{case.fault}")
+@pytest.mark.ci
+def test_restore_finds_a_full_disk_before_it_deletes_keys() -> None:
+    outcome = run(Case("restore --replace", "full-disk", 1))
 
-
-@pytest.mark.parametrize("case", [parameter(case) for case in SELECTION])
-def test_a_command_ends_with_all_data_or_with_a_cause(case: Case) -> None:
-    outcome = run(case)
-
-    assert not outcome.problems, f"{case}: {outcome}"
+    assert not outcome.problems, outcome
 
 
 def test_no_command_deletes_the_only_copy_of_keys() -> None:
@@ -100,7 +63,7 @@ def test_only_a_missing_cause_under_the_fast_clock_gets_a_second_run(
     outcomes = (runs.Outcome("", Ending(1, "", ""), each, has_skipped=True) for each in problems)
     monkeypatch.setattr(runs, "_attempt", lambda *_: next(outcomes))
 
-    assert (not run(SELECTION[0]).problems) is runs_again
+    assert (not run(Case("create", "cut", 0)).problems) is runs_again
 
 
 def test_the_checker_notices_each_kind_of_loss_and_a_failure_without_a_cause(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -293,26 +293,6 @@ def test_a_tool_killed_in_the_middle_is_followed_by_fix(masters: ClusterFixture)
     assert first.call("CLUSTER", "COUNTKEYSINSLOT", 0) == 0
 
 
-@pytest.mark.parametrize("victim", [0, 1], ids=["source", "target"])
-def test_a_node_that_dies_during_a_reshard(masters: ClusterFixture, victim: int) -> None:
-    dying = masters.nodes[victim]
-    with RunningCli(*reshard_of(masters, 5000), "--key-by-key") as cli:
-        cli.wait_for_lines("Moving slot ", 20)
-        dying.kill9()
-        status, out, err = cli.finish()
-
-    assert status == 1
-    assert "Traceback" not in err
-    assert "redis-cluster-cli fix" in err
-    assert dying.address in out + err
-
-    dying.start()
-    masters.wait_all_known()
-    eventually(lambda: hashslot_cli("fix", masters.nodes[2].address).returncode == 0, interval=0.5)
-    masters.wait_agreement()
-    assert_no_open_slots(masters)
-
-
 def test_a_master_that_dies_while_one_of_its_slots_moves(kind: Kind) -> None:
     """The target of the move goes on serving. With Redis, it answers CLUSTERDOWN until ``fix``."""
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
