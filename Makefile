@@ -34,7 +34,9 @@ TEST_BUILD := build/test-build
 BENCH_BUILD := $(VENV)/optimised
 # The build that pip compiles, which `make bench` measures beside it.
 BENCH_PIP_BUILD := $(VENV)/compiled
-SOURCES := setup.py pyproject.toml $(PINS) $(shell find cluster -name '*.py' -o -name '*.[ch]')
+# A build also holds copies of the package's other files, such as the Lua sandbox and the command tables.
+files-in = $(shell find $(1) \( -name __pycache__ -o -name '*.egg-info' -o -name '.*' \) -prune -o -type f -print 2>/dev/null)
+SOURCES := setup.py pyproject.toml $(PINS) $(call files-in,cluster)
 
 # The first port of an example, e.g.  make six-node PORT=8000. A PORT in the environment is meant for other programs.
 FIRST_PORT = $(if $(filter command line,$(origin PORT)),$(PORT))
@@ -326,7 +328,7 @@ $(COMPILED)/.done $(BENCH_PIP_BUILD)/.done: $(SOURCES) | $(BIN)/python
 	@touch $@
 
 # The wheel that a release publishes for this machine, installed for the steps that test it.
-build/wheel/.done: $(SOURCES) README.md $(wildcard hashslot/*.py tools/*.py kit/*.*) | $(BIN)/python
+build/wheel/.done: $(SOURCES) README.md MANIFEST.in $(call files-in,hashslot tools kit) .ci/make-wheels .ci/train-build | $(BIN)/python
 	@rm -rf $(@D)
 	@.ci/make-wheels $(BIN)/python
 	$(PIP) install --quiet --disable-pip-version-check --no-deps --target $(@D) --no-index --find-links dist hashslot

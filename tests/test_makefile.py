@@ -74,6 +74,17 @@ def test_an_example_runs_a_compiled_build_that_is_up_to_date(
     assert path == (str(build.resolve()) if is_used else "")
 
 
+def test_a_changed_lua_file_makes_a_build_outdated(tmp_path: Path) -> None:
+    checkout(tmp_path)
+    done = tmp_path / "build" / "compiled" / ".done"
+    done.parent.mkdir(parents=True)
+    done.touch()
+    os.utime(done, (3, 3))
+    (tmp_path / "cluster" / "sandbox.lua").touch()
+    [(_, path, _)] = calls_of(tmp_path, "six-node")
+    assert path == ""
+
+
 def test_only_the_command_line_chooses_the_port(tmp_path: Path) -> None:
     checkout(tmp_path)
     assert calls_of(tmp_path, "six-node", PORT="8000")[-1][2].endswith(" start")
