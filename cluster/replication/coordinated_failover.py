@@ -89,7 +89,12 @@ class CoordinatedFailover:
             self._log(f"FAILOVER to {self._target[0]}:{self._target[1]} time out exceeded, failing over.")
             self._hand_over(self._target, now_ms)
             return
-        replica = self._caught_up()
+        candidates = self._candidates()
+        if candidates and all(replica.incomplete_offset for replica in candidates):
+            self.abort("A command of this master has failed on the replica", now_ms)  # It would never catch up.
+            return
+        offset = self._state.master_repl_offset
+        replica = next((each for each in candidates if each.acknowledged_offset == offset), None)
         if replica is None:
             return
         if self._target is None:
@@ -100,17 +105,9 @@ class CoordinatedFailover:
     def _log(self, text: str) -> None:
         self._effects.append(Log("notice", text))
 
-    def _caught_up(self) -> Replica | None:
-        feed = self._feed
-        offset = self._state.master_repl_offset
-        candidates = feed.replicas
-        if self._target is not None:
-            wanted = feed.find(*self._target)
-            candidates = [wanted] if wanted is not None else []
-        for replica in candidates:
-            if replica.acknowledged_offset == offset and not replica.leaving:
-                return replica
-        return None
+    def _candidates(self) -> list[Replica]:
+        replicas = self._feed.replicas if self._target is None else [self._feed.find(*self._target)]
+        return [replica for replica in replicas if replica is not None and not replica.leaving]
 
     def _hand_over(self, target: tuple[str, int], now_ms: int) -> None:
         self._state.failover = FailoverState.IN_PROGRESS

@@ -164,6 +164,8 @@ class Replica:
     """True from the first ACK on. Until then the replica may still load its RDB, and the offset 0 proves nothing."""
     synced_offset: int = 0
     """The offset up to which the replica's append-only file is on its disk (FACK)."""
+    incomplete_offset: int = 0
+    """If a command has failed on the replica: the offset that it has applied without acknowledging it (APPLIED)."""
     initial_offset: int = 0
     """The offset in the replica's +FULLRESYNC."""
     cursor: int | None = None
@@ -189,6 +191,11 @@ class Replica:
     """True if the connection is being closed."""
     is_too_slow: bool = False
     """True if the connection is being closed because the replica exceeded client-output-buffer-limit."""
+
+    @property
+    def applied_offset(self) -> int:
+        """The offset up to which the replica has run the stream, even if a command has failed."""
+        return max(self.acknowledged_offset, self.incomplete_offset)
 
     @property
     def host(self) -> str:

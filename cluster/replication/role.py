@@ -248,13 +248,18 @@ class Role:
             self._connect("Reconnecting to", now_ms)
 
     def send_ack(self) -> None:
-        """Send the applied offset to the master. It stands still after a failed command, for the sake of WAIT."""
+        """Send the applied offset to the master.
+
+        After a failed command the acknowledged offset stands still, so that WAIT does not count this replica. The
+        applied offset then follows as the option APPLIED, which Redis and Valkey ignore.
+        """
         state = self.state
         if state.master is not None:
             offset = state.complete_offset if state.failed_command else state.master.applied_offset
             synced_offset = self._server_view.synced_offset(offset)
             on_disk = () if synced_offset is None else (b"FACK", b"%d" % synced_offset)
-            words = (b"REPLCONF", b"ACK", b"%d" % offset, *on_disk)
+            applied = (b"APPLIED", b"%d" % state.master.applied_offset) if state.failed_command else ()
+            words = (b"REPLCONF", b"ACK", b"%d" % offset, *on_disk, *applied)
             self._effects.append(SendToMaster(encode_command(words)))
 
     # --- synchronisation ---------------------------------------------------------------------------------------------

@@ -61,6 +61,20 @@ def test_a_named_replica_is_waited_for() -> None:
     assert world.replication.state.master_port == 7001
 
 
+@pytest.mark.parametrize("target", [None, ("10.0.0.9", 7001)])
+def test_a_replica_that_lacks_a_write_is_not_waited_for(target: tuple[str, int] | None) -> None:
+    world = given_master_with(7001, 7002)
+    first, second = world.replication.feed.replicas
+    first.incomplete_offset = world.replication.state.master_repl_offset
+    start(world, target)
+    world.sleep()
+    assert world.server_view.paused == (target is None)
+
+    second.incomplete_offset = first.incomplete_offset
+    world.sleep()
+    assert not world.server_view.paused and not world.replication.state.is_replica
+
+
 def test_a_timeout_ends_it() -> None:
     world = given_master_with(7001)
     start(world, timeout_ms=2000)

@@ -293,6 +293,8 @@ def _acknowledge(client: Session, value: bytes, options: list[bytes]) -> None:
         offset = parse_integer(value)
         if options and options[0].lower() == b"fack":
             client.server.replication.feed.acknowledge_sync(replica, parse_integer(options[1]))
+        if options and options[-2] == b"APPLIED":
+            replica.incomplete_offset = parse_integer(options[-1])
     except CommandError:
         return
     client.server.replication.feed.acknowledge(replica, offset, clock.monotonic_ms())

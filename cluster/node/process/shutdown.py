@@ -325,7 +325,7 @@ class Stopping:
     def _replicas_are_in_sync(self) -> bool:
         """Return whether all replicas have the whole stream, including those in a full sync."""
         offset = self._server.replication.state.master_repl_offset
-        return all(replica.acknowledged_offset == offset for replica in self._server.replication.feed.replicas)
+        return all(replica.applied_offset == offset for replica in self._server.replication.feed.replicas)
 
     def prepare_restart(self) -> bool:
         """Prepare DEBUG RESTART as a shutdown, but without waiting for replicas; return False if that fails."""
@@ -429,12 +429,12 @@ class Stopping:
         server = self._server
         replicas = server.replication.feed.replicas
         offset = server.replication.state.master_repl_offset
-        lagging = [replica for replica in replicas if replica.acknowledged_offset != offset]
+        lagging = [replica for replica in replicas if replica.applied_offset != offset]
         now_ms = clock.monotonic_ms()
         for replica in lagging:
             lag = (now_ms - replica.ack_ms) // 1000 if replica.state is ReplicaState.ONLINE else 0
             server.log.warning(
-                f"Lagging replica {replica.name} reported offset {offset - replica.acknowledged_offset} behind master,"
+                f"Lagging replica {replica.name} reported offset {offset - replica.applied_offset} behind master,"
                 f" lag={lag}, state={replica.state.info_name}."
             )
         if replicas:

@@ -78,6 +78,22 @@ def test_nothing_after_a_failed_write_is_acknowledged(replica: LaggingReplica, f
     assert replica.connect().ask("EXISTS", "later") == b":1\r\n"
 
 
+def test_a_shutdown_waits_only_until_such_a_replica_has_applied_the_stream(
+    tmp_path: Path, still_time: FakeClock
+) -> None:
+    with Master(tmp_path, still_time) as master, LaggingReplica(databases=1) as replica:
+        master.perform("SELECT 1; SET k 1")
+        master.note_output()
+        assert not master.server.stopping._replicas_are_in_sync()
+
+        replica.apply(master.stream)
+        (ack,) = replica.server.replication.engine.send_ack()
+        master._replica.send(ack.data)
+
+        assert master.server.stopping._replicas_are_in_sync()
+        assert master.perform("MULTI; WAIT 1 0; EXEC").endswith(b"*1\r\n:0\r\n")
+
+
 def test_a_subcommand_for_a_missing_database_runs_in_no_other(replica: LaggingReplica) -> None:
     replica.apply(stream_of("SELECT 20; XGROUP CREATE s g 0 MKSTREAM"))
 
