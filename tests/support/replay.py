@@ -141,7 +141,7 @@ def observe_effects(server: Server, observe: Callable[[Unit, bytes | None, bool]
         observe(requests, encoded, False)
         replicate_requests(requests, encoded)
 
-    loop.replicate, loop.replicate_requests = on_unit, on_requests
+    vars(loop).update(replicate=on_unit, replicate_requests=on_requests)
     loop.export_writes = loop.export_writes or (lambda _effects: None)  # It makes the server collect effects.
     server.conditions.refresh()
 

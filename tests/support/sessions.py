@@ -131,7 +131,8 @@ class ServerHarness:
         self.server.time_slices.query_slice_ms = _AMPLE_S * 1000
         SettingsListeners(self.server).register()
         self._clients: list[HarnessClient] = []
-        self._check = None if self.watch is None else self.watch(self)
+        watch = type(self).watch
+        self._check = None if watch is None else watch(self)
 
     def _exit(self) -> NoReturn:
         self.has_exited = True
