@@ -17,6 +17,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable
 from functools import partial
+from itertools import pairwise
 from typing import Final, TypeAlias
 
 from cluster import clock
@@ -55,6 +56,12 @@ NUMPY: Final[Feature] = _import_numpy
 def features_of_indexes(definitions: bytes) -> tuple[Feature, ...]:
     """Return what the indexes need whose definitions are somewhere in this text."""
     return (SEARCH, NUMPY) if b"VECTOR" in definitions.upper() else (SEARCH,)
+
+
+def has_vector_field(words: list[bytes]) -> bool:
+    """Return whether the definitions in these words have a field of the type VECTOR, and not just of that name."""
+    pairs = pairwise(map(bytes.upper, words))
+    return any(kind == b"VECTOR" and method in (b"FLAT", b"HNSW") for kind, method in pairs)
 
 
 class LateImports:

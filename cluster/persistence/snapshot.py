@@ -58,6 +58,8 @@ PROGRESS_KEYS: Final = 1024
 LOAD_SLICE_KEYS: Final = 1000
 SAVED_POSITION_FIELD: Final = b"durable-bookmark"
 HISTORY_FIELD: Final = b"hashslot-origin"
+FAILED_COMMAND_FIELD: Final = b"hashslot-failed-command"
+"""The command of its master that has failed on the replica that saves the snapshot."""
 LEDGER_FIELD: Final = b"hashslot-moves"
 SAVE_FIELD: Final = b"hashslot-save"
 AOF_FIELD: Final = b"hashslot-aof"
@@ -150,6 +152,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield b"repl-stream-db", b"%d" % save_info.stream_database
         yield b"repl-id", save_info.replid.encode()
         yield b"repl-offset", b"%d" % save_info.offset
+        if save_info.failed_command:
+            yield FAILED_COMMAND_FIELD, save_info.failed_command
         if save_info.open_slots:
             yield save_info.open_slots_field, save_info.open_slots.encode()
     if options.saved_position:

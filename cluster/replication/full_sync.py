@@ -71,7 +71,8 @@ class FullSync:
         client = state.master or state.cached_master
         if client is None:
             return None
-        return SaveInfo(state.replid, state.master_repl_offset, client.database)
+        failed_command = b"" if state.rules.is_durable else state.failed_command  # A durable member gives up its data.
+        return SaveInfo(state.replid, state.master_repl_offset, client.database, failed_command=failed_command)
 
     def request(self, replica: Replica) -> None:
         """Register a replica that needs a full synchronisation. It gets its reply when the snapshot is taken."""

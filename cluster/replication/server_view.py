@@ -46,6 +46,8 @@ class SaveInfo:
     open_slots: str = ""
     """The slots that the shard imports or migrates at this position. Only snapshots for replicas have them."""
     open_slots_field: bytes = OPEN_SLOTS_FIELD
+    failed_command: bytes = b""
+    """The command before this position that has failed on the saving replica, if any."""
 
 
 class ServerView(Protocol):

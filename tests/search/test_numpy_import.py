@@ -42,7 +42,6 @@ def test_only_vector_fields_depend_on_numpy(tmp_path: Path) -> None:
         client.call("EVAL", fill, 0, LARGE_DOCUMENTS + 1)
         assert client.call("FT.SEARCH", "texts", "word", "NOCONTENT", "LIMIT", 0, 1) == [LARGE_DOCUMENTS + 1, b"7"]
 
-        master.call("FT.CREATE", "in-snapshot", "SCHEMA", *VECTOR)
         master.call("HSET", "first", "v", bytes(8))
         client.call("REPLICAOF", "127.0.0.1", master.port)
         eventually(lambda: client.call("EXISTS", "first"))
@@ -52,6 +51,22 @@ def test_only_vector_fields_depend_on_numpy(tmp_path: Path) -> None:
 
         assert client.call("FT._LIST") == []
         assert client.call("EXISTS", "second") == 0  # The replica has stopped before the write that it cannot apply.
+
+
+@pytest.mark.parametrize("load", ["disabled", "swapdb"])
+def test_a_replica_refuses_a_snapshot_until_it_can_create_its_indexes(tmp_path: Path, load: str) -> None:
+    killed = "import signal; signal.raise_signal(signal.SIGKILL)"
+    with OurNode() as master, MuslNode(tmp_path / "modules", killed) as replica:
+        master.call("CONFIG", "SET", "repl-diskless-sync-delay", 1)
+        master.call("FT.CREATE", "vectors", "SCHEMA", *VECTOR)
+        replica.call("CONFIG", "SET", "repl-diskless-load", load)
+        replica.call("REPLICAOF", "127.0.0.1", master.port)
+        eventually(lambda: "cannot load the code of its master's search indexes" in replica.log_text())
+
+        assert b"master_link_status:down" in replica.call("INFO", "replication")
+        (tmp_path / "modules" / "numpy.py").unlink()
+        eventually(lambda: b"master_link_status:up" in replica.call("INFO", "replication"))
+        assert len(replica.call("FT._LIST")) == 1
 
 
 def test_a_child_that_hangs_or_is_killed_does_not_rule_numpy_out(tmp_path: Path) -> None:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
-from cluster.late_imports import JSON, LATE_IMPORTS, NUMPY, SEARCH, features_of_indexes
+from cluster.late_imports import JSON, LATE_IMPORTS, NUMPY, SEARCH, features_of_indexes, has_vector_field
 from cluster.persistence.added_types import DOCUMENT, added_type_in
 from cluster.scripting.engine import has_lua
 from cluster.sessions.registry import Command, Flag
@@ -39,7 +38,7 @@ def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True)
     if cmd.flags & Flag.IMPORTS_LATE:
         if cmd.name.startswith(b"ft."):
             reason = LATE_IMPORTS.failure_of(SEARCH)
-            if not reason and needs_numpy and _has_vector(argv):
+            if not reason and needs_numpy and has_vector_field(argv):
                 reason = LATE_IMPORTS.failure_of(NUMPY)
         elif _uses_json(cmd, argv):
             reason = LATE_IMPORTS.failure_of(JSON)
@@ -50,10 +49,6 @@ def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True)
 
 def _uses_json(cmd: Command, argv: list[bytes]) -> bool:
     return cmd.name.startswith(b"json.") or (len(argv) > 3 and added_type_in(argv[3]) is DOCUMENT)  # RESTORE
-
-
-def _has_vector(argv: list[bytes]) -> bool:
-    return any(kind == b"VECTOR" and method in (b"FLAT", b"HNSW") for kind, method in pairwise(map(bytes.upper, argv)))
 
 
 class ImportWaits:

@@ -12,10 +12,19 @@ import trio
 from cluster import clock
 from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.keyspace.effects import Housekeeping
+from cluster.late_imports import LATE_IMPORTS, NUMPY, SEARCH, has_vector_field
 from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
+from cluster.persistence.rdb_imports import INDEXES_FIELD
 from cluster.persistence.rdb_reader import LoadCounts, LoadPolicy, RdbParser
-from cluster.persistence.snapshot import LOAD_SLICE_KEYS, SAVED_POSITION_FIELD, KeyspaceSink, index_commands, load_file
+from cluster.persistence.snapshot import (
+    FAILED_COMMAND_FIELD,
+    LOAD_SLICE_KEYS,
+    SAVED_POSITION_FIELD,
+    KeyspaceSink,
+    index_commands,
+    load_file,
+)
 from cluster.scripting.functions import Collection, LibraryError
 
 if TYPE_CHECKING:
@@ -143,6 +152,17 @@ class SnapshotLoader:
         """Drop the search indexes, because database 0 was emptied."""
         if self._server.search is not None:
             self._server.search.replace([])
+
+    def index_failure(self, parser: RdbParser) -> str:
+        """Import the code for the search indexes of a snapshot. Return why that is impossible, or nothing.
+
+        A node of a cluster does without numpy, because the shared records keep the definitions that it leaves out.
+        """
+        words = parser.aux.get(INDEXES_FIELD, b"").split()
+        reason = LATE_IMPORTS.failure_of(SEARCH) if words else ""
+        if not reason and self._server.cluster is None and has_vector_field(words):
+            reason = LATE_IMPORTS.failure_of(NUMPY)
+        return reason and f"This replica cannot load the code of its master's search indexes: {reason}"
 
     def take_indexes(self, parser: RdbParser) -> None:
         """Replace the search indexes with those of a snapshot whose keys are loaded, and begin to build them."""
@@ -301,6 +321,9 @@ class SnapshotLoader:
                 replid, offset, database, clock.monotonic_ms(), as_replica=self.is_replica()
             )
             self._server.replication.perform(effects)
+            if self.is_replica():  # A partial resync does not bring back what the loaded data lacks.
+                missing = b"FT.CREATE" if self.index_failure(parser) else b""
+                self._server.replication.state.failed_command = aux.get(FAILED_COMMAND_FIELD, missing)
 
     def is_replica(self) -> bool:
         """Return whether this node is a replica.

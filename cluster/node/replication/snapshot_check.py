@@ -37,6 +37,7 @@ class SnapshotCheck:
         self._parser.waits_for_imports = True  # The load then finds the code imported.
         self._share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)
         self._keep_alive = keep_alive
+        self._loader = server.loader
         self._failure: str | None = None
 
     async def feed(self, data: bytes) -> None:
@@ -50,7 +51,7 @@ class SnapshotCheck:
         if self._failure is None:
             self._parser.feed_end()
             await self._parse()
-        return self._failure
+        return self._failure or self._loader.index_failure(self._parser) or None
 
     async def _parse(self) -> None:
         self._share.begin_slice()

@@ -277,6 +277,8 @@ class DirectReceiver:
         await self._parse()
         if parser.leftover():
             raise ReceiveError("Replication stream EOF marker is broken")
+        if failure := server.loader.index_failure(parser):
+            raise ReceiveError(failure)
         if self._swap:
             server.replication.perform(server.replication.engine.attach_to_new_history())
             server.log.notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB")

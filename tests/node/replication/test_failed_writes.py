@@ -8,8 +8,10 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
+import trio
 
 from cluster.keyspace.database import Database
 from cluster.late_imports import LATE_IMPORTS
@@ -156,6 +158,26 @@ def test_a_replica_stops_before_a_write_whose_code_is_missing(
     assert not state.failed_command
     assert replica.connect().ask("KEYS", "*") == encode("a")
     assert [line for line in replica.log if "cannot load the code of" in line]
+
+
+@pytest.mark.parametrize(
+    ("script", "lacks"), [("SET a 1", b""), ("RPUSH k x; INCR k", b"INCR"), (_VECTOR_INDEX, b"FT.CREATE")]
+)
+def test_a_restart_does_not_hide_that_a_replica_lacks_a_write(
+    tmp_path: Path, script: str, lacks: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with LaggingReplica(dir=str(tmp_path)) as replica:
+        replica.apply(stream_of(script))
+        assert replica.connect().ask("SAVE") == b"+OK\r\n"
+    break_imports(monkeypatch)
+
+    with ServerHarness(dir=str(tmp_path)) as restarted:
+        server = restarted.server
+        server.nursery = Mock()
+        server.replication.engine.follow_at_start("master.invalid", 6379)
+        assert trio.run(server.loader.load_at_start)
+
+        assert server.replication.state.failed_command == lacks
 
 
 def test_a_field_named_vector_needs_no_numpy(replica: LaggingReplica, monkeypatch: pytest.MonkeyPatch) -> None:
