@@ -199,9 +199,9 @@ fuzz: $(VENV)/.development
 		--minutes $(MINUTES) $(addprefix --inputs ,$(INPUTS)) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(filter undefined,$(origin INPUT)),,--input "$(INPUT)")
 
-# Run the tests with new random examples.
+# Run the property tests of all tiers with new random examples.
 explore: $(VENV)/.development redis
-	$(PYTEST) --tier test --tier test-all --hypothesis-profile=explore $(PYTEST_ARGS)
+	$(PYTEST) --tier test --tier test-all --tier release -m hypothesis --hypothesis-profile=explore $(PYTEST_ARGS)
 
 # Compare thousands of random request sequences with redis-server.
 compat: $(VENV)/.development redis

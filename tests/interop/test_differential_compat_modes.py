@@ -105,6 +105,7 @@ def compat_mode(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
+@pytest.mark.hypothesis
 @pytest.mark.parametrize("cluster", [False, True], ids=["followed", "cluster"])
 def test_random_requests_have_the_same_effect(compat_mode: str, cluster: bool) -> None:
     """The profile of Hypothesis gives the number of runs, and says whether they are new ones each time."""
