@@ -29,6 +29,8 @@ _PYTHON: Final = ".venv/bin/python"
 _WITH_WHEEL: Final = "make build/wheel/.done && "
 _PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
 _RELEASE_TIER: Final = f".ci/install-browser && {_PYTEST} --tier release"
+_ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST}"
+_SERVER_TESTS_BEYOND_CI: Final = "--tier test --tier release --only-servers -m 'not release'"
 _PYTHON_BUILD_GROUPS: Final = ("simulation", "hashslot", "admin", "node")
 """The directories whose tests of the tier `release` have a step of their own."""
 _WHEEL_GROUPS: Final = ("interop", "chaos")
@@ -41,6 +43,10 @@ _OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
 
 def _tests(group: str, command: str) -> Step:
     return Step(f"tests-{group}", f"{command} tests/{group}", (f"tests/{group}/", *_READ_BY_TESTS))
+
+
+def _without(groups: tuple[str, ...]) -> str:
+    return " ".join(f"--ignore=tests/{group}" for group in groups)
 
 
 def _check(name: str, arguments: str) -> Step:
@@ -67,7 +73,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
     """Return the steps in the order in which they start. ``minutes`` is the length of each random search."""
     wheels = f"dist/hashslot-{__version__}-*manylinux*_x86_64.whl dist/hashslot_kit-{__version__}-*.whl"
     more_wheels = f".ci/make-wheels {more_pythons} && MORE_PYTHONS='{more_pythons}' " if more_pythons else ""
-    without_groups = " ".join(f"--ignore=tests/{group}" for group in (*_PYTHON_BUILD_GROUPS, *_WHEEL_GROUPS))
+    without_groups = _without((*_PYTHON_BUILD_GROUPS, *_WHEEL_GROUPS))
     fuzz = f"PYTHONPATH=build/wheel:. {_PYTHON} -P -m tests.fuzz --minutes {minutes:g}"
     return [
         Step("wheel", f"{_WITH_WHEEL}{more_wheels}.ci/test-wheels {wheels}", ("README.md",)),
@@ -80,8 +86,9 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         _check("upgrade", "upgrade"),
         Step("kubernetes", "make test-kubernetes", ("checks/", "docs/how-to/run-in-containers.md")),
         *(_tests(group, _RELEASE_TIER) for group in _PYTHON_BUILD_GROUPS),
-        *(_tests(group, f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST}") for group in _WHEEL_GROUPS),
+        *(_tests(group, _ON_WHEEL) for group in _WHEEL_GROUPS),
         Step("tests-other", f"make docs && {_RELEASE_TIER} {without_groups}", _ALL_TESTS),
+        Step("compiled-build", f"{_ON_WHEEL} {_SERVER_TESTS_BEYOND_CI} {_without(_WHEEL_GROUPS)}", _ALL_TESTS),
         Step("python-build", "make test-python-build", _ALL_TESTS),
         Step("lowest", "make test-lowest", _ALL_TESTS),
         Step("pythons", "make test-pythons", _ALL_TESTS),
