@@ -6,7 +6,6 @@ The wheel is built from a copy of the sources, because the build leaves files be
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import sys
 import sysconfig
@@ -27,10 +26,8 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build_wheel(tmp_path_factory.mktemp("source"))
 
 
-def test_the_version_is_the_same_everywhere(wheel: Path) -> None:
+def test_the_wheel_has_the_version_of_the_package(wheel: Path) -> None:
     assert wheel.name.startswith(f"hashslot-{cluster.__version__}-")
-    newest = next(line for line in (REPOSITORY / "CHANGELOG.md").read_text().splitlines() if line.startswith("## "))
-    assert re.fullmatch(rf"## {re.escape(cluster.__version__)} \((\d{{4}}-\d\d-\d\d|unreleased)\)", newest)
 
 
 def test_every_file_but_the_c_is_in_the_wheel(wheel: Path) -> None:

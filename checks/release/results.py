@@ -21,7 +21,7 @@ class Result(NamedTuple):
     seconds: float
     commit: str
     summary: str
-    """The last line of the step's output."""
+    """The last line of the step's output that does not come from make."""
 
 
 class Record:

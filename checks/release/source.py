@@ -12,7 +12,10 @@ from typing import Final
 from checks.release.steps import Step
 
 _READ_BY_NO_STEP: Final = ("checks/release/", "checks/CHECKS.md", ".github/")
-_READ_BY_SOME_STEPS: Final = ("docs/", "benchmarks/", "checks/")
+_READ_BY_SOME_STEPS: Final = (
+    *("docs/", "benchmarks/", "checks/"),
+    *("tests/README.md", "tests/clients/", "tests/simulation/mutations/"),
+)
 _TOP_LEVEL_PAGE: Final = re.compile(r"[^/]+\.md")
 _TEST_FILE: Final = re.compile(r"tests/(?:.*/)?(test_\w+)\.py")
 _IMPORT: Final = re.compile(rb"^ *(?:from|import) tests\b(?:[^(\n]*\([^)]*|.*)", re.MULTILINE)
@@ -42,9 +45,10 @@ class Source:
         return digest.hexdigest()
 
     def _affects_every_step(self, name: str) -> bool:
-        if test := _TEST_FILE.fullmatch(name):
-            return test[1] in self._imported_tests
-        return not (name.startswith(_READ_BY_SOME_STEPS) or _TOP_LEVEL_PAGE.fullmatch(name))
+        if name.startswith(_READ_BY_SOME_STEPS) or _TOP_LEVEL_PAGE.fullmatch(name):
+            return False
+        test = _TEST_FILE.fullmatch(name)
+        return test is None or test[1] in self._imported_tests
 
 
 def _git(root: Path, *arguments: str) -> str:

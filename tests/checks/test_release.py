@@ -25,6 +25,7 @@ FILES = {
     "tests/a/test_own.py": "from tests.b import (\n    test_imported,\n)\n",
     "tests/b/test_imported.py": "",
     "tests/b/test_other.py": "",
+    "tests/clients/package.json": "",
 }
 
 
@@ -69,6 +70,7 @@ def test_a_second_run_repeats_only_the_failed_step(root):
         ("docs/index.md", ["tests"]),
         ("checks/chaos.py", ["chaos"]),
         ("tests/b/test_other.py", []),
+        ("tests/clients/package.json", []),
         ("checks/CHECKS.md", []),
         ("CHANGELOG.md", []),
     ],
@@ -115,6 +117,13 @@ def test_the_callers_variables_cannot_narrow_a_step(root, monkeypatch):
     monkeypatch.setenv("MAKEFLAGS", "ONLY=a")
     (root / "Makefile").write_text('all:\n\ttest "$(ONLY)$(PYTEST_ARGS)$(CI)" = true\n')
     assert run(root, step("a", "make"))[1] == [PASSED]
+
+
+def test_the_summary_of_a_failed_target_is_not_the_error_of_make(root):
+    (root / "Makefile").write_text("all:\n\t@echo 2 failed; false\n")
+    failing = step("a", "make")
+    run(root, failing)
+    assert Runner(root).results([failing])["a"].summary == "2 failed"
 
 
 def test_the_table_replaces_only_the_generated_part(tmp_path):
