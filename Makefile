@@ -143,10 +143,10 @@ format: $(VENV)/.development  ## format all files and apply ruff's fixes
 quick: $(VENV)/.testing
 	$(PYTEST) --quick $(addprefix --ignore=tests/,interop chaos hashslot laptop tools) $(PYTEST_ARGS)
 
-test: $(VENV)/.testing  ## run the main tests, in a few minutes; needs neither root nor Redis
+test: $(VENV)/.testing  ## run the fast tests; needs neither root nor Redis
 	$(PYTEST) $(PYTEST_ARGS)
 
-test-all: $(VENV)/.development redis $(TEST_BUILD)/.done  ## run the remaining tests: real servers, chaos, compiled nodes
+test-all: $(VENV)/.development redis $(TEST_BUILD)/.done  ## run CI's other tests: simulator scripts, real servers, compiled nodes
 	HASHSLOT_PACKAGE=$(TEST_BUILD) $(PYTEST) --tier test-all $(PYTEST_ARGS)
 
 release: $(VENV)/.development redis  ## run the long checks that have not yet passed on this source; ONLY="routines chaos"
@@ -259,7 +259,7 @@ test-upgrade: $(VENV)/.development
 test-kubernetes: $(VENV)/.development
 	$(BIN)/python -m checks.kubernetes $(ONLY)
 
-# Run the tier `release`: installation, more seeds, the trace viewer in Chromium.
+# Run the whole tier `release`: most slow tests, installation, the trace viewer in Chromium.
 test-packaging: $(VENV)/.development redis
 	@.ci/install-browser
 	$(PYTEST) --tier release $(PYTEST_ARGS)

@@ -57,7 +57,7 @@ def test_build_fails_with_an_unknown_theme(tmp_path: Path, worker: str) -> None:
         replace_search_worker(tmp_path, b"")
 
 
-@pytest.mark.slow  # CI and the release run it after `make docs`.
+@pytest.mark.slow  # The release runs it after `make docs`.
 @pytest.mark.skipif(
     not (shutil.which("node") and any(BUILD.glob("minisearch-*.tgz"))),
     reason="needs Node.js and the libraries that `make docs` fetches",
