@@ -72,7 +72,8 @@ def class_entry(cls: type) -> str:
     paragraphs.append(text_of(node))
     if (base := cls.__base__) in CLASSES:
         paragraphs.append(f"It also has the methods of [`{base.__name__}`](#{base.__name__.lower()}).")
-    if fields := [ast.unparse(each) for each in node.body if isinstance(each, ast.AnnAssign)]:
+    # ruff formats the page's code too, and wants double quotes.
+    if fields := [ast.unparse(each).replace("'", '"') for each in node.body if isinstance(each, ast.AnnAssign)]:
         paragraphs.append("\n".join(["```python", *(each for each in fields if each[0] != "_"), "```"]))
     return "\n\n".join([*paragraphs, *(method_entry(cls, method) for method in methods(cls).values())])
 
