@@ -19,7 +19,7 @@ from hashslot.lifecycle import Options
 from hashslot.listening import LOOPBACK
 from hashslot.migrations import Migrations, SlotTraffic
 from hashslot.server import Server, ask_all, fields
-from hashslot.server_set import AnyServer, ServerSet, exclusive, setting_of
+from hashslot.server_set import STALLING, AnyServer, ServerSet, exclusive, setting_of
 from hashslot.slot_moves import SlotMove
 from hashslot.slots import SLOT_COUNT, key_slot
 from hashslot.snapshots import empty_snapshot
@@ -225,7 +225,7 @@ class Cluster(ServerSet):
     def _wait_for_agreement(self, former: Server, slots: int) -> None:
         """Wait for the end of a failover. While other faults last, the cluster may never become healthy."""
         others = [fault for fault in self._faults.active("kill", "pause", "partition") if fault.servers != [former]]
-        if not others and not self._sides and not self._faults.active("loading", "refuse_connections", "lagging"):
+        if not others and not self._sides and not self._faults.active(*STALLING):
             self.wait_until_ok()
             return
         nodes = [node for node in self._side_of(former) if node.is_reachable]
@@ -418,18 +418,21 @@ class Cluster(ServerSet):
         views = views_of(nodes)
         for master in lost:
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
-            if len(replicas) > (1 + self.replica_count) // 2:
-                successor = max(_by_priority(replicas), key=_durable_position)
-                with contextlib.suppress(
-                    ReplyError, TimeoutError
-                ):  # Another replica has won, or other faults prevent it.
+            voters = [node for node in replicas if _durable_position(node)]
+            voters = [node for node in voters if not self._faults.active("loading", on=node)]
+            if len(voters) > (1 + self.replica_count) // 2:
+                successor = max(_by_priority(voters), key=_durable_position)
+                with contextlib.suppress(ReplyError):  # Another replica has won.
                     successor.call("CLUSTER", "FAILOVER", "FORCE")
-                    self.wait_for(partial(self._has_master, replicas), "a replica to take over", _ELECTION_S)
+                what = f"a replica to take over from {master!r}"
+                self.wait_for(partial(self._has_master, voters), what, _ELECTION_S)
 
     def _has_master(self, shard: list[Server]) -> bool:
-        """Return whether a node of a durable shard serves as its master, and the others follow."""
+        """Return whether a durable shard has a master, and the others follow it unless a fault stalls one."""
+        self._follow_failovers()
         masters = [node for node, view in views_of(shard).items() if "master" in view.flags]
-        return len(masters) == 1 and all(_durable_field(node, "state") == "ok" for node in shard)
+        is_stalled = any(self._faults.active(*STALLING, on=node) for node in shard)
+        return len(masters) == 1 and (is_stalled or all(_durable_field(node, "state") == "ok" for node in shard))
 
     def _elect(self, replica: Server, master_id: str) -> None:
         if self.is_hashslot:
@@ -442,7 +445,16 @@ class Cluster(ServerSet):
             )
 
     def _agrees_on_roles(self) -> bool:
-        return len({frozenset(view.voters) for view in views_of(self._reachable()).values()}) == 1
+        """Compare only the running masters, because a node learns of a failover from the new master itself."""
+        views = views_of(self._reachable()).values()
+        running = {view.id for view in views}
+        return len({frozenset(view.voters & running) for view in views}) == 1
+
+    def _can_serve_replicas(self, server: Server) -> bool:
+        if self._is_durable and self._faults.active("kill", "pause", *STALLING):
+            if _durable_field(server, "state") != "ok":  # Its shard may lack a majority.
+                return False
+        return super()._can_serve_replicas(server)
 
     def _needs_killed_servers(self) -> bool:
         """Return whether a killed master has no replica with its data, or too few nodes run to elect a master."""

@@ -15,7 +15,7 @@ from hashslot.faults import Fault
 from hashslot.libraries import Endpoint, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server, ask_all, fields, successors_among
-from hashslot.server_set import AnyServer, ServerSet
+from hashslot.server_set import STALLING, AnyServer, ServerSet
 from hashslot.snapshots import empty_snapshot
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ class Replication(ServerSet):
     def _wait_for_successor(self, former: Server) -> None:
         """Wait for the end of a failover. While other faults last, the set may never become healthy."""
         self.wait_for(lambda: self.master is not former, f"a replica to take over from {former!r}")
-        if self._faults.active("partition", "pause", "loading", "refuse_connections", "lagging"):
+        if self._faults.active("partition", "pause", *STALLING):
             self._wait_for_role(former if former.is_reachable else self.master)
         else:
             self.wait_until_ok()
@@ -313,7 +313,9 @@ class Sentinel(Replication):
         return max(masters, key=lambda node: by_port.get(node.port, -1))
 
     def _agrees_on_roles(self) -> bool:
-        return len(self._writable()) < 2 or not any(node.is_reachable for node in self.sentinels)
+        """Ignore a master that refuses connections, because no Sentinel can change or check its role."""
+        masters = [node for node in self._writable() if not self._faults.active("refuse_connections", on=node)]
+        return len(masters) < 2 or not any(node.is_reachable for node in self.sentinels)
 
     def _request_failover(self, sentinel: Server) -> None:
         """Request a failover once the Sentinel has fresh information on the replicas; until then it refuses."""

@@ -28,7 +28,7 @@ from hashslot.slots import key_slot
 AnyServer = Server | str | int
 """A server, its name, its address or its port."""
 _STOP_S: Final = 10.0
-_REJOIN_S: Final = 30.0
+_REJOIN_S: Final = 60.0
 _LONG_MS: Final = 1_000_000_000
 _CENTURY_S: Final = 100 * 365 * 86_400
 _OF_PROCESS: Final = (
@@ -36,6 +36,8 @@ _OF_PROCESS: Final = (
     *("lose_reply", "fail_next", "slow_next"),
 )
 """The faults that end with the server's process."""
+STALLING: Final = ("loading", "lagging", "refuse_connections")
+"""The faults that can keep a running server out of replication."""
 _OUT_OF_MEMORY: Final = {"maxmemory-policy": b"noeviction", "maxmemory": b"1"}
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 
@@ -329,8 +331,9 @@ class ServerSet(Resettable):
     def restart(self, node: AnyServer | None = None) -> Server:
         """Start a killed server again. Shut down a running one first, so that it saves its data.
 
-        When this returns, a master that was replaced meanwhile is a replica, and a replica has its master's data,
-        unless other faults prevent that. The server's own faults end, but a network partition stays.
+        When this returns, a master that was replaced meanwhile is a replica, and a replica has its master's data if
+        that master can send them. Raises TimeoutError if this takes over a minute. The server's own faults end. A
+        network partition stays, and while it does, this waits only for the start.
         """
         server = self._disturb(node)
         self.find_ended()
@@ -379,23 +382,27 @@ class ServerSet(Resettable):
             self._follow_failovers()
             return self._agrees_on_roles() and not self._is_syncing(server)
 
-        try:
-            self.wait_for(has_role, f"{server!r} to take its role", _REJOIN_S)
-        except TimeoutError:
-            if all(fault.name == "restart" for fault in self._faults.active()):
-                raise
+        active = ", ".join(map(str, self._faults.active())) or "none"
+        self.wait_for(has_role, f"{server!r} to take its role (active faults: {active})", _REJOIN_S)
 
     def _is_syncing(self, server: Server) -> bool:
         """Return whether a server is a replica that has yet to connect to a master which can serve it."""
         info = server.info("replication") if server in self._data_nodes else {}
-        master = next((node for node in self._reachable() if str(node.port) == info.get("master_port")), None)
-        if master is None or info["master_link_status"] == "up":
+        master = self._master_in(info)
+        if master is None or info["master_link_status"] == "up" or self._faults.active(*STALLING, on=server):
             return False
-        stalled = [fault.servers[0] for fault in self._faults.active("loading", "lagging", "refuse_connections")]
-        return master not in stalled and server not in stalled and not self._is_orphan(master)
+        return self._can_serve_replicas(master)
 
-    def _is_orphan(self, server: Server) -> bool:
-        return server.info("replication").get("master_link_status") == "down"
+    def _can_serve_replicas(self, server: Server) -> bool:
+        """Return False for a stalled server, and for a replica that is not connected to a running master."""
+        if self._faults.active(*STALLING, on=server):
+            return False
+        info = server.info("replication")
+        return info["role"] == "master" or (info["master_link_status"] == "up" and self._master_in(info) is not None)
+
+    def _master_in(self, info: dict[str, str]) -> Server | None:
+        """Return the master that a server's INFO names, unless it is killed or paused."""
+        return next((node for node in self._reachable() if str(node.port) == info.get("master_port")), None)
 
     @exclusive
     def partition(self, *groups: AnyServer | Iterable[AnyServer], noticed: bool = True) -> None:

@@ -190,3 +190,39 @@ def test_a_loading_node_does_not_hide_the_roles():
     with hashslot.Cluster(2, 0) as cluster:
         cluster.loading("master-1")
         assert [cluster.master_of(key) for key in "ba"] == cluster.nodes
+
+
+def test_a_restart_fails_if_the_server_does_not_get_its_data(monkeypatch):
+    with hashslot.Replication(1) as servers:
+        master, replica = servers.nodes
+        servers.read_only(master)  # This fault does not excuse the failure.
+        servers.kill(replica)
+        master.call("ACL", "SETUSER", "default", "-psync", "-sync")
+        monkeypatch.setattr("hashslot.server_set._REJOIN_S", 0.5)
+        with pytest.raises(TimeoutError, match=r"to take its role \(active faults: read_only on master"):
+            servers.restart(replica)
+        assert states(servers)[-1] == ("restart", "replica-1", "failed")
+
+
+def test_a_restart_does_not_wait_for_news_of_a_killed_master(cluster):
+    for name in ("replica-3", "master-1", "replica-1"):
+        cluster.kill(name)
+    assert cluster.restart("replica-3").info("replication")["master_link_status"] == "up"
+
+
+def test_a_restart_does_not_wait_for_a_shard_without_a_master():
+    with hashslot.Shard(directives={"appendonly": True}) as shard:
+        shard.kill("replica-1")
+        shard.pause(shard.fail_over("master-1"))
+        shard.restart("replica-1")
+        shard.heal()
+        assert {fault.state for fault in shard.faults} == {"ended"}
+
+
+def test_a_resume_does_not_wait_for_sentinels_that_cannot_connect():
+    with hashslot.Sentinel(1, 1) as servers:
+        servers.refuse_connections("master")
+        servers.pause("master", noticed=True)
+        servers.resume("master")
+        servers.heal()
+        assert servers.replicas == [servers.nodes[0]]
