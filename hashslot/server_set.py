@@ -286,7 +286,7 @@ class ServerSet(Resettable):
         """Return the slots that a server has as a master, as a bit mask. One that cannot tell may have all."""
         for pause in self._faults.active("pause", on=server):
             return self._served[pause]
-        with contextlib.suppress(OSError, ReplyError):
+        with contextlib.suppress(OSError, ReplyError, Unsupported):  # The server may reject the test's clock.
             if server.is_reachable and server in self._data_nodes and self._inspect([server]):
                 return -1 if server.info("replication")["role"] == "master" else 0
         return -1 if server in self._data_nodes else 0
