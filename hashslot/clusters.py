@@ -478,7 +478,8 @@ class Cluster(ServerSet):
         running = [node for node in shard if node.is_reachable]
         if 2 * len(running) <= len(shard):
             return True
-        return running != shard and any(_NO_ELECTION in node.log[self._log_sizes[node] :] for node in running)
+        # The members repeat this line while their election fails. The first one may stem from a fault that has ended.
+        return running != shard and any(node.log.count(_NO_ELECTION, self._log_sizes[node]) > 1 for node in running)
 
     def _wait_for_recovery(self) -> None:
         self._log_sizes = {node: len(node.log) for node in self.nodes}

@@ -226,3 +226,13 @@ def test_a_resume_does_not_wait_for_sentinels_that_cannot_connect():
         servers.resume("master")
         servers.heal()
         assert servers.replicas == [servers.nodes[0]]
+
+
+@pytest.mark.release
+def test_heal_names_the_killed_member_that_a_shard_needs_after_another_has_lost_its_data():
+    with hashslot.Shard(directives={"appendonly": False, "save": ""}) as shard:
+        shard.kill("replica-1")
+        shard.kill("master-1")
+        shard.restart("master-1")
+        with pytest.raises(TimeoutError, match=r"until you restart one of: replica-1$"):
+            shard.heal()
