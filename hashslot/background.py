@@ -191,8 +191,9 @@ class Keeper:
                     return {"result": self._use_record(request["action"])}
                 case _:
                     self._call(do, **request)
-            changed = [fault for fault in self.servers.faults if before.get(fault) != fault.state]
-            hit = list(dict.fromkeys(server.name for fault in changed for server in fault.servers))
+            begun = [fault for fault in self.servers.faults if fault not in before]
+            ended = [fault for fault, state in before.items() if fault.state != state]
+            hit = list(dict.fromkeys(server.name for fault in begun or ended for server in fault.servers))
             return {"result": {**self.status(), "hit": hit} if needs_status else {}}
         except _FAILURES as failure:
             return {"error": str(failure.args[0] if isinstance(failure, LookupError) else failure)}
@@ -214,10 +215,11 @@ class Keeper:
         A command that brings a server back means the master that a fault has stopped, not its healthy successor.
         """
         servers = self.servers
-        former = servers.former_master_of(key)
-        if method == "resume" and not (former and former.is_paused):
+        if method == "resume":
+            if paused := servers._stopped_masters(key, "pause"):
+                return paused[-1]
             raise ValueError("No master of this key is paused.")
-        if method in ("restart", "resume") and former is not None:
+        if method == "restart" and (former := servers.former_master_of(key)):
             return former
         master = servers.master_of(key)
         if method != "lagging":

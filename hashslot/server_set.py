@@ -241,9 +241,12 @@ class ServerSet(Resettable):
 
     def former_master_of(self, key: str | bytes) -> Server | None:
         """Return the killed or paused server that was the master of a key most recently, if there is one."""
+        return next(reversed(self._stopped_masters(key, "kill", "pause")), None)
+
+    def _stopped_masters(self, key: str | bytes, *faults: str) -> list[Server]:
+        """Return the servers that these faults have stopped as masters of a key, oldest first."""
         slot = key_slot(as_bytes(key))
-        found = [fault for fault in self._faults.active("kill", "pause") if self._served[fault] >> slot & 1]
-        return found[-1].servers[0] if found else None
+        return [fault.servers[0] for fault in self._faults.active(*faults) if self._served[fault] >> slot & 1]
 
     @exclusive
     def kill(self, node: AnyServer | None = None, *, noticed: bool = True) -> Server:

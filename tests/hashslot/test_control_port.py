@@ -311,3 +311,17 @@ def test_a_key_brings_back_the_server_that_it_has_stopped(topology: str) -> None
             assert control.execute_command("HEAL") == b"OK"
         with pytest.raises(redis.ResponseError, match="No master of this key is paused"):
             control.execute_command("RESUME", "--key", "b")
+
+
+@pytest.mark.slow
+def test_hit_names_only_the_server_of_the_command_when_faults_overlap() -> None:
+    with started("--cluster") as (_, control):
+
+        def hit(command: str) -> Any:
+            return json.loads(control.execute_command(*command.split(), "--json"))["hit"]
+
+        assert hit("LAG --key b") == ["replica-1"]
+        assert hit("PAUSE --key b --noticed") == ["master-1"]  # This also ends the lag of its successor.
+        assert hit("KILL --key b") == ["replica-1"]
+        assert hit("RESUME --key b") == ["master-1"]
+        assert hit("RESTART --key b") == ["replica-1"]
