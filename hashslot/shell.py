@@ -71,15 +71,15 @@ def run_up(context: Context, arguments: argparse.Namespace) -> bool:
         with _refusals(), background.new_keeper(_request(given, arguments.port), stays=True) as status:
             pass
     else:
-        if others := [name for name, value in given.items() if running.get(name) != value]:
+        # Other options may be omitted, but no set may listen more widely than this command says.
+        wanted = {"bind": LOOPBACK, **({"directives": {}} if "bind" in running["directives"] else {}), **given}
+        if others := [name for name, value in wanted.items() if running.get(name) != value]:
             difference = "" if "kind" in others else f", with another {', '.join(map(_flag, others))}"
             raise Refused(
                 f"[ERR] {background.NAMES[running['kind']]} runs on port {arguments.port}{difference}.",
                 hint=f"Stop it with: {_program()} down --port {arguments.port}\nOr choose another --port.",
             )
         status = _ask(arguments, "up")
-        if "bind" not in given and running["bind"] != LOOPBACK:
-            context.console.complain(f"[WARNING] These servers were already running, and listen on {running['bind']}.")
     _warn_of_open_bus(context.console, status)
     _show(context.console, {"do": "up"}, status, arguments.json)
     if context.console.is_terminal and not arguments.json and "control_port" in status:

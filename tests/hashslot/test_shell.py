@@ -306,7 +306,18 @@ def test_a_bound_cluster_has_a_token_or_a_warning(shell: Shell, server: str) -> 
 
     assert (b"cluster_token:required" in info) == (server == "hashslot")
     assert ("no cluster token" in done.stderr) == (server != "hashslot")
-    assert "listen on 127.0.0.2" in hashslot_cli("up", "--port", str(shell.port)).stderr
+
+
+@pytest.mark.parametrize("option", ["--bind=127.0.0.2", "--set=bind=127.0.0.1 127.0.0.2"])
+@pytest.mark.linux
+@pytest.mark.slow
+def test_up_does_not_adopt_a_set_that_listens_elsewhere(shell: Shell, option: str) -> None:
+    shell.run("up", "--single", option)
+    shell.run("kill")
+
+    assert f"with another {option.partition('=')[0]}." in shell.fails("up")
+    assert is_free("127.0.0.2", shell.port)
+    assert states(shell.run("up", option)) == ["running"]
 
 
 @pytest.mark.parametrize("topology", ["sentinel", "cluster", "shard", "single"])
