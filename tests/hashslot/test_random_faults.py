@@ -124,7 +124,7 @@ class Round:
             except hashslot.FaultError:
                 raise
             except (ValueError, LookupError, RuntimeError, hashslot.Unsupported) as refusal:
-                assert not isinstance(refusal, hashslot.StartError), refusal
+                assert not isinstance(refusal, hashslot.StartError | KeyError | IndexError), refusal
                 log("refused:", refusal)
         is_abrupt = name == "fail_over" and (options.get("real") or isinstance(self.servers, hashslot.Sentinel))
         self.injected.add("kill" if is_abrupt else name)
