@@ -446,15 +446,19 @@ class Cluster(ServerSet):
 
     def _agrees_on_roles(self) -> bool:
         """Compare only the running masters, because a node learns of a failover from the new master itself."""
-        views = views_of(self._reachable()).values()
-        running = {view.id for view in views}
-        return len({frozenset(view.voters & running) for view in views}) == 1
+        views = views_of(self._reachable())
+        compared = {view.id for node, view in views.items() if not self._awaits_election(node)}
+        return len({frozenset(view.voters & compared) for view in views.values()}) == 1
 
     def _can_serve_replicas(self, server: Server) -> bool:
-        if self._is_durable and self._faults.active("kill", "pause", *STALLING):
-            if _durable_field(server, "state") != "ok":  # Its shard may lack a majority.
-                return False
-        return super()._can_serve_replicas(server)
+        return super()._can_serve_replicas(server) and not self._awaits_election(server)
+
+    def _awaits_election(self, server: Server) -> bool:
+        """Return whether a node is in a durable shard without a master, whose election faults may prevent."""
+        shard = self.nodes[self.nodes.index(server) % self.master_count :: self.master_count]
+        if not self._is_durable or not any(self._faults.active("kill", "pause", *STALLING, on=node) for node in shard):
+            return False
+        return not any(node in shard and _durable_field(node, "state") == "ok" for node in self._writable())
 
     def _needs_killed_servers(self) -> bool:
         """Return whether a killed master has no replica with its data, or too few nodes run to elect a master."""

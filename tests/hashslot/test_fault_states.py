@@ -219,6 +219,16 @@ def test_a_restart_does_not_wait_for_a_shard_without_a_master():
         assert {fault.state for fault in shard.faults} == {"ended"}
 
 
+def test_the_members_of_a_killed_shard_restart_one_by_one():
+    with hashslot.Shard(directives={"appendonly": True}) as shard:
+        for node in shard.nodes:
+            shard.kill(node)
+        for name in ("master-1", "replica-2", "replica-1"):
+            shard.restart(name)
+        shard.heal()
+        assert {fault.state for fault in shard.faults} == {"ended"}
+
+
 def test_a_resume_does_not_wait_for_sentinels_that_cannot_connect():
     with hashslot.Sentinel(1, 1) as servers:
         servers.refuse_connections("master")
