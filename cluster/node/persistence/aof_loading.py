@@ -156,8 +156,8 @@ class AofLoader:
             log.warning(f"Error reading the {what} file {name}, AOF loading aborted")
             self.result = LoadResult.FAILED
         except Refused as problem:
-            log.warning(str(problem))
             log.warning(self._logged.describe_position())
+            log.warning(str(problem))
             self.result = LoadResult.FAILED
         except OSError as failure:
             log.warning(f"Unrecoverable error reading the append only file {name}: {failure.strerror}")
