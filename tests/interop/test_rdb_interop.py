@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import attrs
 import pytest
 import redis
 
@@ -28,6 +27,7 @@ from cluster.persistence.rdb_reader import LoadPolicy
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
 from cluster.persistence.stream_layout import stream_layout
+from cluster.replication.server_view import SaveInfo
 from cluster.settings import Settings
 from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
 from tests.persistence.rdb_samples import every_kind_loadable, parse, shown
@@ -67,12 +67,7 @@ STRINGS: dict[bytes, bytes] = {
 }
 
 
-@attrs.frozen
-class Place:
-    replid: str = "f" * 40
-    offset: int = 815
-    stream_database: int = 2
-    open_slots: str = ""
+POSITION = SaveInfo("f" * 40, 815, 2)
 
 
 def put(keyspace: Keyspace, index: int, key: bytes, value: Any, expire_ms: int | None = None) -> None:
@@ -121,7 +116,7 @@ def assert_holds_the_strings(real: RealRedis) -> None:
         SnapshotOptions(),
         SnapshotOptions(compress=False),
         SnapshotOptions(checksum=False),
-        SnapshotOptions(save_info=Place(), used_memory_bytes=1 << 40, is_aof_base=True),
+        SnapshotOptions(save_info=POSITION, used_memory_bytes=1 << 40, is_aof_base=True),
         SnapshotOptions(usage=Opcode.IDLE),
         SnapshotOptions(usage=Opcode.FREQ),
     ],
@@ -146,7 +141,7 @@ def test_a_real_server_loads_what_we_write(options: SnapshotOptions) -> None:
 
 
 def test_a_snapshot_from_a_child_is_as_good(tmp_path: Path) -> None:
-    saver = SnapshotScheduler(given_strings(), Settings(dir=str(tmp_path)), print, print, lambda: 0, Place)
+    saver = SnapshotScheduler(given_strings(), Settings(dir=str(tmp_path)), print, print, lambda: 0, lambda: POSITION)
     assert saver.start_background_save()
     _child, ended = eventually(saver.poll)  # type: ignore[misc]
     assert ended.success

@@ -8,7 +8,6 @@ import select
 import signal
 from pathlib import Path
 
-import attrs
 import pytest
 import trio
 
@@ -19,6 +18,7 @@ from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fo
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file, saved_use
+from cluster.replication.server_view import SaveInfo
 from cluster.settings import SavePoint, Settings
 from tests.support.fake_clock import FakeClock
 from tests.support.waiting import PATIENCE, eventually
@@ -26,14 +26,6 @@ from tests.support.waiting import PATIENCE, eventually
 pytestmark = pytest.mark.usefixtures("each_build")
 
 Lines = list[tuple[str, str]]
-
-
-@attrs.frozen
-class Place:
-    replid: str
-    offset: int
-    stream_database: int
-    open_slots: str = ""
 
 
 def given_keyspace(count: int = 5) -> Keyspace:
@@ -67,7 +59,7 @@ def load(path: Path, policy: LoadPolicy | None = None) -> tuple[Keyspace, RdbPar
     return keyspace, parser, lines
 
 
-def given_saver(tmp_path: Path, keyspace: Keyspace, place: Place | None = None) -> tuple[SnapshotScheduler, Lines]:
+def given_saver(tmp_path: Path, keyspace: Keyspace, place: SaveInfo | None = None) -> tuple[SnapshotScheduler, Lines]:
     lines: Lines = []
     saver = SnapshotScheduler(
         keyspace,
@@ -90,7 +82,7 @@ def test_a_saved_file_comes_back_with_databases_and_expiries(tmp_path: Path) -> 
     keyspace = given_keyspace()
     put(keyspace, 3, b"other", 12345678901, expire_ms=4_102_444_800_123)
     put(keyspace, 3, b"grown", bytearray(b"x" * 100_000))
-    place = Place("a" * 40, 4711, 3)
+    place = SaveInfo("a" * 40, 4711, 3)
 
     assert save_file(keyspace, str(tmp_path), "dump.rdb", SnapshotOptions(save_info=place), 1_700_000_000, print)
 
@@ -199,7 +191,7 @@ def test_a_full_disk_leaves_the_old_snapshot(tmp_path: Path) -> None:
 def test_bgsave_saves_the_moment_of_the_fork(tmp_path: Path) -> None:
     keyspace = given_keyspace()
     before = content(keyspace)
-    saver, lines = given_saver(tmp_path, keyspace, Place("b" * 40, 1, 0))
+    saver, lines = given_saver(tmp_path, keyspace, SaveInfo("b" * 40, 1, 0))
 
     assert saver.start_background_save()
     assert not saver.start_background_save()

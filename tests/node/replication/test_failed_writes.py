@@ -192,7 +192,7 @@ def test_an_aof_whose_code_is_missing_does_not_load(
     tmp_path: Path, script: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     break_imports(monkeypatch)
-    with pytest.raises(AssertionError, match=r"FATAL: This server cannot load the code.*offset 27 of"):
+    with pytest.raises(AssertionError, match=r"offset 27 of.*FATAL: This server cannot load the code"):
         state_after_restart(tmp_path, stream_of(f"SET a 1; {script}"))
 
 
