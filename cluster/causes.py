@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import enum
-from typing import Final
-
-from cluster.named_tuples import NamedTuple
+from typing import Final, NamedTuple
 
 NOTICED_SUFFIX: Final = "-cmd-sdown"
 """Ends the connection name of a Sentinel that has noticed that its master yields, and so needs no further time."""

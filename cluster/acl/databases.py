@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from cluster.acl import errors
 from cluster.acl.errors import RuleError
 from cluster.keyspace.strings import parse_int64
-from cluster.lazy_regex import regex
 
-_NUMBER: Final = regex(rb"[+-]?\d+")
+_NUMBER: Final = re.compile(rb"[+-]?\d+")
 _INDEX_MAX: Final = (1 << 31) - 1
 _NAMED_AT: Final = {b"select": (1,), b"swapdb": (1, 2), b"move": (2,)}
 _USING_ALL: Final = frozenset({b"flushall", b"cluster|flushslot"})

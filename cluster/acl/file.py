@@ -6,6 +6,7 @@ problems of a file. One problem is enough to refuse the whole file (ACLLoadFromF
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
@@ -15,12 +16,11 @@ from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.selectors import c_string, has_blanks
 from cluster.acl.users import User, merge_selectors
 from cluster.files.text_files import normalized_text
-from cluster.lazy_regex import regex
 from cluster.resp.quoting import quote
 
 _REFUSED: Final = b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
-_NEEDS_QUOTES: Final = regex(rb"""['"\s]""")
-_SPLIT_OR_TRIMMED: Final = regex(rb"[ \r\n]|\t\Z")
+_NEEDS_QUOTES: Final = re.compile(rb"""['"\s]""")
+_SPLIT_OR_TRIMMED: Final = re.compile(rb"[ \r\n]|\t\Z")
 """What ``parse_users`` does not read as part of a rule. Only a first argument can contain it."""
 
 

@@ -6,6 +6,7 @@ The object stays the same when the user's rules change, because sessions refer t
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -14,12 +15,11 @@ from cluster.acl.catalog import Catalog
 from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.passwords import hash_password, is_salted, matches
 from cluster.acl.selectors import Selector, c_string
-from cluster.lazy_regex import regex
 from cluster.resp.parser import split_inline
 
 _HASH_LENGTH: Final = 64
 _HEX: Final = frozenset(b"0123456789abcdef")
-_DESCRIBED_SELECTOR: Final = regex(
+_DESCRIBED_SELECTOR: Final = re.compile(
     rb"\((?:[%~]\S* )*(?:&\*|resetchannels(?: &\S*)*)(?: db=\S+| resetdbs)? [+-]@all(?: [+-][^ )|]+(?:\|\S*)?)*\)"
 )
 

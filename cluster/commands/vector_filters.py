@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
 from cluster.errors import CommandError, quoted
-from cluster.lazy_regex import regex
 from cluster.sessions.arguments import strtod
 
 EXPRESSION_BYTES_MAX: Final = 65536
@@ -76,13 +75,13 @@ _OPERATORS: Final = {
     b"**": _on_numbers(5, math.pow),
     **dict.fromkeys((b"not", b"!"), _Operator(6, lambda one: not _is_true(one), 1)),
 }
-_SYMBOL: Final = regex(b"|".join(map(re.escape, sorted((*_OPERATORS, b"(", b")"), key=len, reverse=True))))
-_FIELD: Final = regex(rb"\.([\w-]*)")
-_NUMBER: Final = regex(rb"-?[\d.eE]*")
-_TEXT: Final = regex(rb""""((?:[^"\\]|\\.)*+)"|'((?:[^'\\]|\\.)*+)'""", re.DOTALL)
-_ESCAPE: Final = regex(rb"""\\(["'\\])""")
-_UNKNOWN: Final = regex(rb"[A-Za-z=&|]*")
-_SPACE: Final = regex(rb"\s*")
+_SYMBOL: Final = re.compile(b"|".join(map(re.escape, sorted((*_OPERATORS, b"(", b")"), key=len, reverse=True))))
+_FIELD: Final = re.compile(rb"\.([\w-]*)")
+_NUMBER: Final = re.compile(rb"-?[\d.eE]*")
+_TEXT: Final = re.compile(rb""""((?:[^"\\]|\\.)*+)"|'((?:[^'\\]|\\.)*+)'""", re.DOTALL)
+_ESCAPE: Final = re.compile(rb"""\\(["'\\])""")
+_UNKNOWN: Final = re.compile(rb"[A-Za-z=&|]*")
+_SPACE: Final = re.compile(rb"\s*")
 _JSON: Final = json.JSONDecoder(parse_int=float, strict=False, object_pairs_hook=lambda pairs: dict(reversed(pairs)))
 """Of two fields with the same name, the first one counts."""
 

@@ -19,12 +19,11 @@ from typing import Final
 from cluster.durability.commits import Commits
 from cluster.durability.records import NO_POSITION, LogIntegrity, Position, format_shard_config, parse_shard_config
 from cluster.durability.shard import Shard
-from cluster.lazy_regex import regex
 from cluster.replication.resume_points import ResumePoint
 
 _NUMBER: Final = r"(\d{1,18})"
 _POINT: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
-_SAVED_POSITION: Final = regex(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_POINT}:{_POINT}:{_NUMBER})?", re.ASCII)
+_SAVED_POSITION: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_POINT}:{_POINT}:{_NUMBER})?", re.ASCII)
 _WITH_CLUSTER: Final = "all:"
 """The prefix of ``Shard.shutdown_record`` after a cluster-wide shutdown."""
 

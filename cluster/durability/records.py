@@ -10,9 +10,8 @@ Parsers raise only ValueError.
 from __future__ import annotations
 
 import enum
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from cluster.named_tuples import NamedTuple
 from cluster.slots.ranges import SlotRange, is_node_id, parse_range
 
 MODES: Final = ("no", "on-request", "yes")

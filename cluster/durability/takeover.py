@@ -9,7 +9,7 @@ takeover_cases.py gives the reasons, and takeover_slots.py chooses the new shard
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.durability.later_owners import LaterOwners
 from cluster.durability.records import LogIntegrity, MessageKind, Position, ShardMessage
@@ -20,7 +20,6 @@ from cluster.failover import manual
 from cluster.gossip import links
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ManualFailoverState
-from cluster.named_tuples import NamedTuple
 
 INQUIRY_MS: Final = 2000
 """The time for the members to answer, at most half of ``cluster-manual-failover-timeout``."""

@@ -7,9 +7,9 @@ A takeover creates a *child* of the initiator's former shard, the *parent*. Two 
 from __future__ import annotations
 
 import enum
+from typing import NamedTuple
 
 from cluster.durability.records import MessageKind, Position
-from cluster.named_tuples import NamedTuple
 
 # -- the node that has got CLUSTER FAILOVER TAKEOVER ----------------------------------------------------
 

@@ -7,7 +7,7 @@ published message, or the content of shared records, which include password hash
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.durability import records, shard
 from cluster.gossip.nodes import NodeFlags
@@ -25,7 +25,6 @@ from cluster.gossip.wire.messages import (
     Publish,
     Update,
 )
-from cluster.named_tuples import NamedTuple
 from cluster.slots.ranges import bitmap_to_ranges
 
 _RANGES_MAX: Final = 20

@@ -12,13 +12,12 @@ import enum
 import json
 import zlib
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
 from cluster.causes import Cause, Loss
 from cluster.lazy_attrs import frozen
-from cluster.named_tuples import NamedTuple
 
 TEXT_MAX: Final = 100
 """The maximum length of a name, an address, or a list of slots."""

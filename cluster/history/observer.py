@@ -12,7 +12,7 @@ The slots that go from one master to another are one event, until none has moved
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
@@ -22,7 +22,6 @@ from cluster.gossip.promotions import cause_of_absence
 from cluster.gossip.state import ClusterState
 from cluster.history.events import VOTERS_MAX, Event, EventKind, Party, shorten
 from cluster.history.journal import Journal
-from cluster.named_tuples import NamedTuple
 from cluster.slots.ranges import bits_to_ranges
 
 if TYPE_CHECKING:

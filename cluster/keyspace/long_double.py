@@ -14,7 +14,6 @@ import re
 from fractions import Fraction
 from typing import Final
 
-from cluster.lazy_regex import regex
 from cluster.native import kernel
 
 Number = tuple[int, int]
@@ -35,9 +34,9 @@ INFINITY: Final = Fraction(pow(2, _MAX_EXPONENT))
 GREATEST: Final = INFINITY - INFINITY / (1 << _MANTISSA_BITS)
 
 _SHORT_DECIMAL: Final = re.compile(rb"-?\d{1,30}(?:\.\d{0,30})?").fullmatch
-_DECIMAL: Final = regex(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?)0*(\d+))?\Z")
-_HEXADECIMAL: Final = regex(rb"([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]([+-]?)0*(\d+))?\Z")
-_INFINITY: Final = regex(rb"[+-]?inf(?:inity)?\Z", re.IGNORECASE)
+_DECIMAL: Final = re.compile(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?)0*(\d+))?\Z")
+_HEXADECIMAL: Final = re.compile(rb"([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]([+-]?)0*(\d+))?\Z")
+_INFINITY: Final = re.compile(rb"[+-]?inf(?:inity)?\Z", re.IGNORECASE)
 _add_decimals: Final = kernel.add_decimals
 
 

@@ -15,10 +15,9 @@ import time
 from collections.abc import Callable, Collection
 from functools import cached_property
 from types import FrameType
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NamedTuple, NoReturn, TypeAlias
 
 from cluster import system
-from cluster.named_tuples import NamedTuple
 
 Handler: TypeAlias = Callable[[int, FrameType | None], object] | signal.Handlers
 

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import calendar
-from typing import Final
-
-from cluster.lazy_regex import regex
-from cluster.named_tuples import NamedTuple
+import re
+from typing import Final, NamedTuple
 
 _VERSION_TAG: Final = 0xA0
-_TIME: Final = regex(rb"(\d\d|\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
+_TIME: Final = re.compile(rb"(\d\d|\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
 
 
 class Certificate(NamedTuple):

@@ -5,16 +5,13 @@ from __future__ import annotations
 import functools
 import ipaddress
 import re
-from typing import Final
-
-from cluster.lazy_regex import regex
-from cluster.named_tuples import NamedTuple
+from typing import Final, NamedTuple
 
 MEMBERS_MAX: Final = 256
 _BUS_PORT_INCREMENT: Final = 10000
 _PORT_MAX: Final = 65535
-_MEMBER: Final = regex(r"(?:\[([0-9a-f:.]+)\]|([\w.-]{1,253}|[0-9a-f:.]+)):(\d{1,5})(?:@(\d{1,5}))?", re.ASCII)
-_NAME: Final = regex(r"[\w.-]*")
+_MEMBER: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]{1,253}|[0-9a-f:.]+)):(\d{1,5})(?:@(\d{1,5}))?", re.ASCII)
+_NAME: Final = re.compile(r"[\w.-]*")
 
 
 def without_colons(text: str) -> str:

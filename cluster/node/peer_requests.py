@@ -15,13 +15,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
 from cluster import clock
 from cluster.errors import reason_of
-from cluster.named_tuples import NamedTuple
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 from cluster.settings import encode_text, is_bus_protected
 

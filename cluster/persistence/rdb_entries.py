@@ -10,10 +10,9 @@ import contextlib
 from collections.abc import Callable, Iterator
 from itertools import groupby, repeat
 from operator import attrgetter
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 from cluster.errors import RdbError
-from cluster.named_tuples import NamedTuple
 from cluster.native.rdb_strings import StringEncoding, encode_length, encode_string
 from cluster.native.snapshots import cut_entries
 from cluster.persistence.hash_templates import TEMPLATE_TYPES, read_fields

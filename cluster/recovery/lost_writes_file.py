@@ -20,7 +20,6 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from cluster.lazy_attrs import frozen
-from cluster.lazy_regex import regex
 
 PREFIX: Final = "lost-writes-"
 """The beginning of the files' names."""
@@ -29,11 +28,11 @@ INCOMPLETE: Final = "Not complete: "
 
 _ESCAPES: Final = {0x5C: b"\\\\", 0x22: b'\\"', 0x0A: b"\\n", 0x0D: b"\\r", 0x09: b"\\t", 0x07: b"\\a", 0x08: b"\\b"}
 _MEANINGS: Final = {escape[1:]: b"%c" % byte for byte, escape in _ESCAPES.items()}
-_SPECIAL: Final = regex(rb"[^ !#-\[\]-~]")
-_ESCAPED: Final = regex(rb"\\(x[0-9a-f]{2}|.)")
-_WORD: Final = regex(rb'"((?:[^"\\]++|\\.)*+)"|([^ "]+)')
-_KEY_LINE: Final = regex(rb'# key (\d{1,19}) ("(?:[^"\\]|\\.)*") (\d{1,19}) (\w+)(?: (\w+))?$')
-_HISTORY_LINE: Final = regex(rb"# history (\w+) (\d{1,19}) (\w+) (\d{1,20})$")
+_SPECIAL: Final = re.compile(rb"[^ !#-\[\]-~]")
+_ESCAPED: Final = re.compile(rb"\\(x[0-9a-f]{2}|.)")
+_WORD: Final = re.compile(rb'"((?:[^"\\]++|\\.)*+)"|([^ "]+)')
+_KEY_LINE: Final = re.compile(rb'# key (\d{1,19}) ("(?:[^"\\]|\\.)*") (\d{1,19}) (\w+)(?: (\w+))?$')
+_HISTORY_LINE: Final = re.compile(rb"# history (\w+) (\d{1,19}) (\w+) (\d{1,20})$")
 _END: Final = b"# end "
 
 

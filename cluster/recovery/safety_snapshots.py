@@ -18,15 +18,14 @@ import shlex
 from typing import Final
 
 from cluster.lazy_attrs import frozen
-from cluster.lazy_regex import regex
 from cluster.recovery.lost_writes_file import PREFIX
 
 SNAPSHOT_SUFFIX: Final = ".rdb"
 AOF_SUFFIX: Final = ".aof"
 NOTE_SUFFIX: Final = ".note"
 INFO_FIELD: Final = "kept_file"
-NAME: Final = regex(rf"{PREFIX}(?P<time>\d{{8}}-\d{{6}}\.\d{{3}})-(?P<port>\d+)\.(?:rdb|aof)")
-_INFO_LINE: Final = regex(rf"^{INFO_FIELD}\d+:(.*?)\r?$", re.MULTILINE)
+NAME: Final = re.compile(rf"{PREFIX}(?P<time>\d{{8}}-\d{{6}}\.\d{{3}})-(?P<port>\d+)\.(?:rdb|aof)")
+_INFO_LINE: Final = re.compile(rf"^{INFO_FIELD}\d+:(.*?)\r?$", re.MULTILINE)
 
 
 class Reason(enum.Enum):

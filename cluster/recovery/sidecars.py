@@ -9,11 +9,10 @@ import contextlib
 import os
 import zlib
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.files.atomic_files import Replacement, write_all
 from cluster.machine import MACHINE
-from cluster.named_tuples import NamedTuple
 
 RESTORE: Final = "restore"
 """The word that an operator writes to the FILES sidecar to declare a restore."""

@@ -17,11 +17,9 @@ from __future__ import annotations
 import enum
 import re
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.lazy_attrs import frozen
-from cluster.lazy_regex import regex
-from cluster.named_tuples import NamedTuple
 
 ANCESTORS_MAX: Final = 32
 """The maximum number of ids that a data set remembers. Each failover and each restart of a master adds one."""
@@ -30,7 +28,7 @@ SLACK_BYTES: Final = 128
 STREAM_BYTES_PER_FILE_BYTE: Final = 4
 """With WAIT or WAITAOF, a GETACK of up to 54 bytes follows each write in the stream. ``DEL k`` has 20 in the file."""
 _NO_POSITION: Final = "-"
-_SPAN: Final = regex(r"([0-9a-f]{40}):(\d{1,19}):(\d{1,19})", re.ASCII)
+_SPAN: Final = re.compile(r"([0-9a-f]{40}):(\d{1,19}):(\d{1,19})", re.ASCII)
 
 
 class Span(NamedTuple):

@@ -7,12 +7,10 @@ can resume from there without a full sync.
 
 from __future__ import annotations
 
-from typing import Final
+import re
+from typing import Final, NamedTuple
 
-from cluster.lazy_regex import regex
-from cluster.named_tuples import NamedTuple
-
-WITHOUT_WRITES: Final = regex(
+WITHOUT_WRITES: Final = re.compile(
     rb"(?:\*1\r\n\$4\r\nPING\r\n|\*3\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r\n\$\d+\r\n[^\r]*\r\n"
     rb"|\*5\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r\n\$1\r\n\*\r\n\$4\r\nFACK\r\n\$1\r\n1\r\n)+"
 )

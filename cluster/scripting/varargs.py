@@ -17,15 +17,15 @@ compiler here, never from a client, and Lua verifies the result when it loads it
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Final
 
 from cluster.lazy_attrs import define
-from cluster.lazy_regex import regex
 
-_HEADER: Final = regex(rb"\x1bLua\x51\x00\x01\x04([\x04\x08])\x04\x08\x00")
+_HEADER: Final = re.compile(rb"\x1bLua\x51\x00\x01\x04([\x04\x08])\x04\x08\x00")
 """Version 5.1, little-endian, the sizes of int, size_t, instruction and number, and that numbers are floating point."""
 _INT: Final = struct.Struct("<i")
 _SIZES: Final = {b"\x04": struct.Struct("<I"), b"\x08": struct.Struct("<Q")}

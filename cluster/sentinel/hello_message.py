@@ -5,10 +5,10 @@ The format is: Sentinel's ip, port, run id, current epoch; master's name, ip, po
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 from cluster.lazy_attrs import frozen
-from cluster.lazy_regex import regex
 from cluster.sentinel.numbers import leading_integer
 
 if TYPE_CHECKING:  # Every node parses these messages, and needs nothing else of Sentinel.
@@ -21,7 +21,7 @@ ROLLBACK_NOTICE: Final = b"hashslot-rollback"
 ``crash-timeout`` does not apply. Other Sentinels ignore it, like any invalid hello message."""
 EPOCH_LIMIT: Final = 1 << 63
 """The lowest epoch that is refused. Sentinels could not raise such an epoch any further."""
-_CONTROL_CHARACTER: Final = regex(r"[\x00-\x1f\x7f]")
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f]")
 
 
 @frozen

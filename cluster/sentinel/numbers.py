@@ -5,9 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.lazy_regex import regex
-
-_LEADING: Final = regex(r"\s*([+-]?\d{1,20})", re.ASCII)
+_LEADING: Final = re.compile(r"\s*([+-]?\d{1,20})", re.ASCII)
 
 
 def leading_integer(text: str) -> int:

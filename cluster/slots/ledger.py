@@ -12,10 +12,9 @@ from __future__ import annotations
 import enum
 from functools import reduce
 from operator import or_
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
-from cluster.named_tuples import NamedTuple
 from cluster.slots.ranges import bits_to_ranges, is_node_id, parse_range, ranges_to_bits
 
 ENDED_MAX: Final = 1000

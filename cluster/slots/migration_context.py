@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import attrs
 
 from cluster.lazy_attrs import define
-from cluster.named_tuples import NamedTuple
 from cluster.settings import Settings
 from cluster.shard_rules import ShardRules
 from cluster.slots.ledger import Entry, Ledger, Phase

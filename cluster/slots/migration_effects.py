@@ -8,12 +8,11 @@ Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 import attrs
 
 from cluster.lazy_attrs import define
-from cluster.named_tuples import NamedTuple
 from cluster.slots.ledger import Entry
 
 # The words after CLUSTER SYNCSLOTS. The last four pass only between two nodes of Hashslot.

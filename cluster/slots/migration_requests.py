@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.errors import CommandError
-from cluster.lazy_regex import regex
-from cluster.named_tuples import NamedTuple
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.migration_context import Size
 from cluster.slots.ranges import NODE_ID_LENGTH, SlotRange, is_node_id, ranges_to_bits
 
-_NUMBER: Final = regex(rb"0|-?[1-9]\d{0,17}")
-_COUNT: Final = regex(rb"\d{1,18}")
+_NUMBER: Final = re.compile(rb"0|-?[1-9]\d{0,17}")
+_COUNT: Final = re.compile(rb"\d{1,18}")
 _SYNTAX: Final = b"ERR syntax error"
 
 

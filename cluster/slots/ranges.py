@@ -15,8 +15,8 @@ from __future__ import annotations
 import enum
 import re
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
-from cluster.named_tuples import NamedTuple
 from cluster.slots.hashing import SLOT_COUNT
 
 BITMAP_BYTES = SLOT_COUNT // 8

@@ -9,13 +9,12 @@ from collections.abc import Callable, Collection, Iterable
 from functools import cache
 from itertools import compress
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Link, Node
-from cluster.named_tuples import NamedTuple
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 

@@ -9,10 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from cluster.gossip.state import ClusterState
-from cluster.named_tuples import NamedTuple
 from cluster.slots.ranges import bits_to_ranges, is_node_id, parse_range, ranges_to_bits
 
 

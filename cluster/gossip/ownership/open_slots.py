@@ -19,10 +19,9 @@ from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.nodes import Node
 from cluster.gossip.outgoing import broadcast_pong, ping_unless_pending
 from cluster.gossip.state import ClusterState
-from cluster.lazy_regex import regex
 from cluster.slots.hashing import SLOT_COUNT
 
-_ENTRY: Final = regex(r"(\d{1,5})([<>])(\w{40}),", re.ASCII)
+_ENTRY: Final = re.compile(r"(\d{1,5})([<>])(\w{40}),", re.ASCII)
 
 
 def encode(state: ClusterState) -> str:

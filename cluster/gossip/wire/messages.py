@@ -10,7 +10,7 @@ See Redis 7.0.15, cluster.h (clusterMsg, clusterMsgData*, clusterMsgPingExt).
 from __future__ import annotations
 
 import enum
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
@@ -20,7 +20,6 @@ from cluster.gossip.wire.pong_table import PongTimes
 from cluster.gossip.wire.profiles import NO_PROFILE, Profile
 from cluster.gossip.wire.publish import Publish as Publish  # noqa: PLC0414  # All bodies are imported from here.
 from cluster.lazy_attrs import frozen
-from cluster.named_tuples import NamedTuple
 
 PROTOCOL_VERSION: Final = 1
 SHARING_MODULE_ID: Final = int.from_bytes(b"HsShared")

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
+import re
+from typing import Final, NamedTuple
 
-from cluster.lazy_regex import regex
-from cluster.named_tuples import NamedTuple
-
-_WORD: Final = regex(r"(?:[-./:\w`]|[^\x00-\x7f])*")
+_WORD: Final = re.compile(r"(?:[-./:\w`]|[^\x00-\x7f])*")
 TEXT_LENGTH_MAX: Final = 255
 
 

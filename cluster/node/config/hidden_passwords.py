@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.lazy_regex import regex
-
 HIDDEN: Final = b"(redacted)"
-_SECRET_NAME: Final = regex(rb"pas|auth$|secret|tok")
+_SECRET_NAME: Final = re.compile(rb"pas|auth$|secret|tok")
 """Matches directives whose value is a password: requirepass, masterauth, tls-key-file-pass, auth-pass, cluster-token.
 It also matches most of these names with a typing error."""
 _PASSWORD_RULES: Final = (b">", b"<")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.errors import ConfigError, reason_of
 from cluster.files.text_files import normalized_text
-from cluster.lazy_regex import regex
 from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import HIDDEN
 from cluster.node.config.value_types import RewriteLine, ValueType, c_text
@@ -19,7 +19,7 @@ from cluster.settings import NO_TOKEN, TOKENS_MAX, Settings, TokenFile, decode_t
 TOKEN_BYTES_MIN: Final = 16
 """An attacker who records a handshake can guess tokens offline, so a short token gives no protection."""
 TOKEN_FILE_BYTES_MAX: Final = 4096
-_CHARACTERS: Final = regex(rb"[\s!#-&(-~]*")
+_CHARACTERS: Final = re.compile(rb"[\s!#-&(-~]*")
 
 
 def _tokens(text: bytes) -> tuple[bytes, ...]:

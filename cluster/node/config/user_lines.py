@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import enum
 import os
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.catalog import Catalog
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.users import User, merge_selectors
 from cluster.errors import ConfigError
-from cluster.named_tuples import NamedTuple
 from cluster.node.config.foreign_settings import advice_on_users
 from cluster.node.config.hidden_passwords import shown_rule
 from cluster.sessions.registry import read_records

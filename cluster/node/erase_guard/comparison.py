@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, BinaryIO, Final
+from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
 import trio
 
 from cluster import clock
 from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
-from cluster.named_tuples import NamedTuple
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.rdb_entries import EntryParser
 from cluster.slots.hashing import key_slot

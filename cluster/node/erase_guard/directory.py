@@ -15,13 +15,12 @@ import os
 import stat
 import time
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
 from cluster.files.atomic_files import Replacement, remove_quietly
 from cluster.machine import MACHINE
-from cluster.named_tuples import NamedTuple
 from cluster.recovery.lost_writes_file import PREFIX
 from cluster.recovery.safety_snapshots import NAME, NOTE_SUFFIX, SafetySnapshot, State, from_description
 

@@ -11,12 +11,12 @@ client named hashslot-control are never refused or delayed, so that a test can e
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
-from cluster.lazy_regex import regex
 from cluster.node.clients.listening import PausedListener
 from cluster.node.faults import set_time
 from cluster.node.faults.command_faults import (
@@ -35,7 +35,7 @@ from cluster.sessions.session import BlockedState
 
 _ENGINE_COMMANDS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", b"trust", b"announce"})
 _CONTROL_NAME: Final = b"hashslot-control"
-_SENTINEL_NAME: Final = regex(rb"sentinel-[0-9a-f]{8}-(?:cmd|pubsub)")
+_SENTINEL_NAME: Final = re.compile(rb"sentinel-[0-9a-f]{8}-(?:cmd|pubsub)")
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
 
 if TYPE_CHECKING:

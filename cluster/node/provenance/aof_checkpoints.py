@@ -8,9 +8,7 @@ of the later offset by at least the commands that it lacks.
 
 from __future__ import annotations
 
-from typing import Final
-
-from cluster.named_tuples import NamedTuple
+from typing import Final, NamedTuple
 
 CHECKPOINTS_MAX: Final = 16
 

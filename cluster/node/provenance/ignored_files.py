@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import attrs
 
@@ -24,7 +24,6 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.values import mix_value
 from cluster.lazy_attrs import frozen
 from cluster.machine import MACHINE
-from cluster.named_tuples import NamedTuple
 from cluster.node.provenance.file_digests import aof_paths, content_digest
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.aof_manifest import manifest_name

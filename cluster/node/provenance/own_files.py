@@ -19,12 +19,11 @@ import contextlib
 import enum
 import os
 import zlib
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.gossip.state import Backup
 from cluster.machine import MACHINE
-from cluster.named_tuples import NamedTuple
 from cluster.node.provenance.file_digests import NO_CONTENT, aof_paths, aof_paths_in, content_digest
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import SAVE_FIELD

@@ -6,9 +6,9 @@ import base64
 import contextlib
 import hashlib
 import os
+import re
 from typing import TYPE_CHECKING, Final
 
-from cluster.lazy_regex import regex
 from cluster.machine import MACHINE
 from cluster.net.certificates import Certificate, parse_certificate
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from cluster.settings import Settings
 
 _FILE_BYTES_MAX: Final = 16 << 20
-_PEM: Final = regex(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")
+_PEM: Final = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")
 
 
 def named_files(settings: Settings) -> list[str]:

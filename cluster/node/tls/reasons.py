@@ -5,17 +5,17 @@ The texts begin with OpenSSL's own words where there are any.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from cluster.errors import reason_of
-from cluster.lazy_regex import regex
 
 LOST_REASONS: Final = ("PEM lib", "no certificate or crl found")
 """The texts that Python reports for every unreadable file."""
 CERTIFICATE: Final = "certificate"
 PRIVATE_KEY: Final = "private key"
 _FILE_BYTES_MAX: Final = 1 << 20
-_START_LINE: Final = regex(rb"-----BEGIN ([A-Z0-9 ]+)-----[ \t]*\r?\n")
+_START_LINE: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----[ \t]*\r?\n")
 _BEGINS_TWICE_ENCODED: Final = b"LS0tLS1CRUdJTi"  # "-----BEGIN" in base64.
 _BEGINS_BINARY: Final = (b"\x30\x80", b"\x30\x81", b"\x30\x82", b"\x30\x83")
 

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import socket
 import ssl
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from cluster.errors import reason_of
-from cluster.lazy_regex import regex
 from cluster.node.tls.resumption import ServerContext
 from cluster.node.tls.stream import RECORD_BYTES, TlsStream
 
@@ -34,7 +34,7 @@ _HANDSHAKE_READS_MAX: Final = 100
 
 A handshake needs about ten; other sockets must get their turn.
 """
-_PLACE: Final = regex(r"^\[[^]]*\] | \(_ssl\.c:\d+\)$")
+_PLACE: Final = re.compile(r"^\[[^]]*\] | \(_ssl\.c:\d+\)$")
 """The parts of an error's text that Python adds to OpenSSL's."""
 
 _receive = socket.socket.recv
