@@ -88,6 +88,14 @@ def system_unix_us() -> int:
     return SOURCE.unix_ns() // 1_000
 
 
+def next_beat(now_s: float, period_ms: int) -> float:
+    """Return the next multiple of a period, on the clock of ``now_s``.
+
+    Tasks with the same period thus wake the process together.
+    """
+    return (round(now_s * 1000) // period_ms + 1) * period_ms / 1000
+
+
 def stand_still(seconds: float) -> None:
     """Block the calling thread. The CLI waits that way, and a node in DEBUG SLEEP and other test aids."""
     SOURCE.sleep(seconds)

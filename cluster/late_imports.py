@@ -21,7 +21,7 @@ from itertools import pairwise
 from typing import Final, TypeAlias
 
 from cluster import clock
-from cluster.housekeeping import attempt
+from cluster.unexpected_exceptions import attempt
 
 Feature: TypeAlias = Callable[[], bool]
 """A function that imports modules, and returns whether it has succeeded. It may raise instead of returning False."""

@@ -56,7 +56,7 @@ def _runs(name: str, *, waits_for_loads: bool = False) -> Callable[[_Runner], _R
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.create import create_cluster
     from cluster.admin.membership.plain_hints import describe_plain_ports
-    from cluster.placement import master_count
+    from cluster.slots.placement import master_count
 
     if arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")

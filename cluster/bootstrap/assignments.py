@@ -9,7 +9,6 @@ from __future__ import annotations
 import random
 from typing import Final, NamedTuple
 
-from cluster import placement
 from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.replacements import is_durable, row_of_replacement
@@ -17,6 +16,7 @@ from cluster.bootstrap.scale_out import row_of_new_node
 from cluster.bootstrap.waiting import MustWait
 from cluster.durability.bootstrap import least_mode
 from cluster.durability.records import MODES
+from cluster.slots import placement
 
 _UNFIT: Final = {
     Stage.OCCUPIED: "has keys or slots but is not in a cluster. Empty its directory if you do not need them",

@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.bootstrap.discovery import Discovery
 from cluster.bootstrap.node_info import IN_CLUSTER, NodeInfo, Row, Stage
-from cluster.placement import NewNode
+from cluster.slots.placement import NewNode
 
 PATIENCE_MS: Final = 30_000
 """How long Kubernetes lets resolvers keep an address."""

@@ -47,7 +47,7 @@ from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.nodes import Link, Node, new_node_id
 from cluster.gossip.nodes_conf.parser import CORRUPTED
 from cluster.gossip.wire.messages import Header, Message, MessageType, Module
-from cluster.placement import master_count
+from cluster.slots.placement import master_count
 
 SEARCH_MS: Final = 500
 """The time between two requests to an entry whose node is unresponsive."""

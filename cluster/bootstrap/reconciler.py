@@ -14,11 +14,11 @@ from cluster.bootstrap import table
 from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import IN_CLUSTER, MemberState, NodeInfo, Stage
 from cluster.bootstrap.waiting import LOST_MASTERS
-from cluster.causes import Cause
 from cluster.durability.bootstrap import OwnShard
 from cluster.failover import election
 from cluster.failover.newer_data import lead_of
 from cluster.gossip import address_verification, links, membership, outgoing
+from cluster.gossip.causes import Cause
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection import health

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from cluster import placement
 from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.waiting import MustWait
+from cluster.slots import placement
 
 
 def row_of_new_node(

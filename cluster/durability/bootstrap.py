@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.durability.engine import Durability
-from cluster.placement import needs_durable_shards
+from cluster.slots.placement import needs_durable_shards
 
 
 def least_mode(node_count: int, replicas_per_master: int) -> str:

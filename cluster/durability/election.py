@@ -16,7 +16,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause, Loss
 from cluster.durability import lineage, slots
 from cluster.durability.commits import Commits
 from cluster.durability.later_owners import LaterOwners
@@ -26,6 +25,7 @@ from cluster.durability.takeover import Takeover
 from cluster.failover import manual
 from cluster.failover.election import drop_foreign_keys
 from cluster.gossip import outgoing, promotions
+from cluster.gossip.causes import Cause, Loss
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
 from cluster.gossip.failure_detection import health, unresponsive_hosts

@@ -42,7 +42,7 @@ from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import Header, Message, MessageType, Module
 from cluster.replication.effects import SendToMaster
 from cluster.replication.manager import Replication
-from cluster.shard_rules import DURABLE, ORDINARY
+from cluster.slots.shard_rules import DURABLE, ORDINARY
 
 HEARTBEAT_MS_MAX: Final = 500
 HEARTBEATS_PER_TIMEOUT: Final = 4

@@ -24,7 +24,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Replica, ReplicaState
-from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
+from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
 
 _NOTHING: Final = -1
 """The offset of a replica that has no stream."""

@@ -30,10 +30,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause, Loss, Trigger
 from cluster.failover import manual, vote_denials
 from cluster.failover.newer_data import lead_of, order_of
 from cluster.gossip import outgoing, promotions
+from cluster.gossip.causes import Cause, Loss, Trigger
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection import health

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause
 from cluster.failover import election, manual
 from cluster.gossip import persistence_levels
+from cluster.gossip.causes import Cause
 from cluster.gossip.effects import LogLevel, SendFailoverCommand
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health

@@ -38,9 +38,9 @@ from cluster.gossip.nodes_conf.checkpoint import Checkpoint, Scope
 from cluster.gossip.ownership import stale_keys
 from cluster.gossip.state import ClusterState, Todo
 from cluster.gossip.wire.messages import Message, Publish
-from cluster.housekeeping import ReportException, reraise
 from cluster.replication.data_files import NO_FILES, DataFiles
 from cluster.settings import Settings
+from cluster.unexpected_exceptions import ReportException, reraise
 
 
 class ClusterEngine:

@@ -21,9 +21,9 @@ import enum
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.causes import Cause
 from cluster.failover import election, manual
 from cluster.gossip import persistence_levels
+from cluster.gossip.causes import Cause
 from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection import health

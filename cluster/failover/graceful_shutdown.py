@@ -14,9 +14,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
 from cluster.gossip import outgoing, persistence_levels, successors
+from cluster.gossip.causes import Cause, Trigger
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Condition, Link, Node

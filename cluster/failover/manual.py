@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Trigger
 from cluster.gossip import outgoing
+from cluster.gossip.causes import Trigger
 from cluster.gossip.effects import LogLevel, PauseClients, UnpauseClients
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Condition, Link, Node

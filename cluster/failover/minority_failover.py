@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
 from cluster.failover.successor_search import ATTEMPT_MS
 from cluster.gossip import successors
+from cluster.gossip.causes import Cause, Trigger
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health

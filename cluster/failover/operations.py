@@ -12,10 +12,10 @@ import ipaddress
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.causes import Cause, Trigger
 from cluster.errors import CommandError
 from cluster.failover import durable_slots, election, epochs, manual
 from cluster.gossip import membership, outgoing
+from cluster.gossip.causes import Cause, Trigger
 from cluster.gossip.effects import EmptyDatabase, LocalEffect, LogLevel, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection.failure_detector import count_failure_reports, is_down

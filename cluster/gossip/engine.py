@@ -33,8 +33,8 @@ from cluster.gossip.wire.messages import (
     Update,
 )
 from cluster.gossip.wire.pong_table import FUTURE_TOLERANCE_MS
-from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
+from cluster.unexpected_exceptions import attempt
 
 GOSSIP_SAVE_MS: Final = 1000
 """In a large cluster, changes of other shards are saved at most this often, because a save writes all nodes."""

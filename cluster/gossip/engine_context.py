@@ -20,11 +20,11 @@ from cluster.gossip.nodes import Link, Node
 from cluster.gossip.state import FOREVER_MS, ClusterState, Todo
 from cluster.gossip.wire.messages import Header, Message, MessageType
 from cluster.gossip.wire.profiles import is_word
-from cluster.housekeeping import ReportException, reraise
 from cluster.native.records import field, record
 from cluster.settings import Settings
-from cluster.shard_rules import ORDINARY, ShardRules
 from cluster.slots.ranges import bitmap_to_slots, bits_to_slots
+from cluster.slots.shard_rules import ORDINARY, ShardRules
+from cluster.unexpected_exceptions import ReportException, reraise
 
 Handler: TypeAlias = Callable[[Link, Node | None, Message], None]
 """A function that processes a message after the common checks. The node is the sender; None: it is unknown here."""

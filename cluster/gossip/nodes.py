@@ -8,8 +8,8 @@ from typing import Final
 
 from cluster.gossip.wire.profiles import NO_PROFILE, Profile
 from cluster.native.records import field, record
-from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.ranges import BITMAP_BYTES
+from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
 
 BUS_PORT_INCREMENT: Final = 10000
 

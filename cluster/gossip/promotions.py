@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.causes import Cause, Loss, Promotion, Trigger
+from cluster.gossip.causes import Cause, Loss, Promotion, Trigger
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 

@@ -16,14 +16,14 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-from cluster.causes import NO_TRIGGER, Promotion, Trigger
+from cluster.gossip.causes import NO_TRIGGER, Promotion, Trigger
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
 from cluster.gossip.ownership.migration_state import MigrationState
 from cluster.gossip.wire.pong_table import PongTable, members_of
 from cluster.native.records import field, record
-from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_ranges, bits_to_slots
+from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
 
 MESSAGE_TYPE_COUNT: Final = 11
 FOREVER_MS: Final = 1 << 60

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from cluster.causes import Cause, Loss
+from cluster.gossip.causes import Cause, Loss
 from cluster.lazy_attrs import frozen
 
 TEXT_MAX: Final = 100

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
-from cluster.causes import NO_TRIGGER, Cause, Promotion, Trigger
+from cluster.gossip.causes import NO_TRIGGER, Cause, Promotion, Trigger
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.promotions import cause_of_absence
 from cluster.gossip.state import ClusterState

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from cluster.housekeeping import ReportException, reraise
 from cluster.keyspace.database import Database
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.keyspace.effects import FileOnly
@@ -32,6 +31,7 @@ from cluster.native.table import KEY_CLOCK, KeyClock
 from cluster.settings import Settings
 from cluster.slots.migration_context import Size
 from cluster.slots.ranges import bits_to_slots
+from cluster.unexpected_exceptions import ReportException, reraise
 
 Observer = Callable[[Database, bytes], None]
 """A function that is called as ``observer(database, key)`` after a key changed: for WATCH and client-side caching."""

@@ -24,11 +24,11 @@ from collections import deque
 from typing import Any, Final
 
 from cluster.clock import monotonic_us
-from cluster.housekeeping import ReportException, reraise
 from cluster.lazy_attrs import define
 from cluster.native import members
 from cluster.native.members import ABANDONED
 from cluster.native.table import Table
+from cluster.unexpected_exceptions import ReportException, reraise
 
 Container = list[Any] | dict[Any, Any] | deque[Any] | Table
 

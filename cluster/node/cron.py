@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from cluster import clock
-from cluster.housekeeping import attempt, next_beat
 from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
@@ -24,6 +23,7 @@ from cluster.node.monitoring.stalls import StallDetector
 from cluster.node.persistence.failing_disk import FailingDisk
 from cluster.node.tls.reload import CertificateReloader
 from cluster.persistence.child import collect_orphans
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.clients.timers import Timer
@@ -113,7 +113,7 @@ class Cron:
             stalls.set_enabled(MACHINE.process.owns_interpreter and self._server.settings.latency_monitor_threshold > 0)
             self._server.event_loop.is_idle = self._may_idle()
             period_ms = IDLE_PERIOD_MS if self._server.event_loop.is_idle else self._period_ms()
-            with trio.CancelScope(deadline=next_beat(trio.current_time(), period_ms)) as self._wait:
+            with trio.CancelScope(deadline=clock.next_beat(trio.current_time(), period_ms)) as self._wait:
                 await trio.sleep_forever()
             if not self.paused:
                 self._server.time_slices.run_at_once(lambda: self.run_due(clock.monotonic_ms()))
@@ -122,7 +122,7 @@ class Cron:
         """Run the jobs at their usual times again, because the server has something to do."""
         self._server.event_loop.is_idle = False
         if self._wait is not None:
-            self._wait.deadline = min(self._wait.deadline, next_beat(trio.current_time(), self._period_ms()))
+            self._wait.deadline = min(self._wait.deadline, clock.next_beat(trio.current_time(), self._period_ms()))
 
     def _period_ms(self) -> int:
         return 1000 // max(1, min(self._server.settings.hz, 500))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from cluster.housekeeping import ReportException, attempt
 from cluster.replication.effects import (
     CloseReplica,
     Effect,
@@ -12,6 +11,7 @@ from cluster.replication.effects import (
 from cluster.replication.feed import OVERCOMING, PING, ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.server_view import ServerView
+from cluster.unexpected_exceptions import ReportException, attempt
 
 SILENCE_MS = 2000
 """After this time without an acknowledgement, the replicas may be out of reach. They acknowledge once a second."""

@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from cluster.housekeeping import ReportException, attempt, reraise
 from cluster.replication.coordinated_failover import CoordinatedFailover
 from cluster.replication.effects import Effect, Log, StartSnapshot
 from cluster.replication.empty_master_guard import EmptyMasterGuard
@@ -28,6 +27,7 @@ from cluster.replication.role import Role
 from cluster.replication.server_view import ServerView
 from cluster.replication.state import FailoverState, ReplicationState
 from cluster.settings import Settings
+from cluster.unexpected_exceptions import ReportException, attempt, reraise
 
 STOOD_STILL_MS = 3000
 """After a pause of this length between two runs of the cron, unread data may be waiting in the kernel."""

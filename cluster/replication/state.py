@@ -19,7 +19,7 @@ import attrs
 from cluster.lazy_attrs import define
 from cluster.replication.history import Span, with_ancestor
 from cluster.replication.resume_points import ResumePoint, ResumePoints
-from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
+from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
 
 REPLICATION_ID_LENGTH = 40
 NO_REPLICATION_ID = "0" * REPLICATION_ID_LENGTH

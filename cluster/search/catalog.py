@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.errors import CommandError
-from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
 from cluster.resp.encode import error
 from cluster.search.cursors import Cursors
@@ -38,6 +37,7 @@ from cluster.search.progress import Progress, refusal_for
 from cluster.search.schema import Definition, parse_definition
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState, Session
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock
 from cluster.errors import INTERNAL, CommandError
-from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
 from cluster.keyspace.long_double import milliseconds
 from cluster.keyspace.packed import class_of
@@ -33,6 +32,7 @@ from cluster.sessions.redirections import reads_from_replica, redirection_text
 from cluster.sessions.session import BlockedState, Session
 from cluster.slots.hashing import key_slot
 from cluster.slots.routing import Ask, Moved, Refusal, Request, RoutingPolicy, Serve, route, route_blocked
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

@@ -13,10 +13,10 @@ import attrs
 
 from cluster.lazy_attrs import define
 from cluster.settings import Settings
-from cluster.shard_rules import ShardRules
 from cluster.slots.ledger import Entry, Ledger, Phase
 from cluster.slots.migration_effects import ABORT, ACK, AppendToLedger, Close, Effect, Link, Log, Send
 from cluster.slots.ranges import bits_to_ranges
+from cluster.slots.shard_rules import ShardRules
 
 if TYPE_CHECKING:
     from cluster.failover.slot_owners import SlotOwners

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.bootstrap.discovery_view import CHECK_MS, PATIENCE_MS
 from cluster.bootstrap.node_info import Stage
-from cluster.placement import NewNode
+from cluster.slots.placement import NewNode
 from tests.bootstrap.harness import answer, empty, ids, master, member, silent, view_of
 from tests.support.engines import START_MS, node_id
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from cluster.causes import NO_TRIGGER
 from cluster.durability.later_owners import LaterOwners
 from cluster.durability.records import LogIntegrity, MessageKind, ShardConfig, ShardMessage, Slots, decode_shard_message
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
+from cluster.gossip.causes import NO_TRIGGER
 from cluster.gossip.effects import Effect, Send
 from cluster.gossip.wire.messages import Module
 from cluster.replication.state import Transfer

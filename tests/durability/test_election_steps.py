@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from cluster.causes import Cause, Loss
 from cluster.durability.commits import Commits
 from cluster.durability.election import (
     COMPLAIN_MS,
@@ -21,6 +20,7 @@ from cluster.durability.election import (
     Election,
 )
 from cluster.durability.records import FenceReason, MessageKind
+from cluster.gossip.causes import Cause, Loss
 from cluster.gossip.effects import DeleteKeysInSlots, StartReplication, StopReplication
 from cluster.gossip.nodes import Condition, Node, NodeFlags
 from cluster.replication.state import LinkState, MasterClient, Transfer

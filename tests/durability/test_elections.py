@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.causes import CLUSTER_STOPPER
 from cluster.durability.records import MessageKind
 from cluster.gossip import outgoing
+from cluster.gossip.causes import CLUSTER_STOPPER
 from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World

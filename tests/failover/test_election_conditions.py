@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.causes import Loss
 from cluster.failover import election
 from cluster.failover.election import FIXED_DELAY_MS, OVERLAP_AFTER_MS, TURN_DELAY_MS
 from cluster.failover.vote_denials import SLOW_ELECTION_MS
+from cluster.gossip.causes import Loss
 from cluster.gossip.effects import DeleteKeysInSlots, Effect, Send, StartReplication
 from cluster.gossip.failure_detection.failure_detector import ANSWER_MS
 from cluster.gossip.nodes import Condition, NodeFlags

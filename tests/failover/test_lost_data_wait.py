@@ -9,8 +9,8 @@ from cluster.gossip.effects import Effect, RefuseReplicas, SendFailoverCommand
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.wire.messages import Fail, Gossip, MessageFlags, MessageType
 from cluster.replication.data_files import DataFiles
-from cluster.shard_rules import DURABLE, ORDINARY
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.shard_rules import DURABLE, ORDINARY
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent
 from tests.support.histories import history
 

@@ -250,3 +250,10 @@ def test_the_cron_does_not_rest_while_keys_expire(bench: ServerHarness) -> None:
         bench.server.cron.leave_idle_mode()
 
     assert _runs(bench, 2, store) >= 19
+
+
+def test_tasks_of_one_period_are_due_at_the_same_moment() -> None:
+    """Then they wake the process only once, even if they began at different times and ended a little late."""
+    assert {clock.next_beat(now_s, 100) for now_s in (7.1, 7.1004, 7.15, 7.1994)} == {7.2}
+    assert clock.next_beat(7.2, 100) == clock.next_beat(7.1996, 100) == 7.3
+    assert clock.next_beat(7.2, 2) == 7.202

@@ -9,7 +9,6 @@ from typing import assert_never
 
 import attrs
 
-from cluster.housekeeping import ReportException, reraise
 from cluster.replication.effects import (
     AnswerWait,
     AttachReplica,
@@ -38,6 +37,7 @@ from cluster.replication.manager import Replication
 from cluster.replication.replica import Announcement, Capability, Replica, ReplicaState
 from cluster.replication.server_view import ReplicaSession
 from cluster.settings import Settings
+from cluster.unexpected_exceptions import ReportException, reraise
 
 BOTH = Capability.EOF | Capability.PSYNC2
 

@@ -6,10 +6,10 @@ import random
 from typing import Any
 
 from cluster.settings import Settings
-from cluster.shard_rules import ORDINARY
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import Master, MigrationContext
 from cluster.slots.migration_effects import Link, Log, Send
+from cluster.slots.shard_rules import ORDINARY
 from tests.slots.migration_harness import NAME, PEER, SLOTS, TIMEOUT_MS, Harness
 
 

@@ -12,12 +12,12 @@ from typing import cast
 from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.engine_context import Hooks
 from cluster.settings import Settings
-from cluster.shard_rules import ORDINARY, ShardRules
 from cluster.slots.ledger import Entry, Peer, Phase
 from cluster.slots.migration_context import Master, Size
 from cluster.slots.migration_effects import ACK, AppendToLedger, Connect, Link, Send
 from cluster.slots.migration_engine import MigrationEngine
 from cluster.slots.migration_requests import Greeting
+from cluster.slots.shard_rules import ORDINARY, ShardRules
 
 SLOTS = 0b1100
 MY_ID, NAME = "a" * 40, "e" * 40

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from cluster.shard_rules import DURABLE
 from cluster.slots import migration_effects as wire
 from cluster.slots.exports import CANCELLED, CONNECT_MS, GRANT_MS, NOT_OWNED, RETRY_MS, Export, State
 from cluster.slots.ledger import Ledger, Phase
 from cluster.slots.migration_context import ACK_MS
+from cluster.slots.shard_rules import DURABLE
 from tests.slots.job_harness import JobHarness
 from tests.slots.migration_harness import DOUBT_MS, NAME, SLOTS, TIMEOUT_MS
 

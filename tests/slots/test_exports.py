@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import CommandError
-from cluster.shard_rules import ORDINARY
 from cluster.slots import migration_effects as wire
 from cluster.slots.exports import ATTEMPTS_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_MAX
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import FLUSHED, Master
 from cluster.slots.migration_effects import Restrict
+from cluster.slots.shard_rules import ORDINARY
 from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Harness
 
 

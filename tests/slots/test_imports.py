@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import CommandError
-from cluster.shard_rules import DURABLE, ORDINARY
 from cluster.slots import migration_effects as wire
 from cluster.slots.grant_inference import UNCLAIMED_MS
 from cluster.slots.imports import FRESH_MS
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import Master, Size
 from cluster.slots.migration_effects import Restrict
+from cluster.slots.shard_rules import DURABLE, ORDINARY
 from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Harness
 
 ANSWERS = [((wire.PAUSED,), wire.REQUEST_FAILOVER), ((wire.PAUSED, wire.FAILOVER_GRANTED), wire.DONE)]

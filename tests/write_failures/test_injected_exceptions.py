@@ -1,4 +1,4 @@
-"""Tests of the fail-stop rule (cluster/housekeeping.py), with an exception at the first, second, … step of each case.
+"""Tests of the fail-stop rule (unexpected_exceptions.py), with an exception at each step of each case in turn.
 
 Afterwards the master, its replica and the reloaded append-only file must have the same data, or the node must have
 logged the cause and exited without letting anything of an incomplete write out.

@@ -33,8 +33,8 @@ from cluster.admin.nodes.node_config import read_setting, redis_cli, shell_line
 from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_ranges, slots_text
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView
-from cluster.placement import zone_with_majority
 from cluster.recovery.safety_snapshots import NOTE_SUFFIX, Reason, State, listed_in, restore_command
+from cluster.slots.placement import zone_with_majority
 
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
 _MEMORY_NEARLY_FULL = 0.9

@@ -39,7 +39,7 @@ from cluster.admin.nodes.view import (
     read_nodes,
     require_cluster_mode,
 )
-from cluster.placement import choose_master
+from cluster.slots.placement import choose_master
 
 _ROLE_TIMEOUT_MS = 10_000
 _SYNC_SHOWN_MS = 30_000

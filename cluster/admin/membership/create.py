@@ -33,7 +33,7 @@ from cluster.admin.nodes.view import (
     report_absent,
     require_cluster_mode,
 )
-from cluster.placement import (
+from cluster.slots.placement import (
     MINIMUM_MASTERS,
     SAME_HOST_AS_MASTER,
     CreationPlan,

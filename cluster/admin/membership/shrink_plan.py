@@ -15,7 +15,7 @@ import attrs
 
 from cluster.admin.errors import Refused
 from cluster.admin.slots.rebalance import Transfer, share_out
-from cluster.placement import MINIMUM_MASTERS, NewNode, choose_master
+from cluster.slots.placement import MINIMUM_MASTERS, NewNode, choose_master
 
 
 @attrs.frozen

@@ -13,7 +13,7 @@ from cluster.admin.connection import call, call_optional, info_field, read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.view import ClusterNode, ClusterView
-from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
+from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
 
 if TYPE_CHECKING:
     from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import attrs
 
-from cluster.shard_rules import ORDINARY, ShardRules
+from cluster.slots.shard_rules import ORDINARY, ShardRules
 
 _TRY_AGAIN = "Run fix again when the nodes have heard of each other. If that does not happen, check their bus ports."
 

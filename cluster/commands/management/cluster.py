@@ -15,7 +15,6 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.causes import Cause, Trigger
 from cluster.commands.management.cluster_reports import info_lines, links, replicas_of, topology
 from cluster.commands.management.cluster_shared import (
     carry_out,
@@ -30,6 +29,7 @@ from cluster.commands.management.cluster_shared import (
 from cluster.commands.management.debug import subcommand
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
+from cluster.gossip.causes import Cause, Trigger
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.nodes_conf.serializer import describe_nodes, node_line
 from cluster.keyspace.strings import atoll

@@ -27,7 +27,7 @@ from cluster.gossip.failure_detection import failure_detector
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.state import FOREVER_MS
 from cluster.gossip.wire.messages import MessageType
-from cluster.housekeeping import attempt
+from cluster.unexpected_exceptions import attempt
 
 RANDOM_PING_MS: Final = 1000
 TICK_MS: Final = 100

@@ -55,9 +55,9 @@ from cluster.gossip.transport.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
 from cluster.gossip.transport.token_handshake import MAGIC, TOKEN_REQUIRED
 from cluster.gossip.wire.codec import MAX_SHORT_PACKET_BYTES, Discarded, encode
 from cluster.gossip.wire.messages import Message, Publish
-from cluster.housekeeping import attempt, next_beat
 from cluster.machine import MACHINE
 from cluster.settings import Settings, bus_tokens
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.clients.poller import Poller
@@ -556,17 +556,17 @@ class ClusterBus:
             # Ticks that were missed while the process was blocked are not repeated. The engine gets the time and
             # notices the gap.
             now_s = trio.current_time()
-            next_s = next_beat(now_s, TICK_MS)
+            next_s = clock.next_beat(now_s, TICK_MS)
             rest_ms = 0 if self.saver.has_work else self._engine.next_tick_ms() - clock.monotonic_ms()
             if rest_ms > TICK_MS:
-                next_s = min(next_beat(now_s, IDLE_TICK_MS), next_s + rest_ms // TICK_MS * TICK_MS / 1000)
+                next_s = min(clock.next_beat(now_s, IDLE_TICK_MS), next_s + rest_ms // TICK_MS * TICK_MS / 1000)
             with trio.CancelScope(deadline=next_s) as self._tick_wait:
                 await trio.sleep_forever()
 
     def tick_soon(self) -> None:
         """Let the next tick come within TICK_MS, because there is work for it."""
         if self._tick_wait is not None:
-            self._tick_wait.deadline = min(self._tick_wait.deadline, next_beat(trio.current_time(), TICK_MS))
+            self._tick_wait.deadline = min(self._tick_wait.deadline, clock.next_beat(trio.current_time(), TICK_MS))
             self._tick_wait = None
 
     def _close_stalled_links(self) -> None:

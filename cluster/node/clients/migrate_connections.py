@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.errors import MIGRATE_CONNECTING, MIGRATE_READING, MIGRATE_WRITING
 from cluster.gossip.transport.sockets import begin_connection
-from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import start_in_thread
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.clients.timers import Timer

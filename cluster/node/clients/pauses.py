@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster import clock
-from cluster.housekeeping import attempt
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

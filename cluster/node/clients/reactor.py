@@ -28,7 +28,6 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster import clock
-from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.bus_input import BusInput
@@ -39,6 +38,7 @@ from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
 from cluster.node.clients.time_slices import NEVER_NS
 from cluster.node.monitoring.stalls import REACTOR_TASK
 from cluster.node.tls.login import certificate_names, log_in
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

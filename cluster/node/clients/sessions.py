@@ -10,7 +10,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
-from cluster.housekeeping import attempt
 from cluster.node.clients.accepting import address_of
 from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
@@ -22,6 +21,7 @@ from cluster.resp.parser import ParserLimits
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session
 from cluster.sessions.transactions import unwatch_all
 from cluster.settings import encode_text
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -10,7 +10,7 @@ Each reading of the clock also shows whether the time slice is over (clients/tim
 slow, such as LPOP with a large count. So a series reads the clock after its second call, and then after every 32.
 
 After an exception other than CommandError the caller gets INTERNAL_ERROR, unless the command had begun to write. In
-that case the node exits (housekeeping.py).
+that case the node exits (unexpected_exceptions.py).
 """
 
 from __future__ import annotations

@@ -22,7 +22,6 @@ from cluster import clock
 from cluster.durability.replica_acks import ReplicaAcks
 from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.state import Todo
-from cluster.housekeeping import attempt
 from cluster.node.migration import ledger_records
 from cluster.node.migration.cached_keys import invalidate_slots
 from cluster.node.migration.headroom import room_bytes
@@ -42,6 +41,7 @@ from cluster.slots.migration_effects import (
 )
 from cluster.slots.migration_engine import TICK_MS, MigrationEngine
 from cluster.slots.ranges import bits_to_slots
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.durability.engine import Durability

@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from cluster.housekeeping import ReportException
 from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.node.migration.libraries import offer
 from cluster.persistence.added_types import ADDED_TYPES, AddedType, added_type_in
@@ -27,6 +26,7 @@ from cluster.slots.hashing import key_slot
 from cluster.slots.migration_context import FLUSHED
 from cluster.slots.migration_effects import Link
 from cluster.slots.ranges import bits_to_slots
+from cluster.unexpected_exceptions import ReportException
 
 LATE_WRITE: Final = "A client has written to the slots while their writes were paused"
 MIXED_WRITE: Final = "A command has used keys of these slots together with keys of others"

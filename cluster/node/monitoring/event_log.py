@@ -15,15 +15,15 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster import clock
-from cluster.causes import Cause, Loss, Trigger
 from cluster.errors import reason_of
+from cluster.gossip.causes import Cause, Loss, Trigger
 from cluster.history import wording
 from cluster.history.events import EventKind
 from cluster.history.journal import Journal
 from cluster.history.observer import Observer
-from cluster.housekeeping import attempt
 from cluster.node.execution.threads import in_thread
 from cluster.node.monitoring.event_file import SUFFIX, read_events, write_events
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.durability.shard import Shard

@@ -1,4 +1,4 @@
-"""Logs unexpected exceptions, and ends the process after those that the node cannot survive (see housekeeping.py).
+"""Logs unexpected exceptions, and ends the process after those that it cannot survive (unexpected_exceptions.py).
 
 A periodic job may fail ten times a second. An exception of the same type from the same lines of code is therefore
 logged again only after REPEAT_MS. INFO (``unexpected_error_replies``) counts every exception.

@@ -25,12 +25,12 @@ import trio
 
 from cluster import clock
 from cluster.errors import CommandError
-from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import write_snapshot
 from cluster.resp.encode import OK, bulk, error
 from cluster.sessions.session import BlockedState, Session
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

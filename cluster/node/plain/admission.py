@@ -17,7 +17,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.housekeeping import attempt
 from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.node.clients.accepting import ACCEPTS_MAX, MAX_CLIENTS, address_of
@@ -27,6 +26,7 @@ from cluster.node.plain.outage import ELECTION_MS, Outage
 from cluster.node.plain.relay import close_client
 from cluster.node.tls.login import certificate_names
 from cluster.resp.encode import error
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.clients.timers import Timer

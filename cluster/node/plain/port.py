@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.errors import CommandError
-from cluster.housekeeping import attempt
 from cluster.node.monitoring.info import info_text
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.closing import REVIEW_MS, Closing
@@ -19,6 +18,7 @@ from cluster.node.plain.sentinel import SentinelEmulation
 from cluster.resp.encode import error
 from cluster.settings import encode_text
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

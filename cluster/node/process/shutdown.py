@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster import clock
-from cluster.causes import CLUSTER_STOPPER, Cause, Trigger
 from cluster.errors import CommandError
 from cluster.failover.shutdown_delay import LISTENING, ShutdownDelay, limit_in_seconds
 from cluster.files.atomic_files import remove_quietly
+from cluster.gossip.causes import CLUSTER_STOPPER, Cause, Trigger
 from cluster.lazy_attrs import frozen
 from cluster.machine import MACHINE
 from cluster.node.process.background import DEFAULT_PID_FILE

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.causes import EARLY_SUFFIX
 from cluster.errors import CommandError
+from cluster.gossip.causes import EARLY_SUFFIX
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 from cluster.replication.data_files import Provenance
 from cluster.replication.replica import peer_ip

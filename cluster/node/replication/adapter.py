@@ -17,11 +17,10 @@ import attrs
 
 import cluster.node.replication.master_stream  # noqa: F401 - Compiled, so it cannot wait for master_link.py.
 from cluster import clock
-from cluster.causes import NOTICED_SUFFIX
 from cluster.compat.families import Family
 from cluster.files.atomic_files import remove_quietly
+from cluster.gossip.causes import NOTICED_SUFFIX
 from cluster.gossip.ownership import open_slots
-from cluster.housekeeping import attempt
 from cluster.node.provenance.replaced_data import save_replaced_data
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replica_types import ReplicaTypes
@@ -59,6 +58,7 @@ from cluster.replication.state import ReplicationState
 from cluster.resp.encode import integer
 from cluster.sessions.channels import ChannelKind
 from cluster.settings import MasterAddress
+from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

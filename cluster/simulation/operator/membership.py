@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.placement import master_count
 from cluster.simulation import convergence
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import PORT, Node
@@ -15,6 +14,7 @@ from cluster.simulation.operator.job import Job, Words, forget_removed_nodes, ma
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import POLL_MS, World
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.placement import master_count
 
 
 def _start_empty(world: World, **directives: int | bool | str) -> Node:

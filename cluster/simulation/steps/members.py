@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.placement import MINIMUM_MASTERS, master_count
 from cluster.simulation import convergence
 from cluster.simulation.machines.neighbour import Neighbour
 from cluster.simulation.machines.node import PORT, Node, address_of
@@ -14,6 +13,7 @@ from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import LOOPBACK
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.placement import MINIMUM_MASTERS, master_count
 
 _FIRST_NEW_ADDRESS: Final = 2000
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from cluster.placement import MINIMUM_MASTERS
 from cluster.simulation import convergence
 from cluster.simulation.machines.node import PORT, Node, address_of
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.steps.flow import Wait
 from cluster.simulation.story import begin_step
 from cluster.simulation.testing.servers import Servers
+from cluster.slots.placement import MINIMUM_MASTERS
 
 _POLL_MS: Final = 40
 _WAIT_MS_MAX: Final = 60_000

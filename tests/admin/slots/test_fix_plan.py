@@ -10,7 +10,7 @@ import attrs
 import pytest
 
 from cluster.admin.slots.fix_plan import Blocker, Node, Repair, plan_repairs
-from cluster.shard_rules import DURABLE, ORDINARY
+from cluster.slots.shard_rules import DURABLE, ORDINARY
 
 SLOT, OTHER = 7, 8
 

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.placement import (
+from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.placement import (
     SAME_HOST_AS_MASTER,
     CreationPlan,
     NewNode,
@@ -23,7 +24,6 @@ from cluster.placement import (
     plan_creation,
     share_slots,
 )
-from cluster.slots.hashing import SLOT_COUNT
 from tests.support.costs import counted_calls
 
 

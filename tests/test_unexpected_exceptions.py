@@ -12,7 +12,6 @@ import pytest
 
 from cluster import clock
 from cluster.gossip.wire.messages import MessageType
-from cluster.housekeeping import next_beat
 from cluster.keyspace.reclaim import LARGE, Reclaimer
 from cluster.node.cron import Cron
 from tests.replication.fakes import World, session_of
@@ -52,13 +51,6 @@ def _failing_for(item: object, action: Callable[..., Any]) -> Callable[..., Any]
     return act
 
 
-def test_tasks_of_one_period_are_due_at_the_same_moment() -> None:
-    """Then they wake the process only once, even if they began at different times and ended a little late."""
-    assert {next_beat(now_s, 100) for now_s in (7.1, 7.1004, 7.15, 7.1994)} == {7.2}
-    assert next_beat(7.2, 100) == next_beat(7.1996, 100) == 7.3
-    assert next_beat(7.2, 2) == 7.202
-
-
 @pytest.mark.usefixtures("exceptions_in_bench")
 def test_an_exception_that_comes_again_is_logged_once_with_its_traceback(
     bench: ServerHarness, still_time: FakeClock
@@ -71,7 +63,7 @@ def test_an_exception_that_comes_again_is_logged_once_with_its_traceback(
         cron.run_due(clock.monotonic_ms())
     assert bench.server.statistics.internal_errors == 20
     assert _log_text(bench).count("ZeroDivisionError") == 1
-    assert "test_housekeeping.py" in _log_text(bench)
+    assert "test_unexpected_exceptions.py" in _log_text(bench)
 
 
 @pytest.mark.usefixtures("exceptions_in_bench")

@@ -21,14 +21,6 @@ ReportException: TypeAlias = Callable[[], None]
 _Result = TypeVar("_Result")
 
 
-def next_beat(now_s: float, period_ms: int) -> float:
-    """Return the next multiple of a period, on the clock of ``now_s``.
-
-    Tasks with the same period thus wake the process together.
-    """
-    return (round(now_s * 1000) // period_ms + 1) * period_ms / 1000
-
-
 def reraise() -> None:
     """Raise the exception that is being handled once more."""
     exception = sys.exception()
