@@ -1,13 +1,13 @@
 """The scenarios with durable shards.
 
 Generated scenarios are defined here. Fixed scripts share ``setup``, and are in ``elections``, ``files``, ``members``,
-``modes``, ``returns`` and ``takeovers``.
+``switching``, ``returns`` and ``takeovers``.
 """
 
 from typing import Final
 
 from cluster.simulation.scenario import Scenario
-from cluster.simulation.scripts.durable import elections, files, members, modes, returns, takeovers
+from cluster.simulation.scripts.durable import elections, files, members, returns, switching, takeovers
 
 _SHAPES: Final = "one-durable-shard on-request-shard five-members two-durable-shards"
 _DENSE: Final = (
@@ -30,7 +30,7 @@ SCENARIOS: Final = {
     ),
     **{
         name: scenario
-        for subject in (elections, takeovers, files, returns, members, modes)
+        for subject in (elections, takeovers, files, returns, members, switching)
         for name, scenario in subject.SCENARIOS.items()
     },
 }
