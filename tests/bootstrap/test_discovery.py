@@ -54,7 +54,7 @@ def test_an_address_is_not_looked_up() -> None:
     assert node.all.lookups == []
 
 
-def test_an_entry_has_one_call_at_a_time_and_a_pause_after_it() -> None:
+def test_an_entry_has_one_connection_at_a_time_and_a_pause_after_it() -> None:
     node = Caller(FIRST)
 
     assert node.called() == [FIRST]
@@ -70,7 +70,7 @@ def test_an_entry_has_one_call_at_a_time_and_a_pause_after_it() -> None:
     ("is_connected", "limit_ms", "problem"),
     [(False, CONNECT_MS, "does not accept connections"), (True, ANSWER_MS, "does not answer")],
 )
-def test_a_call_that_takes_too_long_gives_way_to_the_next_address(
+def test_a_connection_that_takes_too_long_gives_way_to_the_next_address(
     is_connected: bool, limit_ms: int, problem: str
 ) -> None:
     node = Caller(FIRST, SECOND)
@@ -84,7 +84,7 @@ def test_a_call_that_takes_too_long_gives_way_to_the_next_address(
     assert problem in node.contact.problem
 
 
-def test_a_closed_call_ends_at_once_and_a_lookup_without_news_keeps_the_turn_of_the_addresses() -> None:
+def test_a_closed_connection_ends_the_attempt_and_an_unchanged_lookup_keeps_the_next_address() -> None:
     node = Caller(FIRST, SECOND)
     node.called()
     node.contact.link.is_open = False
@@ -95,7 +95,7 @@ def test_a_closed_call_ends_at_once_and_a_lookup_without_news_keeps_the_turn_of_
     assert node.called(FAST_POLL_MS) == [SECOND]
 
 
-def test_an_answer_counts_only_on_the_link_of_its_call_and_only_for_a_while() -> None:
+def test_an_answer_counts_only_on_the_link_of_its_request_and_only_for_a_while() -> None:
     node = Caller(FIRST)
     assert not node.is_answered_by("a")
     assert node.all.answers() == {}

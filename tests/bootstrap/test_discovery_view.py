@@ -54,7 +54,7 @@ def test_a_node_that_the_cluster_hears_is_no_gap_once_the_cluster_has_checked() 
     assert view_of(empty("m"), away="a").gaps([LOST])
 
 
-def test_void_node_infos_count_only_from_calls_after_the_last_loss_of_a_disk() -> None:
+def test_consent_to_restart_a_bootstrap_counts_only_if_requested_after_the_last_disk_loss() -> None:
     void, new_disk = member("a", is_void=True), answer(empty("m"), age_ms=0)
 
     assert view_of(void, new_disk).are_void([A])

@@ -177,7 +177,7 @@ def test_only_an_empty_node_gets_the_table_and_only_from_a_node_in_a_cluster(nod
         (empty("a", is_confirming=True), False, False),
     ],
 )
-def test_the_confirmation_of_a_founder_makes_an_empty_node_drop_its_answers(
+def test_the_confirmation_of_a_bootstrap_makes_an_empty_node_drop_its_answers(
     node: NodeHarness, asker: NodeInfo, is_empty: bool, drops: bool
 ) -> None:
     node.data.slots_with_keys = set() if is_empty else {0}
@@ -263,7 +263,7 @@ def test_only_the_first_entry_founds_the_cluster(node: NodeHarness) -> None:
     assert "waiting for a:1 to bootstrap the cluster" in reason_after(node, *empty_members(node, "abm"))
 
 
-def test_the_founder_needs_two_rounds_of_calls_with_the_same_nodes() -> None:
+def test_a_bootstrap_needs_two_rounds_of_requests_with_the_same_nodes() -> None:
     node = NodeHarness("mno")
     node.start()
     node_infos = empty_members(node, "mno")
@@ -314,7 +314,7 @@ def test_a_replacement_with_one_answer_joins_when_that_cluster_has_called_it(cal
     assert (reason_after(node, *node_infos) == CONNECT) == joins
 
 
-def test_a_bootstrap_member_needs_no_call_of_its_cluster() -> None:
+def test_a_node_that_a_bootstrap_already_lists_joins_it_without_being_contacted() -> None:
     node = NodeHarness("abcm")
     node.start()
 
@@ -437,7 +437,7 @@ def test_a_node_that_was_reset_can_return_as_a_member_but_a_replaced_one_cannot(
     assert "an empty node has replaced this one" in reason_after(node)
 
 
-def test_a_node_with_keys_calls_no_entry(node: NodeHarness) -> None:
+def test_a_node_with_keys_connects_to_no_entry(node: NodeHarness) -> None:
     node.data.slots_with_keys = {0}
     discovery = node.start().discovery
 
@@ -454,7 +454,7 @@ def test_a_node_with_keys_calls_no_entry(node: NodeHarness) -> None:
         pytest.param(Stage.MEMBER, [member("a")], (FAST_POLL_MS, FAST_POLL_MS), id="a forgotten node"),
     ],
 )
-def test_the_pauses_between_the_calls_of_a_heard_and_an_unresponsive_node(
+def test_the_pauses_between_connections_to_a_responsive_and_an_unresponsive_node(
     node: NodeHarness, stage: Stage, node_infos: list[NodeInfo], pauses_ms: tuple[int, int]
 ) -> None:
     node.heard("a"), node.peer("b")

@@ -211,7 +211,7 @@ def test_a_node_that_was_forgotten_or_replaced_does_not_add_itself(node: NodeHar
 @pytest.mark.parametrize(
     ("recorded", "claimed", "result"), [("", "b:1", "b:1"), ("a", "b:1", "a:1"), ("a", "z:1", "z:1"), ("a", "", "a:1")]
 )
-def test_a_node_info_gives_only_an_entry_that_the_own_calls_do_not_give(
+def test_a_node_info_gives_only_an_entry_that_discovery_has_not_found(
     node: NodeHarness, recorded: str, claimed: str, result: str
 ) -> None:
     node.peer("a")
@@ -236,7 +236,7 @@ def test_an_unresponsive_node_is_sought_at_the_address_of_its_node_info(
 
 
 @pytest.mark.parametrize(("address_of", "migrations"), [("z", True), ("a", False)])
-def test_an_unresponsive_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_address(
+def test_an_unresponsive_node_gets_a_link_at_once_if_it_answers_at_a_new_address(
     node: NodeHarness, address_of: str, migrations: bool
 ) -> None:
     peer, call = node.peer("a"), node.link_from(stranger(address_of).ip)
@@ -330,7 +330,7 @@ def test_a_joining_node_waits_for_one_peer_but_not_for_a_handshake_or_a_copy(nod
     assert reconciler.advance(view_of(MYSELF)) == ""
 
 
-def test_a_bootstrap_master_waits_for_the_copies_of_its_working_replicas(node: NodeHarness) -> None:
+def test_a_bootstrap_master_waits_for_the_full_syncs_of_its_working_replicas(node: NodeHarness) -> None:
     for letter in "abcd":
         node.heard(letter, of=node.myself).set_flag(NodeFlags.PFAIL, letter in "bd")
     link = SimpleNamespace(state=None)
@@ -378,7 +378,7 @@ def test_a_bootstrap_master_without_replicas_waits_for_no_members(node: NodeHarn
         (Stage.BOOTSTRAPPING, "", {0}, False),
     ],
 )
-def test_a_bootstrap_node_is_void_until_it_has_a_key_or_a_complete_durable_shard(
+def test_a_node_can_restart_its_bootstrap_until_it_has_a_key_or_a_complete_durable_shard(
     node: NodeHarness, stage: Stage, voters: str, keys: set[int], is_void: bool
 ) -> None:
     node.replicate(node.heard("a"))
@@ -387,7 +387,7 @@ def test_a_bootstrap_node_is_void_until_it_has_a_key_or_a_complete_durable_shard
     assert node.reconciler(stage=stage).is_void == is_void
 
 
-def test_a_bootstrap_begins_anew_if_a_disk_is_lost_and_all_others_are_void(node: NodeHarness) -> None:
+def test_a_bootstrap_restarts_if_a_disk_is_lost_and_no_other_node_would_lose_data(node: NodeHarness) -> None:
     reconciler = node.reconciler("ab", Stage.BOOTSTRAPPING)
     void, new_disk = member("a", is_void=True), empty("z", at="b")
 
@@ -496,7 +496,7 @@ def test_a_replica_names_the_lack_of_a_majority() -> None:
         (Stage.MEMBER, {"is_void": True}, False),
     ],
 )
-def test_a_member_gives_up_its_durable_shard_only_if_all_replicas_are_void(
+def test_a_member_gives_up_its_durable_shard_only_if_no_replica_would_lose_data(
     stage: Stage, node_info: dict[str, Any], gives_up: bool
 ) -> None:
     node = Orphan(stage=stage)

@@ -272,7 +272,7 @@ def test_an_unrelated_server_that_becomes_a_replica_has_lost_nothing() -> None:
         assert "lost_writes" not in other.info("replication")
 
 
-def test_a_master_that_was_cut_off_counts_all_that_it_has_accepted() -> None:
+def test_a_partitioned_master_counts_all_that_it_has_accepted() -> None:
     with Cluster(masters=3, replicas=1) as cluster:
         master = cluster.nodes[0]
         cluster.partition(master, noticed=False)

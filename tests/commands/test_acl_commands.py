@@ -352,7 +352,7 @@ def test_rights_are_asked_again_when_the_transaction_runs(bench: ServerHarness, 
         (("SUBSCRIBE", "news"), "-@all", False),
     ],
 )
-def test_who_loses_a_channel_is_cut_off(
+def test_a_subscriber_that_loses_a_channel_is_disconnected(
     bench: ServerHarness, admin: HarnessClient, subscription: tuple[str, ...], change: str, is_cut: bool
 ) -> None:
     client = logged_in(bench, admin, "allchannels +@all")

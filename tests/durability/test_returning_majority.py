@@ -82,7 +82,7 @@ def test_a_master_that_has_restarted_still_defends_its_slots_against_a_new_claim
     assert story.owners(SLOT, story.nodes) == {leader.node_id}
 
 
-def test_the_old_members_go_on_with_their_other_slots_by_the_advice_of_log_and_tool() -> None:
+def test_the_old_members_continue_with_their_other_slots_by_the_advice_of_log_and_cli() -> None:
     story, spare = resharded_after_takeover()
     story.initiator.kill()
     spare.kill()

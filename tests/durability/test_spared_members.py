@@ -91,7 +91,7 @@ def test_del_node_of_the_lost_master_gives_its_fuller_replica_no_other_master() 
     assert shard.values(fuller) == [1]
 
 
-def test_the_tool_advises_to_empty_a_superseded_member_only_while_its_master_serves() -> None:
+def test_the_cli_advises_to_empty_a_superseded_member_only_while_its_master_serves() -> None:
     shard, fuller, initiator = with_superseded_member()
     for command in ("check", "doctor"):
         assert "CLUSTER REPLICATE" in refusal(shard, command, contact(fuller)), command

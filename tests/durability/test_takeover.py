@@ -319,7 +319,7 @@ def test_a_majority_that_returns_undoes_a_takeover_that_has_not_served() -> None
 
 @pytest.mark.parametrize("values", [[], [1]])
 @pytest.mark.slow
-def test_a_majority_that_was_only_cut_off_goes_on_and_the_initiator_returns(values: list[int]) -> None:
+def test_a_majority_that_was_only_partitioned_continues_and_the_initiator_returns(values: list[int]) -> None:
     shard = ShardHarness()
     master, _, initiator = shard.nodes
     shard.cut(initiator)

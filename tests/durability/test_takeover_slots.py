@@ -373,7 +373,7 @@ def test_no_node_takes_over_while_another_master_claims_its_slot_under_a_smaller
     assert f"does not agree yet whether node {story.other.node_id} has slot {SLOT}" in story.take_over(story.initiator)
 
 
-def test_the_tool_advises_against_the_return_of_a_majority_whose_slots_another_master_serves() -> None:
+def test_the_cli_advises_against_the_return_of_a_majority_whose_slots_another_master_serves() -> None:
     story, successor = gone_on_without_durable_writes()
     story.start(story.master)
     meet(story.master, successor)

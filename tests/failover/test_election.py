@@ -108,7 +108,7 @@ def test_a_partitioned_master_from_the_majority_is_replaced_although_its_replica
     assert sent(bench.wait(100), MessageType.FAILOVER_AUTH_REQUEST)
 
 
-def test_after_a_restart_the_answer_of_the_master_clears_an_old_mark_before_an_election() -> None:
+def test_after_a_restart_the_answer_of_the_master_clears_a_stale_fail_flag_before_an_election() -> None:
     """The file nodes.conf can be older than the return of the master."""
     bench = Replica(cluster_replica_validity_factor=0)
     bench.master_fails()

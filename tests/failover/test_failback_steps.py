@@ -59,7 +59,7 @@ def with_backup(backup: Backup, *, is_master: bool = False) -> Harness:
     ("was_master", "is_master", "is_durable", "lends"),
     [(True, False, False, True), (False, False, False, False), (True, True, False, False), (True, False, True, False)],
 )
-def test_only_an_ordinary_master_that_has_passed_its_role_on_lends_it_and_records_its_files(
+def test_only_an_ordinary_master_that_has_handed_over_opens_a_failback_window_and_records_its_files(
     was_master: bool, is_master: bool, is_durable: bool, lends: bool
 ) -> None:
     bench = Harness(is_master=is_master)

@@ -80,7 +80,7 @@ def test_a_successor_keeps_data_as_well(appendonly: bool, saves: bool, replica_l
     assert bool(bench.engine.graceful_shutdown.successors()) is is_successor
 
 
-def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_reports_its_persistence_level() -> None:
+def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_request_and_reports_its_level() -> None:
     bench = given_replica()
     bench.settings.save = []
     effects = bench.tick()
@@ -152,7 +152,7 @@ def test_a_master_waits_for_a_successor_that_has_won_and_not_yet_claimed_the_slo
     ("silent_ms", "required_offset", "chosen", "delay_ms"),
     [(1000, 100, "p", GRACE_MS), (2000, 100, "q", CATCH_UP_MS), (0, 101, "q", CATCH_UP_MS), (0, 300, "q", CATCH_UP_MS)],
 )
-def test_the_preferred_replica_is_asked_despite_an_older_offset_unless_it_is_silent_or_lags(
+def test_the_preferred_replica_is_asked_despite_an_older_offset_unless_it_is_unresponsive_or_lags(
     silent_ms: int, required_offset: int, chosen: str, delay_ms: int
 ) -> None:
     bench, _ = given_master()

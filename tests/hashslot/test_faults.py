@@ -59,7 +59,7 @@ def test_a_killed_master_is_replaced_and_comes_back_as_replica(
     assert cluster.master_of("order:17") is node
 
 
-def test_a_master_cut_off_from_the_others_serves_nothing(
+def test_a_master_partitioned_from_the_others_serves_nothing(
     cluster: hashslot.Cluster, node: hashslot.Server, client: redis.Redis
 ) -> None:
     cluster.partition(node)
@@ -172,7 +172,7 @@ def test_a_slot_moves_while_a_client_writes(cluster: hashslot.Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_cluster_in_pieces_serves_nothing_until_healed(cluster: hashslot.Cluster, client: redis.Redis) -> None:
+def test_a_partitioned_cluster_serves_nothing_until_healed(cluster: hashslot.Cluster, client: redis.Redis) -> None:
     cluster.without_quorum()
     with pytest.raises(redis.exceptions.ClusterDownError):
         client.get("order:17")
@@ -198,7 +198,7 @@ def miss_a_command(servers: hashslot.Replication, replica: hashslot.Server) -> N
 
 
 @pytest.mark.slow
-def test_sentinels_replace_a_master_that_is_killed_or_cut_off() -> None:
+def test_sentinels_replace_a_master_that_is_killed_or_partitioned() -> None:
     with hashslot.Sentinel() as servers:
         client = servers.client(retry=None)
         client.set("order:17", "paid")

@@ -193,7 +193,7 @@ DAMAGES: dict[str, Callable[[bytes], bytes]] = {
 
 @pytest.mark.parametrize("truncated", ["yes", "no"])
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_damage_is_judged_as_redis_judges_it(damage: str, truncated: str) -> None:
+def test_a_damaged_file_loads_or_fails_as_in_redis(damage: str, truncated: str) -> None:
     """Both servers start or refuse to start, load the same data, and log the same last line."""
     with RealRedis(appendonly="yes", aof_use_rdb_preamble="no") as source, source.client() as client:
         for number in range(5):

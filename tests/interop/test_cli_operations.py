@@ -272,7 +272,7 @@ def test_ctrl_c_stops_a_reshard_between_two_slots(masters: ClusterFixture) -> No
     assert read_back(masters, list(written)) == written
 
 
-def test_a_tool_killed_in_the_middle_is_followed_by_fix(masters: ClusterFixture) -> None:
+def test_a_cli_killed_in_the_middle_is_followed_by_fix(masters: ClusterFixture) -> None:
     """One slot has many keys, so that the kill comes while keys move."""
     first, second = masters.prevent_failovers().nodes[:2]
     keys = [f"{{06S}}{number}" for number in range(20_000)]

@@ -270,7 +270,7 @@ def test_a_shutdown_waits_also_for_who_is_being_synchronised(master_kind: Kind, 
     eventually(lambda: replica.call("DBSIZE") == 101, ignore=(ReplyError,))
 
 
-def test_a_file_that_is_cut_while_it_is_sent(kind: Kind, start: Start) -> None:
+def test_a_file_that_is_truncated_while_it_is_sent(kind: Kind, start: Start) -> None:
     """The replica expects more bytes. It must not take the following stream for the rest of the file."""
     master = start(kind, repl_diskless_sync="no", rdbcompression="no")
     master.call("DEBUG", "POPULATE", 600, "key", 100_000)

@@ -93,7 +93,7 @@ def test_full(kinds: tuple[Kind, Kind], diskless: str, start: Start) -> None:
     assert syncs(master) == (1, 0)
 
 
-def test_partial_after_a_cut_link(kinds: tuple[Kind, Kind], start: Start) -> None:
+def test_partial_resync_after_a_broken_link(kinds: tuple[Kind, Kind], start: Start) -> None:
     master, replica = synchronised(start, *kinds)
     run(master, [("CLIENT", "KILL", "TYPE", "replica"), *touch_every_type("cut by the master")])
     in_sync(master, replica)

@@ -457,7 +457,7 @@ def is_done_with(master: Server, replica: Server) -> bool:
 
 
 @pytest.mark.parametrize("diskless", ["yes", "no"])
-def test_the_log_tells_the_same_story(diskless: str, start: Start) -> None:
+def test_the_log_has_the_same_messages(diskless: str, start: Start) -> None:
     """Three servers in a chain log the same lines for each kind of server, in all situations of a chain."""
     stories = []
     kinds: list[Kind] = ["real", "ours"]

@@ -102,7 +102,7 @@ def test_a_leading_sentinel_that_is_gone_is_replaced(group: SentinelGroup, fault
     settle(group)
 
 
-def test_a_leading_sentinel_that_is_cut_off_is_replaced(group: SentinelGroup) -> None:
+def test_a_leading_sentinel_that_is_partitioned_is_replaced(group: SentinelGroup) -> None:
     """Its own connections are refused right after the beginning of the failover. The other Sentinels still reach it."""
     old = settle(group)
     leader, *others = group.sentinels

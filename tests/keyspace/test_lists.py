@@ -164,7 +164,7 @@ def test_a_long_list_needs_little_more_than_its_bytes() -> None:
     assert ListValue.of([b"x"]).memory_bytes(0) < 500
 
 
-def test_memory_is_judged_by_samples() -> None:
+def test_memory_is_estimated_from_samples() -> None:
     value = ListValue.of([b"%010d" % number for number in range(20_000)])
     assert abs(value.memory_bytes(5) - value.memory_bytes(0)) < value.memory_bytes(0) / 10
 

@@ -52,7 +52,7 @@ def test_what_was_written_is_read_with_its_places(entries: list[list[bytes] | by
 
 @pytest.mark.slow
 @given(st.lists(command, min_size=1, max_size=8), st.data())
-def test_a_file_that_was_cut_ends_with_its_last_whole_command(commands: list[list[bytes]], data: st.DataObject) -> None:
+def test_a_truncated_file_ends_with_its_last_whole_command(commands: list[list[bytes]], data: st.DataObject) -> None:
     whole = [encode(*each) for each in commands]
     text = b"".join(whole)
     cut = data.draw(st.integers(0, len(text) - 1))

@@ -58,7 +58,7 @@ def test_a_file_loads_whole_and_byte_by_byte(layout: str) -> None:
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_the_tool_gets_a_hash_that_every_server_reads(layout: str) -> None:
+def test_the_cli_gets_a_hash_that_every_server_reads(layout: str) -> None:
     data = file_with(LAYOUTS[layout])
     [[entry]] = EntryParser(len(data)).portions(io.BytesIO(data))
     assert restore(sealed(entry.body, 10)).fields == FIELDS

@@ -217,7 +217,7 @@ def test_the_first_master_of_a_set_serves_its_own_replica_that_has_forgotten_its
 
 
 @pytest.mark.slow
-def test_without_sentinels_the_replica_saves_its_data_and_copies_the_master() -> None:
+def test_without_sentinels_the_replica_saves_its_data_and_syncs_from_the_master() -> None:
     directives = {"save": "", "repl_diskless_sync_delay": 0}
     with OurNode(**directives) as master, OurNode(**directives) as replica:
         replica.call("SET", "own", "1")

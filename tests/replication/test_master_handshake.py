@@ -233,7 +233,7 @@ CONVERSATIONS = {
 
 
 @given(name=st.sampled_from(sorted(CONVERSATIONS)), data=st.data())
-def test_any_cut_comes_to_the_same(name: str, data: st.DataObject) -> None:
+def test_any_split_of_the_input_gives_the_same_result(name: str, data: st.DataObject) -> None:
     options, conversation = CONVERSATIONS[name]
     points = sorted(data.draw(st.lists(st.integers(0, len(conversation)), max_size=30)))
     edges = [0, *points, len(conversation)]

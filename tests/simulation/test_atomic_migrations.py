@@ -1,6 +1,6 @@
 """Atomic slot migrations in interleavings that have exposed bugs.
 
-The scenario ``moves-stories`` has further ones.
+The scenario ``moves-rules`` has further ones.
 """
 
 from __future__ import annotations

@@ -129,7 +129,7 @@ def test_an_index_that_vanishes_from_all_nodes_is_found(beginning: str, monkeypa
 @pytest.mark.ci
 @pytest.mark.parametrize("beginning", ["servers 1", "cluster 1"])
 @pytest.mark.parametrize("cause", ["flush node0", "send node0 FT.DROPINDEX indexed-json", "kill node0; start node0"])
-def test_an_index_may_go_by_an_order_and_outlasts_a_crash(beginning: str, cause: str) -> None:
+def test_an_index_may_be_dropped_by_a_command_and_survives_a_crash(beginning: str, cause: str) -> None:
     world = World(1)
 
     perform(world, f"{beginning}; {INDEXED}; {cause}; heal")

@@ -158,7 +158,7 @@ def test_a_stop_shorter_than_the_node_timeout_is_not_noticed() -> None:
     assert [node.state.current_epoch for node in world.nodes] == epochs
 
 
-def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced() -> None:
+def test_a_master_partitioned_with_clients_stops_serving_before_it_is_replaced() -> None:
     """Cluster spec, "Write safety": the window for lost writes is the node timeout."""
     world = given_cluster()
     write_for_a_while(world)

@@ -146,7 +146,7 @@ def test_a_damaged_record_stops_the_start() -> None:
         perform(node.world, "start node0; wait 10")
 
 
-def test_a_member_that_is_stopped_during_its_start_ends_in_order_and_keeps_its_position() -> None:
+def test_a_member_that_is_stopped_during_its_start_exits_cleanly_and_keeps_its_position() -> None:
     world = started(appendfsync="always")
     member = world.nodes[1]
     perform(world, "kill node1; load-time node1 300; start node1; wait 50")

@@ -186,7 +186,7 @@ def test_flushed_keys_stay_deleted_if_a_power_cut_follows_the_rewrite(preamble: 
     tell(Story(1, steps_in(steps)))
 
 
-def test_a_durable_master_syncs_the_saved_position_of_the_pass_in_which_it_shuts_down() -> None:
+def test_a_durable_master_syncs_the_saved_position_of_the_iteration_in_which_it_shuts_down() -> None:
     """The write gets its mark at the end of the pass, which follows the sync of the shutdown."""
     world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
     world.converge()

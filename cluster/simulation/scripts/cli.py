@@ -11,7 +11,7 @@ _CACHE: Final = """
     shutdown; tool check at:node0; expect-status 0; expect-no-loss; wait 1000
     kill shard0; start node0; expect node0 empty
 """
-_FAR_BACKUP: Final = """
+_SLOW_BACKUP: Final = """
     # No master resumes its writes until all have forked.
     cluster 1 1 1; clients log; wait 300
     slow-down 25; meanwhile wait 100, hurry 700 15; backup
@@ -19,12 +19,12 @@ _FAR_BACKUP: Final = """
 """
 
 SCENARIOS: Final = {
-    "tool": Scenario(
+    "cli": Scenario(
         "an operator uses the real redis-cluster-cli during faults, and follows the how-to pages",
         only=" ".join(CLI_OPERATIONS),
     ),
-    "tool-cache": Scenario(
+    "cli-cache": Scenario(
         "a cache keeps its data over shutdown, and a later crash of a shard brings no old data back", (_CACHE,)
     ),
-    "tool-far-backup": Scenario("the masters get the commands of a backup at different times", (_FAR_BACKUP,)),
+    "cli-slow-backup": Scenario("the masters get the commands of a backup at different times", (_SLOW_BACKUP,)),
 }

@@ -69,7 +69,7 @@ _ANY_FIREWALL: Final = """
 
 _UNRESPONSIVE_MASTERS: Final = tuple(
     f"""
-    # The replica of a silent master serves soon, and that master has stopped by then.
+    # The replica of an unresponsive master serves soon, and that master has stopped by then.
     {silence} node0; wait {OUTAGE_MS}; expect node3 serving; expect node0 not-serving
     """
     for silence in ("partition", "mute", "cut-power")
@@ -112,7 +112,7 @@ SCENARIOS: Final = {
         (_RIVALS,),
         beginning=f"{_PATIENT}; {TWO_REPLICAS}",
     ),
-    "crashes-without-heir": Scenario(
+    "crashes-without-successor": Scenario(
         "a master crashes and returns, and its replica cannot replace it",
         (_SUCCESSOR_STOPS_LATE, _SUCCESSOR_STOPS_EARLY),
         beginning=f"{_PATIENT}; {ONE_REPLICA}",
@@ -135,12 +135,12 @@ SCENARIOS: Final = {
         (_ENDED_PROXY, _FIREWALL, _ANY_FIREWALL),
         beginning=f"{_PATIENT}; {ONE_REPLICA}",
     ),
-    "silent-master": Scenario(
+    "unresponsive-master": Scenario(
         "a master's host becomes unresponsive, in ordinary shards with a silence timeout",
         _UNRESPONSIVE_MASTERS,
         beginning=_WATCHFUL,
     ),
-    "silent-master-without-heir": Scenario(
+    "unresponsive-master-without-successor": Scenario(
         "the same, after the master has served without its replica",
         (_UNRESPONSIVE_WITHOUT_SUCCESSOR,),
         beginning=_WATCHFUL,
@@ -150,7 +150,7 @@ SCENARIOS: Final = {
         tuple(f"{story}\nmend; wait 1700; expect node0 serving" for story in _FALSE_ALARMS),
         beginning=_WATCHFUL,
     ),
-    "random-silence": Scenario(
+    "random-unresponsive-hosts": Scenario(
         "random operations and faults in ordinary shards with a silence timeout",
         only="three-shards lone-third two-replicas silence-timeout",
     ),

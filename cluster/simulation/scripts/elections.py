@@ -18,7 +18,7 @@ _DROPPED_DATA: Final = f"""
     kill node0; expect node3 serving 10000
 """
 _MOVED_REPLICA: Final = f"""
-    # A replica with the data of another shard replaces no master, also not by an order while the master works.
+    # A replica with the data of another shard replaces no master, not even on request, while the master works.
     cluster 1 2 1; {CLIENTS}; send node0 CONFIG SET repl-diskless-sync-delay 5
     send node3 CLUSTER REPLICATE id:node0; wait 50..300; send node3 CLUSTER FAILOVER FORCE; wait 50
     kill node0; wait 2500; expect node3 not-master; expect-no-loss
@@ -44,7 +44,7 @@ _VOTES_OF_AN_EARLIER_ELECTION: Final = """
     freeze node1 node2; send node3 CLUSTER FAILOVER FORCE; wait 500; expect node3 not-master
 """
 _VOTES_FOR_A_FORMER_MASTER: Final = f"""
-    # Votes to replace one master do not count for an order to replace the next.
+    # Votes to replace one master do not count for a request to replace the next.
     delay FAILOVER_AUTH_ACK 1000; kill node0; expect-log node3 {_REQUEST} 2000
     send node3 CLUSTER REPLICATE id:node1; wait 100..700; send node3 CLUSTER FAILOVER FORCE; wait 1200
 """

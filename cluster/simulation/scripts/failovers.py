@@ -20,7 +20,7 @@ _SWITCH_FAILURE: Final = """
     mend; cut node0 node3; delay UPDATE 400; wait 350
     expect node0 not-serving; expect node0 not-master 2000
 """
-_PARTIAL_CUT: Final = """
+_PARTIAL_PARTITION: Final = """
     # A master reaches only the replicas of other shards. Their news of the majority does not keep it serving.
     set cluster-node-timeout 6000; set cluster-allow-replica-migration no; cluster 2 4 4; clients log; wait 1000..4000
     cut node0 masters replicas0 both|outbound|inbound; wait 8500; hurry 1500 100; wait 1500
@@ -69,8 +69,8 @@ _DOUBLE_TAKEOVER: Final = """
     # Two masters with one epoch take no slots from each other, until one of them has a greater epoch.
     kill node0; wait 100..400; skew-links 5|50; send node3 node4 CLUSTER FAILOVER TAKEOVER; hurry 500; wait 1000
 """
-_OLD_FAILURE_MARKS: Final = """
-    # A mark FAIL in nodes.conf is no reason for an election.
+_STALE_FAIL_FLAGS: Final = """
+    # A FAIL flag in nodes.conf is no reason for an election.
     delay FAILOVER_AUTH_REQUEST 6000; kill node0; expect-log node3 'Starting a failover election' 2000
     wait 0..300; kill all; mend
     start any-node; wait 0..100; start any-node; wait 0..100; start all; expect-no-loss
@@ -98,7 +98,7 @@ SCENARIOS: Final = {
         "a rack loses power: a master and a replica", only="three-shards lone-third rack-loss no-chore"
     ),
     "switch-failure": Scenario("a rack is partitioned while its clients keep writing", (_SWITCH_FAILURE,)),
-    "partial-cut": Scenario("a master reaches other replicas, but no majority of masters", (_PARTIAL_CUT,)),
+    "partial-partition": Scenario("a master reaches other replicas, but no majority of masters", (_PARTIAL_PARTITION,)),
     "restart-without-network": Scenario(
         "a master was replaced, and starts again without a network", (_RESTART_WITHOUT_NETWORK,)
     ),
@@ -112,7 +112,7 @@ SCENARIOS: Final = {
         (_CUT_REPLICA, _BROKEN_STREAM),
         beginning=ONE_REPLICA,
     ),
-    "planned-failovers": Scenario(
+    "manual-failovers": Scenario(
         "a master and its replica swap their roles, and some links are slower than others",
         (_OVERTAKING_MESSAGES, _LAGGING_SUCCESSOR),
         beginning=ONE_REPLICA,
@@ -120,8 +120,8 @@ SCENARIOS: Final = {
     "double-takeover": Scenario(
         "an operator lets two replicas take over the same master", (_DOUBLE_TAKEOVER,), beginning=TWO_REPLICAS
     ),
-    "old-failure-marks": Scenario(
-        "the whole cluster is restarted after a master has failed", (_OLD_FAILURE_MARKS,), beginning=ONE_REPLICA
+    "stale-fail-flags": Scenario(
+        "the whole cluster is restarted after a master has failed", (_STALE_FAIL_FLAGS,), beginning=ONE_REPLICA
     ),
     "lost-cache": Scenario("a cache loses a master, and its replicas come back empty", (_LOST_CACHE,)),
     "half-lost-cache": Scenario(

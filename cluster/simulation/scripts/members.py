@@ -11,12 +11,12 @@ _BOOTSTRAP: Final = tuple(
     story
     for members in ("3 2", "6 1", "3 0")
     for story in (
-        f""" # A founding outlasts crashes.
+        f""" # A bootstrap survives crashes.
         list-members {members}; {_STARTS}
         meanwhile wait 0..600, crash-later node0|any-node 1..40 power|process, wait 200..800, start nodes
         wait 200..900; kill|cut-power node0|any-node; wait 200..800; end-faults; expect-whole
         """,
-        f""" # A founding begins anew, or goes on, when a member loses its disk.
+        f""" # A bootstrap restarts or continues when a member loses its disk.
         list-members {members}; {_STARTS}
         wait 400..1100; name node0|any-node =emptied; kill|cut-power emptied; erase emptied
         wait 20|1000; end-faults; expect-whole
@@ -41,7 +41,7 @@ _HEALING: Final = (
     name any-node =emptied; new-address emptied 0|2000; erase emptied; wait 20|1000; start emptied
     wait 0..600; kill|cut-power any-node; end-faults; expect-whole; expect-no-loss
     """,
-    """ # An empty master without a copy takes its slots again, in spite of a partition.
+    """ # An empty master without a replica takes its slots again, in spite of a partition.
     form 3 0; clients strings; meanwhile change-shared 1000; hurry 300; wait 100..400
     meanwhile wait 0..500, partition|mute any-node, wait 200..1500, mend
     name any-node =emptied; kill|cut-power emptied; erase emptied; start emptied; expect-whole
@@ -66,7 +66,7 @@ _SHRINKING: Final = tuple(
 )
 
 _IN_TIME: Final = tuple(
-    f""" # The founder waits for the last member. No repair waits for the node timeout.
+    f""" # The bootstrap waits for the last member. No repair waits for the node timeout.
     list-members {count} {replicas}; start {" ".join(f"node{index}" for index in range(count - 1))}
     wait 1000..1500; start nodes; expect-whole 5000; clients strings; hurry 200; wait 300
     new-address nodes; start nodes; expect-whole 5000
@@ -75,7 +75,7 @@ _IN_TIME: Final = tuple(
     for count, replicas in ((6, 1), (3, 2), (3, 0))
 )
 
-_LOST_SHARD: Final = """ # The heirs of a whole shard form one shard, although the first pings of a master lack its id.
+_LOST_SHARD: Final = """ # The replacements of a lost shard form one shard, although early pings lack its id.
     form 6 1; name master0 =one; name replica0 =other; kill one other; erase one other
     meanwhile wait 0..400, start one; wait 0..400; start nodes; expect-whole 10000
     """
@@ -90,7 +90,7 @@ _UPDATES: Final = (
     list-members 6 1; {_IN_ZONES}; start nodes; expect-whole; clients log; hurry 200
     {_UPDATE}; expect node0 node2 node4 master 5000; expect-no-loss
     """,
-    """ # The last copy of a shard serves on after SIGTERM, until its partner is back.
+    """ # The last node of a shard keeps serving after SIGTERM, until its partner is back.
     set cluster-stop-wait 60; form 6 1; clients log; hurry 200; name master0 =last; name replica0 =away
     stop away; terminate last; wait 2500; expect last serving
     start away; expect last not-running 5000; expect away serving; start last; expect-no-loss
@@ -152,7 +152,7 @@ _SHARED: Final = (
 )
 
 SCENARIOS: Final = {
-    "members-founding": Scenario(
+    "members-bootstrap": Scenario(
         "nodes bootstrap a cluster from their list, despite crashes, lost disks, new addresses and partitions",
         _BOOTSTRAP,
         beginning="set appendfsync always; share",

@@ -64,7 +64,7 @@ _STORIES: Final = (
     f"""# The same holds if the grant is still under way.
     {_SYNCED}; {_ORDINARY}; {_MOVE}; until-move export:granted; send node4 CLUSTER FAILOVER TAKEOVER
     wait 3000; expect replica1 not-master""",
-    f"""# A charter keeps the slots of a grant that no majority has.
+    f"""# A shard configuration keeps the slots of a grant that no majority has.
     {_SYNCED}; {_DURABLE}; {_MOVE}; until-move export:paused; hold-back source stream 1000
     until-move export:recording-grant; cut-power shard0; child-time 400; start node0 node2
     until-move export:resuming; start node4; wait 100; kill node0; wait 2000""",
@@ -176,7 +176,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         beginning="set cluster-blacklist-ttl 2",
     ),
     "moves-takeover": Scenario("takeovers hit atomic slot migrations", only=f"{_PLAIN} whole-move impatient-operator"),
-    "moves-stories": Scenario(
+    "moves-rules": Scenario(
         "short scripts that each need one rule of atomic slot migration",
         _STORIES,
         beginning="set cluster-allow-replica-migration no",

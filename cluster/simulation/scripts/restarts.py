@@ -1,6 +1,6 @@
 """The scenarios about masters that stop and come back before the node timeout. Redis loses nothing in their scripts.
 
-The rules cover one another, so drawn scripts need many seeds to show that one is missing.
+The rules cover one another, so generated scripts need many seeds to show that one is missing.
 """
 
 from typing import Final
@@ -20,11 +20,11 @@ _RETURN: Final = "wait 1500; start node0"
 _BOTH_RETURN: Final = "wait 1500; kill node3; start node0 node3; expect-no-loss"
 
 _STALE_REPLICA: Final = f"""
-    # After the crash timeout or at a stop, the role passes only to a replica that is in step.
+    # After the crash timeout or at a stop, the role passes only to a replica that is in sync.
     {_PAIR}; lock-out node3; hurry 300; wait 1000; {{end}} node0; {_RETURN}; let-in node3; expect-no-loss
 """
 _STALE_SIBLING: Final = f"""
-    # Only the replica that was in step is elected early.
+    # Only the replica that was in sync is elected early.
     cluster 3 1 1; {_WRITES}; lock-out node3; hurry 300; wait 1000
     kill node0; wait 300; freeze node4; wait 2000; {_RETURN}; thaw node4; let-in node3; expect-no-loss
 """
@@ -38,7 +38,7 @@ _ALL_STOP: Final = f"""
     stop node0; stop node1; stop node2; stop node3; start nodes; expect-no-loss
 """
 _CRASHED_SUCCESSOR: Final = f"""
-    # A successor that has crashed during the loan yields to the lender, whose snapshot is newer.
+    # A successor that has crashed in the failback window yields to the former master, whose snapshot is newer.
     {_SNAPSHOTS}; {_PAIR}; {_OLD_SNAPSHOT}; writes off; wait 50; stop node0; {_BOTH_RETURN}
 """
 _QUICK_RETURN: Final = f"""
@@ -46,7 +46,7 @@ _QUICK_RETURN: Final = f"""
     {_SNAPSHOTS}; {_PAIR}; send node0 SAVE; hurry 300; wait 400; writes off; wait 50; kill node0; start node0
     expect node3 master 3000; expect-no-loss
 """
-_PLANNED: Final = f"""
+_GRACEFUL: Final = f"""
     # With its own files, a lender becomes a replica.
     {_PAIR}; stop node0; hurry 300; {_RETURN}; expect-no-loss; expect node3 master
 """
@@ -69,14 +69,14 @@ _EMPTY_NO_VOTES: Final = f"""
     expect-no-loss
 """
 _STOPPED_CACHE: Final = f"""
-    # The snapshot of the tool's `shutdown` serves for one start.
+    # The snapshot of the CLI's `shutdown` serves for one start.
     {_CACHE}; {_PAIR}; tool shutdown at:node0; until nodes exit; start nodes; expect-no-loss
     hurry 300; wait 500; kill node0 node3; start node0; until node0 ready; expect node0 empty
 """
 
 
 def _roll(replica: str, master: str) -> str:
-    """Return the steps that restart a replica, and then its master. The operator may order a failover before."""
+    """Return the steps that restart a replica, and then its master. The operator may request a failover first."""
     return f"""
         stop {replica}; wait 100|300; start {replica}; until {replica} in-step
         slow-down 3|100; hurry 500; wait 200; reset-links {master} data 0|100; wait 0..200
@@ -139,7 +139,7 @@ SCENARIOS: Final = {
         "a master hands over its role, and its successor is killed before it has saved", _CRASHED_SUCCESSOR
     ),
     "restart-at-once": _fixed("a master crashes, and returns at once with an old snapshot", _QUICK_RETURN),
-    "restart-planned": _fixed("a master hands over its role and returns", _PLANNED),
+    "restart-graceful": _fixed("a master hands over its role and returns", _GRACEFUL),
     "restart-empty": _fixed("a master returns empty, and its replica may hang for a moment", _EMPTY, _EMPTY_AT_ONCE),
     "restart-emptied": _fixed("a master returns without keys, because clients have deleted them", _EMPTIED),
     "restart-empty-no-votes": _fixed(

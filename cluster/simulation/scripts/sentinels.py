@@ -31,7 +31,7 @@ _BROKEN_DISKS: Final = f"""
     expect node1 master 14000
 """
 _SLOW_DISK: Final = f"""
-    # The time of a save is no stall. A save syncs the file and its folder.
+    # The time of a save is no stall. A save syncs the file and its directory.
     servers 2; watch 1; {_WRITES}
     slow-disk sentinels 1250; kill node0; expect node1 master 25000
 """
@@ -86,13 +86,13 @@ _ORDERLY_RESTART: Final = f"""
 """
 
 _STALE_REPLICA: Final = f"""
-    # The crash timeout holds only if a replica was in step.
+    # The crash timeout holds only if a replica was in sync.
     servers 2; watch 1 {_PATIENT} crash-timeout=500; {_WRITES}
     lock-out node1; hurry 300; wait 800..2300; kill node0; wait 1200; start node0; let-in node1
     expect-no-loss; expect node0 master
 """
 _STALE_SIBLING: Final = f"""
-    # After the crash timeout, only a replica that was in step is promoted.
+    # After the crash timeout, only a replica that was in sync is promoted.
     servers 3; watch 1 {_PATIENT} crash-timeout=500; {_WRITES}
     send node1 CONFIG SET replica-priority 1; lock-out node1; hurry 300; wait 1500
     kill node0; expect node2 master 1500; let-in node1

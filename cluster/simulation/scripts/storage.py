@@ -60,7 +60,7 @@ _RARE_MOMENTS: Final = (
     kill all; set databases 1; start all; wait 100; kill all; set databases 16
     """,
     f"""
-    # A member does not trust a file whose end is cut off.
+    # A member does not trust a file that is truncated.
     set appendfsync always; {_MEMBERS}; kill member; tear-file member 1000
     """,
     f"""
@@ -131,23 +131,23 @@ _FILES: Final = (
     slow-disk node0 10; {f"hurry 100 2; wait 20; {_restart('node0', 'stop')}; " * 3}
     """,
     f"""
-    # A copy has functions and expiry times, and no child of the old data replaces its file.
+    # A full sync has functions and expiry times, and no child of the old data replaces its file.
     set appendonly no; servers 2; strict-disk node1; clients log sessions; load-library node0 1; wait 200
     {_restart("node1", "stop")}; until node1 in-step; wait 100; child-time node1 2000; send node1 BGSAVE
     {_COPY}; until node1 in-step; until node1 no-child 2000; kill node1
     """,
     f"""
-    # After a copy, a replica begins a new append-only file.
+    # After a full sync, a replica begins a new append-only file.
     servers 2; clients log; wait 200; {_COPY}; until node1 in-step; wait 150; kill node1
     """,
     f"""
-    # A copy beside the old data also replaces the databases that the master has emptied.
+    # A full sync that loads beside the old data also replaces the databases that the master has emptied.
     set repl-diskless-load swapdb; servers 2; clients log other-database; hurry 200 20; wait 200
     writes off; freeze node1; send node0 CLIENT KILL TYPE replica; flush node0
     {_COPY}; expect-log node0 "lack of backlog" 500
     """,
     f"""
-    # A server promises nothing after a failed sync of its folder, and a start syncs that folder.
+    # A server promises nothing after a failed sync of its directory, and a start syncs that directory.
     set appendfsync always; servers 1; clients log; wait 100
     fail-call node0 sync error 1; send node0 BGREWRITEAOF; wait 300
     slow-disk node0 20; send node0 BGREWRITEAOF; wait 30; {_restart("node0")}; wait 100; cut-power node0
@@ -167,7 +167,7 @@ _FILES: Final = (
 
 _STREAMS: Final = (
     """
-    # A former master whose last writes its successor lacks gets a full copy.
+    # A former master whose last writes its successor lacks gets a full sync.
     servers 2; clients log; wait 100; cut node0 node1; wait 100
     send node1 REPLICAOF NO ONE; send node0 REPLICAOF ip:node1 6379; wait 800
     """,
@@ -204,7 +204,7 @@ _LOADS: Final = (
     new-history node0; until node3 loading; kill|cut-power|partition node0; expect-service slot0 6000
     """,
     """
-    # A master fails at any moment of a copy, whose link may break too.
+    # A master fails at any moment of a full sync, whose link may break too.
     new-history node0; meanwhile wait 0..600, reset-links node3 data; wait 0..60|0..600
     kill|cut-power|partition node0; wait 300|2500
     """,
@@ -224,7 +224,7 @@ def _fixed(text: str, *stories: str, machines: str = "") -> Scenario:
 
 SCENARIOS: Final = {
     "storage": Scenario("commands, full disks and crashes while a node saves or loads", only=_SEARCH),
-    "storage-stories": _fixed("rare timings of loads and syncs; the seed selects the script", *_RARE_MOMENTS),
+    "storage-timings": _fixed("rare timings of loads and syncs; the seed selects the script", *_RARE_MOMENTS),
     "storage-files": _fixed("the guarantees of snapshots and append-only files; the seed selects the script", *_FILES),
     "storage-streams": _fixed("the content of the replication stream; the seed selects the script", *_STREAMS),
     "storage-flush": _fixed(

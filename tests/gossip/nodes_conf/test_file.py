@@ -317,7 +317,7 @@ def test_a_file_that_was_deleted_or_replaced_is_written_anew(path: Path, fsync: 
     file.close()
 
 
-def test_a_durable_save_in_place_is_on_disk_before_the_rest_is_cut_off(
+def test_a_durable_save_in_place_is_on_disk_before_the_file_is_truncated(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = NodesConfFile(path)

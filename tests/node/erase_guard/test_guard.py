@@ -64,7 +64,7 @@ def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
 
 
 @pytest.mark.ci
-def test_a_replaced_base_makes_the_record_of_the_repl_history_void() -> None:
+def test_a_replaced_base_invalidates_the_record_of_the_replication_history() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
     master.command("SAVE")

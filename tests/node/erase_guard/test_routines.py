@@ -127,7 +127,7 @@ def test_a_replica_with_the_files_of_an_earlier_release_raises_no_alarm() -> Non
 
 
 @pytest.mark.parametrize("writes", [0, 5])
-def test_a_master_that_was_cut_off_needs_only_its_file_of_lost_writes(writes: int) -> None:
+def test_a_partitioned_master_needs_only_its_file_of_lost_writes(writes: int) -> None:
     scene = Scene.of_replication(repl_ping_replica_period=1)
     master, replica = scene.shard
     scene.world.run(1500)

@@ -108,7 +108,7 @@ def test_the_whole_is_loaded(loader: ServerHarness) -> None:
 
 @settings(max_examples=examples(60), deadline=None)
 @given(st.integers(0, len(WHOLE) - 1), st.booleans())
-def test_a_file_that_was_cut(loader: ServerHarness, cut: int, truncated: bool) -> None:
+def test_a_truncated_file(loader: ServerHarness, cut: int, truncated: bool) -> None:
     result, left = load(loader, WHOLE[:cut], truncated=truncated)
 
     multi = ENDS[COMMANDS.index(("MULTI",))]

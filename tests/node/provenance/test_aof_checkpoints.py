@@ -19,7 +19,7 @@ from cluster.recovery import sidecars
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_the_bounds_hold_for_every_cut(seed: int) -> None:
+def test_the_bounds_hold_for_every_truncation(seed: int) -> None:
     rng, checkpoints = Random(seed), [Checkpoint(0, 0, 0, 0)]
     size = unstreamed = offset = 0
     write_offsets = {}
@@ -49,7 +49,7 @@ def test_a_stream_of_only_writes_gives_the_exact_end() -> None:
     assert bounds_after_loss(checkpoints, 301) == (0, 3999)
 
 
-def test_writes_that_the_stream_lacks_void_earlier_checkpoints() -> None:
+def test_writes_that_the_stream_lacks_invalidate_earlier_checkpoints() -> None:
     checkpoints, latest = [Checkpoint(0, 0, 0, 0)], Checkpoint(100, 0, 99, 99)
 
     add_checkpoint(checkpoints, latest)

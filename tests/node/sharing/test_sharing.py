@@ -166,7 +166,7 @@ def test_a_node_that_was_away_refuses_a_deleted_user_from_its_first_request(
     assert not has_user(master, b"former")
 
 
-def test_a_change_on_a_node_that_is_cut_off_loses_against_a_deletion() -> None:
+def test_a_change_on_a_partitioned_node_loses_against_a_deletion() -> None:
     world = start()
     master, _, stale = world.nodes
     world.partition([stale])

@@ -1,7 +1,7 @@
 """The scenarios with durable shards.
 
 Generated scenarios are defined here. Fixed scripts share ``setup``, and are in ``elections``, ``files``, ``members``,
-``switching``, ``returns`` and ``takeovers``.
+``returns``, ``switching`` and ``takeovers``.
 """
 
 from typing import Final

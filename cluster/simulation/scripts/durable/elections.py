@@ -23,13 +23,13 @@ _RIVALS: Final = (
     hurry 600 20; wait 500; partition node0; hurry 100; wait 100
     send node1 CLUSTER FAILOVER FORCE; wait 1200""",
 )
-_ORPHANS: Final = """# A new master shows inherited writes only after a mark of its own term is committed.
+_ORPHANS: Final = """# A new master shows inherited writes only after a marker of its own term is committed.
     child-time node1 900; partition node0 node1; hurry 300; wait 300; cut-power node0; mend
     send node1 CLUSTER FAILOVER FORCE; until node1 leading; new-history node1
     wait 300; look node1; wait 700"""
 _IMPOSTOR: Final = """# An acknowledgement counts only on the link of the member that it names.
     partition node0 node1; hurry 500; forge-acks node1 500"""
-_DEAF: Final = """# A master steps down if no majority replicates from it, although its bus works.
+_BUS_ONLY: Final = """# A master steps down if no majority replicates from it, although its bus works.
     close-port node0; reset-links node0 data; expect-commits node1 node2 3100"""
 _EPOCHS: Final = """# A master keeps its slots against its predecessor's config epoch, of which no voter had heard.
     writes off; wait 100; partition node0 node1
@@ -40,7 +40,7 @@ _EPOCHS: Final = """# A master keeps its slots against its predecessor's config 
     send node2 CLUSTER FAILOVER FORCE; writes on; expect-commits node2 1000; wait 0..500
     mend; wait 500; expect node2 serving 1000"""
 
-_SILENCE: Final = """# A master whose machine is silent is replaced long before the node timeout, and stops serving.
+_UNRESPONSIVE: Final = """# A master whose host is unresponsive is replaced early, and stops serving.
     name replicas0 =heirs; name {lost} =lost; partition|mute|cut-power lost
     expect-commits heirs 1500; expect node0 not-admitting 500"""
 _NO_ELECTION: Final = "expect-commits node0 1500; expect node0 in-first-term"
@@ -65,16 +65,16 @@ SCENARIOS: Final = {
     "durable-impostor": Scenario(
         "a link acknowledges in the names of other members", (_IMPOSTOR,), beginning=beginning(shards="5:yes")
     ),
-    "durable-deaf": Scenario("replicas reach only the bus of their master", (_DEAF,), beginning=beginning()),
+    "durable-bus-only": Scenario("replicas reach only the bus of their master", (_BUS_ONLY,), beginning=beginning()),
     "durable-epochs": Scenario(
         "only a minority has heard of a master's last epoch", (_EPOCHS,), beginning=beginning(PATIENT, shards="5:yes")
     ),
-    "durable-silence": Scenario(
-        "a master's host becomes unresponsive", (_SILENCE.format(lost="node0"),), beginning=beginning(PATIENT)
+    "durable-unresponsive": Scenario(
+        "a master's host becomes unresponsive", (_UNRESPONSIVE.format(lost="node0"),), beginning=beginning(PATIENT)
     ),
-    "durable-silence-of-five": Scenario(
+    "durable-unresponsive-of-five": Scenario(
         "the same in a shard of five beside another shard, perhaps together with a replica",
-        (_SILENCE.format(lost="node0 node0|node2|node5"),),
+        (_UNRESPONSIVE.format(lost="node0 node0|node2|node5"),),
         beginning=beginning(PATIENT, shards="5:yes 1"),
     ),
     "durable-false-alarms": Scenario(

@@ -23,10 +23,10 @@ _STORAGE: Final = (
     {_NO_WITNESS}""",
     f"""# A member that no longer syncs each write is no witness after a restart.
     send node1 CONFIG SET appendfsync everysec; {_LAG}; partition node0; cut-power node1; {_NO_WITNESS}""",
-    """# A member that has failed a command acknowledges nothing until it has a full copy.
+    """# A member that has failed a command acknowledges nothing until its next full sync.
     cut node0 node2; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500
     expect-log node1 'has failed here' 500; expect-commits node0 2500; cut-power node0; mend; wait 1000""",
-    """# A member that has failed a command disconnects its own replica, which would seem to be in step.
+    """# A member that has failed a command disconnects its own replica, which would seem to be in sync.
     follow node1; wait 300; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500
     expect-log node1 'has failed here' 500; unfollow follower""",
 )
@@ -52,7 +52,7 @@ _BLACKOUTS: Final = (
     cut-power all; start all; heal; cut master0 replica0; hurry 300 40; wait 300
     cut-power all; mend; start all; expect-commits all 3500""",
 )
-_COPIES: Final = (
+_FULL_SYNCS: Final = (
     """# A snapshot carries its position, so the replicas can elect a master as soon as they have loaded it.
     load-time node1 node2 300; new-history node0; until node1 node2 loading; cut-power node0
     expect-commits node1 node2 3500""",
@@ -75,6 +75,8 @@ SCENARIOS: Final = {
         beginning=beginning("set rdbchecksum no; set enable-protected-configs yes; load-time 100"),
     ),
     "durable-blackout": Scenario("a whole durable shard loses power", _BLACKOUTS, beginning=beginning()),
-    "durable-copies": Scenario("a master loses power during full syncs and writes", _COPIES, beginning=beginning()),
+    "durable-full-syncs": Scenario(
+        "a master loses power during full syncs and writes", _FULL_SYNCS, beginning=beginning()
+    ),
     "durable-disks": Scenario("the master's disk fails", (_DISKS,), beginning=beginning(PATIENT)),
 }

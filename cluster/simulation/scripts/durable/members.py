@@ -24,7 +24,7 @@ _REPLACEMENTS: Final = (
     send node3 CLUSTER REPLICATE NO ONE; wait 700; kill node2; wait 500
     send node0 CLUSTER FORGET id:node1; wait 20; expect-commits node0; send node3 CLUSTER REPLICATE id:node0""",
 )
-_LEAVERS: Final = """# A member that has missed a failover does not follow its former master into another shard.
+_MOVED_MASTER: Final = """# A member that has missed a failover does not follow its former master into another shard.
     partition node2; wait 100; send node4 CLUSTER FAILOVER; wait 300; cut node4 node0 node1 node3 node5; wait 1800
     send node0 CLUSTER REPLICATE id:node1  # Only a shard that has stopped lets a needed member go.
     wait 800; send node0 CLUSTER FAILOVER FORCE; wait 400
@@ -42,7 +42,7 @@ SCENARIOS: Final = {
     "durable-replacements": Scenario(
         "dead replicas are replaced, and not forgotten", _REPLACEMENTS, beginning=beginning(VALKEY, shards="4:yes")
     ),
-    "durable-leavers": Scenario(
-        "a replaced master is elected in another shard", (_LEAVERS,), beginning=beginning(shards="3:yes 3:yes")
+    "durable-moved-master": Scenario(
+        "a replaced master is elected in another shard", (_MOVED_MASTER,), beginning=beginning(shards="3:yes 3:yes")
     ),
 }

@@ -31,7 +31,7 @@ _RETURNS: Final = (
 _LAGS: Final = f"""# A member that lacks more than repl-backlog-size continues the stream of the master's successor.
     kill node2; clients large-values; hurry 800; wait 800; writes off; wait 300
     kill node0; start node2; expect-commits node1 2000; expect-no-log node2 {_NO_COPY}; writes on"""
-_HISTORIES: Final = """# A restarted master takes a new replication id, because a member has marks that its file lacks.
+_HISTORIES: Final = """# A restarted master takes a new replication id, as a member has markers that its file lacks.
     cut node0 node1; hurry 300; wait 300; writes off; wait 1200; cut-power node0 node1
     mend; partition node2; start node0 node1; writes on; expect-commits node0 node1 2500; hurry 300; wait 300
     heal; expect-no-log node2 'Protocol error'"""

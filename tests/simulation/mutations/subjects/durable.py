@@ -130,7 +130,7 @@ MUTATIONS = [
         "is_stepping_down = is_late and",
         "is_stepping_down = False and",
         "a master without a majority keeps its replicas from electing",
-        "durable-deaf",
+        "durable-bus-only",
     ),
     Mutation(
         "durable-overlooks-absent-replica",
@@ -138,7 +138,7 @@ MUTATIONS = [
         "if self._shard.is_new:",
         "if False:",
         "a shard serves although a replica has missed the beginning of durable writes",
-        "durable-absent",
+        "durable-switch-on",
     ),
     Mutation(
         "durable-ends-without-majority",
@@ -146,7 +146,7 @@ MUTATIONS = [
         " or progress[node.node_id].marked_ms < asked_ms:",
         ":",
         "answers from before the order are enough to end durable writes",
-        "durable-orders",
+        "durable-switch-off",
     ),
     Mutation(
         "durable-slots-need-witnesses",
@@ -229,7 +229,7 @@ MUTATIONS = [
         "if position < shard.position or",
         "if True or",
         "a full synchronisation drops the position",
-        "durable-copies",
+        "durable-full-syncs",
     ),
     Mutation(
         "durable-continues-after-torn-write",
@@ -237,7 +237,7 @@ MUTATIONS = [
         "resume_points is not None and is_exact",
         "resume_points is not None",
         "a member continues the stream with a write behind its last bookmark",
-        "durable-copies",
+        "durable-full-syncs",
         1,
     ),
     Mutation(

@@ -214,7 +214,7 @@ MUTATIONS = [
         "if master.rules.is_durable:",
         "if False:",
         "the other masters elect a replica of a durable shard",
-        "durable-beginnings",
+        "durable-switch-missed",
     ),
     Mutation(
         "durable-shard-is-secret",
@@ -222,7 +222,7 @@ MUTATIONS = [
         "condition |= Condition.IS_DURABLE",
         "pass",
         "a master does not tell the other masters that its shard is durable",
-        "durable-beginnings",
+        "durable-switch-missed",
     ),
     Mutation(
         "durable-begins-without-replica",
@@ -230,7 +230,7 @@ MUTATIONS = [
         "self.unready_replica() or self._unresponsive_replica(asked_ms)",
         "None",
         "durable writes begin while a replica is away",
-        "durable-beginnings",
+        "durable-switch-missed",
         1,
     ),
     Mutation(
@@ -273,7 +273,7 @@ MUTATIONS = [
         "if self.is_active or self.has_ended:",
         "if self.is_active:",
         "a configuration file begins durable writes again after their end",
-        "durable-beginnings",
+        "durable-switch-missed",
         4,
     ),
     Mutation(
@@ -282,7 +282,7 @@ MUTATIONS = [
         "not shard.is_bound",
         "True",
         "a member follows its former master into another shard",
-        "durable-leavers",
+        "durable-moved-master",
     ),
     Mutation(
         "durable-ends-by-majority",
@@ -290,7 +290,7 @@ MUTATIONS = [
         "return is_committed and all(",
         "return is_committed and any(",
         "durable writes end although a member has not stored the end",
-        "durable-beginnings",
+        "durable-switch-missed",
         5,
     ),
 ]

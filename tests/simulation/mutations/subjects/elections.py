@@ -93,7 +93,7 @@ MUTATIONS = [
         "        if flag is NodeFlags.FAIL:\n            node.fail_since_ms = self.now_ms\n"
         "        elif flag is NodeFlags.MYSELF:\n",
         "a replica replaces its master because of a mark FAIL in an old nodes.conf",
-        "old-failure-marks",
+        "stale-fail-flags",
     ),
     Mutation(
         "serving-master-replaced",
@@ -202,7 +202,7 @@ MUTATIONS = [
         "    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.local_node.is_in_sync():",
         "    if True:",
         "a manual failover does not wait for the master's last writes",
-        "planned-failovers",
+        "manual-failovers",
         1,
     ),
     Mutation(
@@ -211,7 +211,7 @@ MUTATIONS = [
         "    ctx.emit(PauseClients(ctx.now_ms + PAUSE_FACTOR * ctx.settings.cluster_manual_failover_timeout))\n",
         "",
         "a master accepts writes while it is replaced",
-        "planned-failovers",
+        "manual-failovers",
         1,
     ),
     Mutation(

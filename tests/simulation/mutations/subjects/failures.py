@@ -138,7 +138,7 @@ MUTATIONS = [
         "    if any(is_down(ctx, node) for node in _doubtful_owners(ctx)):",
         "    if any(node.is_fail for node in _doubtful_owners(ctx)):",
         "the cluster is down although the failed master serves again",
-        "crashes-without-heir",
+        "crashes-without-successor",
     ),
     Mutation(
         "restarted-master-ignores-elections",
@@ -162,7 +162,7 @@ MUTATIONS = [
         "    is_back = is_answering(ctx, node) or node.data_received_ms > node.fail_since_ms",
         "    is_back = node.data_received_ms > node.fail_since_ms",
         "masters vote against one that has returned, because a replica that was stopped repeats an old FAIL message",
-        "crashes-without-heir",
+        "crashes-without-successor",
         2,
     ),
 ]

@@ -15,7 +15,7 @@ MUTATIONS = [
         "return not awaited",
         "return True",
         "the source deletes keys that the target's replicas lack",
-        "moves-stories",
+        "moves-rules",
     ),
     Mutation(
         "move-ignores-commits",
@@ -23,7 +23,7 @@ MUTATIONS = [
         "return verdict == SEND and has_slots and commits.committed >= max(shard.shard_config.position[1], 1)",
         "return True",
         "a move goes on after entries that no majority has",
-        "moves-stories",
+        "moves-rules",
         2,
     ),
     Mutation(
@@ -32,7 +32,7 @@ MUTATIONS = [
         "if self._is_safe():\n            self._ctx.owners.give(",
         "if True:\n            self._ctx.owners.give(",
         "the grant leaves before the source's successors know it",
-        "moves-stories",
+        "moves-rules",
         2,
     ),
     Mutation(
@@ -41,7 +41,7 @@ MUTATIONS = [
         "return self.entry.slots if self.state in (State.PAUSED, State.RECORDING_GRANT) else 0",
         "return 0",
         "the source accepts writes that the target does not get",
-        "moves-stories",
+        "moves-rules",
         8,
     ),
     Mutation(
@@ -50,7 +50,7 @@ MUTATIONS = [
         "if self._has_heard(wire.DONE):",
         "if True:",
         "the source deletes its keys at the grant",
-        "moves-stories",
+        "moves-rules",
     ),
     Mutation(
         "move-takes-back-unasked",
@@ -58,7 +58,7 @@ MUTATIONS = [
         "            self._connect_ms = self._ctx.now_ms + RETRY_MS\n            self._enter(State.RESUMING)",
         '            self._take_back("")',
         "the source takes the slots back when the link is lost",
-        "moves-stories",
+        "moves-rules",
         7,
     ),
     Mutation(
@@ -67,7 +67,7 @@ MUTATIONS = [
         "elif self._has_heard(wire.UNKNOWN):",
         "elif False:",
         "slots that the target has denied stay without an owner",
-        "moves-stories",
+        "moves-rules",
         9,
     ),
     Mutation(
@@ -76,7 +76,7 @@ MUTATIONS = [
         "        elif entry.phase is Phase.EXPORTING:\n",
         "        elif entry.phase is not Phase.RELEASED:\n            ctx.owners.take(entry.slots, None)\n",
         "the source's successor takes granted slots back",
-        "moves-stories",
+        "moves-rules",
         4,
     ),
     Mutation(
@@ -85,7 +85,7 @@ MUTATIONS = [
         "phase=Phase.EXPORTING, attempt=attempt",
         "phase=Phase.EXPORTING",
         "the next attempt has the name of one that has failed",
-        "moves-stories",
+        "moves-rules",
         11,
     ),
     Mutation(
@@ -94,7 +94,7 @@ MUTATIONS = [
         "elif self._is_granted or ",
         "elif ",
         "a target in doubt does not take the slots when the source asks",
-        "moves-stories",
+        "moves-rules",
         6,
     ),
     Mutation(
@@ -103,7 +103,7 @@ MUTATIONS = [
         "self._ctx.data.ask_for_sync()",
         "lambda: True",
         "the source deletes keys that are on no disk of the target",
-        "moves-stories",
+        "moves-rules",
         12,
     ),
     Mutation(
@@ -112,7 +112,7 @@ MUTATIONS = [
         "job.failure = FLUSHED",
         "pass",
         "a move goes on with a copy that FLUSHALL has made wrong",
-        "moves-stories",
+        "moves-rules",
         9,
     ),
     Mutation(
@@ -121,7 +121,7 @@ MUTATIONS = [
         "if not self.entry.slots & ~self._ctx.deleted:",
         "if True:",
         "the keys of a failed attempt stay at the target",
-        "moves-stories",
+        "moves-rules",
         11,
     ),
     Mutation(
@@ -130,7 +130,7 @@ MUTATIONS = [
         "if not entry.slots & ~ctx.deleted:",
         "if True:",
         "the source keeps the keys of slots that have moved",
-        "moves-stories",
+        "moves-rules",
     ),
     Mutation(
         "move-opens-slots-at-start",
@@ -138,7 +138,7 @@ MUTATIONS = [
         " or accounted_for >> slot & 1",
         "",
         "a restarted target takes hidden keys for a move key by key",
-        "moves-stories",
+        "moves-rules",
         20,
     ),
     Mutation(
@@ -164,7 +164,7 @@ MUTATIONS = [
         "return shard.ctx.state.myself.slot_bits | kept",
         "return shard.ctx.state.myself.slot_bits",
         "a charter without the slots outlives their uncommitted grant",
-        "moves-stories",
+        "moves-rules",
         17,
     ),
     Mutation(
@@ -173,7 +173,7 @@ MUTATIONS = [
         "awaited += patience_ms is None or now_ms - since_ms <= patience_ms",
         "awaited += 1",
         "a replica that never catches up keeps granted slots down",
-        "moves-stories",
+        "moves-rules",
         18,
     ),
     Mutation(
@@ -182,7 +182,7 @@ MUTATIONS = [
         "missed = ctx.owners.departed() & ~ctx.ledger.departed",
         "missed = 0",
         "files from before a move bring the keys of its slots back",
-        "moves-stories",
+        "moves-rules",
         20,
     ),
     Mutation(
@@ -191,7 +191,7 @@ MUTATIONS = [
         "lambda: _keep_migrated_keys(server)",
         "lambda: False",
         "deleted keys return when the source starts from its old snapshot",
-        "moves-stories",
+        "moves-rules",
         20,
     ),
     Mutation(
@@ -200,7 +200,7 @@ MUTATIONS = [
         "_parse_grants(ctx.owners.grants())",
         "()",
         "deleted keys return when the source crashes before the target's answer",
-        "moves-stories",
+        "moves-rules",
         21,
     ),
     Mutation(
@@ -209,7 +209,7 @@ MUTATIONS = [
         "return _offset_of(own[-1])",
         "return max(map(_offset_of, self._replication.feed.replicas))",
         "a follower outside the cluster stands in for a stalled replica",
-        "moves-stories",
+        "moves-rules",
         25,
     ),
     Mutation(
@@ -218,7 +218,7 @@ MUTATIONS = [
         "or not server.settings.save or",
         "or not server.settings.save or server.replication.feed.replicas or",
         "a target with a replica skips its save",
-        "moves-stories",
+        "moves-rules",
         23,
     ),
     Mutation(
@@ -227,7 +227,7 @@ MUTATIONS = [
         "wanted = saver.files_begun + 1",
         "wanted = saver.files_begun",
         "a snapshot from before the move counts as the target's save",
-        "moves-stories",
+        "moves-rules",
         23,
     ),
     Mutation(
@@ -236,7 +236,7 @@ MUTATIONS = [
         "is_deferred or aof.has_synced(position):",
         "is_deferred or True:",
         "a move goes on before the append-only file is synced",
-        "moves-stories",
+        "moves-rules",
         12,
     ),
     Mutation(
@@ -245,7 +245,7 @@ MUTATIONS = [
         "pause_slots(restriction.paused, restriction.closed)",
         "pause_slots(0, 0)",
         "the source takes writes during the switch",
-        "moves-stories",
+        "moves-rules",
         8,
     ),
     Mutation(
@@ -254,7 +254,7 @@ MUTATIONS = [
         "if limit.evicts else free_bytes",
         "if False else free_bytes",
         "a full cache refuses a slot at once",
-        "moves-stories",
+        "moves-rules",
         26,
     ),
     Mutation(
@@ -263,7 +263,7 @@ MUTATIONS = [
         "not server.memory_limit.make_room_for(needed_bytes)",
         "server.memory_limit.free_bytes() < needed_bytes",
         "a full cache makes no room for a slot",
-        "moves-stories",
+        "moves-rules",
         26,
     ),
     Mutation(
@@ -272,7 +272,7 @@ MUTATIONS = [
         'not keeps_own(self._server, self._link, code):\n            self._take_command([b"FUNCTION", b"LOAD", code]',
         'True:\n            self._take_command([b"FUNCTION", b"LOAD", b"REPLACE", code]',
         "a move rolls the target's library back",
-        "moves-stories",
+        "moves-rules",
         27,
     ),
     Mutation(
@@ -281,7 +281,7 @@ MUTATIONS = [
         "self._ready.add(commands_for(server, link, self._libraries))",
         "pass",
         "the target lacks the source's libraries",
-        "moves-stories",
+        "moves-rules",
         27,
     ),
     Mutation(
@@ -290,7 +290,7 @@ MUTATIONS = [
         "self._ready.take_all(self._behind_snapshot)",
         "self._behind_snapshot.clear()",
         "the writes during the snapshot do not reach the target",
-        "moves-stories",
+        "moves-rules",
         27,
     ),
     Mutation(
@@ -299,7 +299,7 @@ MUTATIONS = [
         "server.event_loop.replicate([(0, entry_command(entry))])",
         "pass",
         "replicas and the append-only file get no entry of a move",
-        "moves-stories",
+        "moves-rules",
         1,
     ),
     Mutation(
@@ -308,7 +308,7 @@ MUTATIONS = [
         "if keyspace.collects_effects:",
         "if False:",
         "the source's replicas keep the moved keys",
-        "moves-stories",
+        "moves-rules",
         27,
     ),
     Mutation(
@@ -317,7 +317,7 @@ MUTATIONS = [
         "if options.ledger and options.include_keys:",
         "if False:",
         "a snapshot has the keys of an import without its entry",
-        "moves-stories",
+        "moves-rules",
         30,
     ),
     Mutation(
@@ -326,7 +326,7 @@ MUTATIONS = [
         "for entry in options.ledger:",
         "for entry in ():",
         "a rewritten file has the keys of an import without its entry",
-        "moves-stories",
+        "moves-rules",
         29,
     ),
     Mutation(
@@ -335,7 +335,7 @@ MUTATIONS = [
         "server.ledger_records.snapshot_loaded(parser)",
         "pass",
         "a replica that loads a snapshot knows no open move",
-        "moves-stories",
+        "moves-rules",
         30,
     ),
     Mutation(
@@ -344,7 +344,7 @@ MUTATIONS = [
         "write_table(values, expiries, write,",
         "write_table(values, {}, write,",
         "moved keys never expire",
-        "moves-stories",
+        "moves-rules",
         26,
     ),
     Mutation(
@@ -353,7 +353,7 @@ MUTATIONS = [
         "            self.export_writes(requests)\n",
         "            pass\n",
         "simple writes during a move do not reach the target",
-        "moves-stories",
+        "moves-rules",
         27,
     ),
 ]

@@ -69,7 +69,7 @@ MUTATIONS = [
         "return self._loaded.is_restored or self._loaded.content not in digests",
         "return True",
         "a master takes its role back with the files of its stop",
-        "restart-planned",
+        "restart-graceful",
     ),
     Mutation(
         "empty-master-serves",
@@ -182,7 +182,7 @@ MUTATIONS = [
         "Files(content_digest(aof_paths(server)), is_current",
         "Files(content_digest([]), is_current",
         "a master takes its own append-only file for a backup",
-        "restart-planned",
+        "restart-graceful",
     ),
     Mutation(
         "old-folder-wipes-shard",
@@ -208,7 +208,7 @@ MUTATIONS = [
         "server.pauses.pause_for_backup(client.id, until_ms)",
         "pass",
         "the files of a backup show different moments",
-        "tool-far-backup",
+        "cli-slow-backup",
         2,
     ),
 ]

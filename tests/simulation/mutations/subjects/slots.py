@@ -87,7 +87,7 @@ MUTATIONS = [
         "if link.config_epoch < sender.config_epoch or",
         "if False or",
         "a new master loses its slots by a message from before its election, which arrives on the other link",
-        "planned-failovers",
+        "manual-failovers",
         5,
     ),
     Mutation(
@@ -96,7 +96,7 @@ MUTATIONS = [
         "            _hand_over_slots(ctx, node, master, header)",
         "            pass",
         "the slots of a replaced master have no owner until its successor is heard",
-        "planned-failovers",
+        "manual-failovers",
     ),
     Mutation(
         "import-ignores-the-successor",

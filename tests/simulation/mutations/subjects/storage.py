@@ -49,7 +49,7 @@ MUTATIONS = [
         "        if aof.was_truncated:\n",
         "        if False:\n",
         "a member trusts an append-only file whose end was cut off",
-        "storage-stories",
+        "storage-timings",
         7,
     ),
     Mutation(
@@ -58,7 +58,7 @@ MUTATIONS = [
         "is_stored = server.bus.has_synced_durable_record()",
         "is_stored = True",
         "a member acknowledges while nodes.conf promises a file that it has given up",
-        "storage-stories",
+        "storage-timings",
         8,
     ),
     Mutation(
@@ -67,7 +67,7 @@ MUTATIONS = [
         "LogIntegrity.INTACT if aof.has_synced(aof.position) else LogIntegrity.WRITTEN",
         "LogIntegrity.INTACT",
         "nodes.conf promises a synced file before the file is synced",
-        "storage-stories",
+        "storage-timings",
         9,
     ),
     Mutation(
@@ -76,7 +76,7 @@ MUTATIONS = [
         "aof.make_durable()  # No power",
         "pass  # No power",
         "a power cut brings back the bookmark of an outdated file",
-        "storage-stories",
+        "storage-timings",
         10,
     ),
     Mutation(
@@ -85,7 +85,7 @@ MUTATIONS = [
         "files.saved_position() or files.spare_saved_position or",
         "files.saved_position() or",
         "one start with a wrong setting erases the position in each member's file",
-        "storage-stories",
+        "storage-timings",
         6,
     ),
     Mutation(
@@ -94,7 +94,7 @@ MUTATIONS = [
         "False if server.loader.is_loading else self._options.save",
         "self._options.save",
         "a shutdown that has waited saves a part of the data that is being loaded",
-        "storage-stories",
+        "storage-timings",
     ),
     Mutation(
         "rewrite-during-load",
@@ -102,7 +102,7 @@ MUTATIONS = [
         "if not self._server.loader.is_loading:  # A scheduled",
         "if True:  # A scheduled",
         "a scheduled rewrite saves a part of the data that is being loaded",
-        "storage-stories",
+        "storage-timings",
         1,
     ),
     Mutation(
@@ -111,7 +111,7 @@ MUTATIONS = [
         "_stop_saving(server, to_disk=True)  # A client",
         "pass  # A client",
         "a file of the old data, begun while the received snapshot is synced, stays in use",
-        "storage-stories",
+        "storage-timings",
         2,
     ),
     Mutation(
@@ -120,7 +120,7 @@ MUTATIONS = [
         "is_loading = server.loader.progress is not None",
         "is_loading = server.loader.is_loading",
         "an append-only file begins with the data that a swapdb load is about to replace",
-        "storage-stories",
+        "storage-timings",
         3,
     ),
     Mutation(
@@ -129,7 +129,7 @@ MUTATIONS = [
         "await trio.lowlevel.checkpoint_if_cancelled()  # The link can close",
         "pass  # The link can close",
         "a promoted replica begins a load, and answers LOADING for ever",
-        "storage-stories",
+        "storage-timings",
         43,
     ),
     Mutation(
@@ -138,7 +138,7 @@ MUTATIONS = [
         "saver.save(has_position=False)",
         "saver.save()",
         "the empty snapshot of an uncommitted FLUSHALL continues the stream",
-        "storage-stories",
+        "storage-timings",
         5,
     ),
     Mutation(
@@ -235,7 +235,7 @@ MUTATIONS = [
         "keep_last=self._aof.descriptor >= 0",
         "keep_last=False",
         "a rewrite deletes the writes that have come since its fork",
-        "storage-stories",
+        "storage-timings",
         11,
     ),
     Mutation(
@@ -253,7 +253,7 @@ MUTATIONS = [
         "self._aof.descriptor >= 0)\n",
         "self._aof.descriptor >= 0)\n        [_unlink(directory.path(old.name)) for old in manifest.history]\n",
         "a rewrite deletes the old files while the manifest still lists them",
-        "storage-stories",
+        "storage-timings",
         11,
     ),
     Mutation(
@@ -262,7 +262,7 @@ MUTATIONS = [
         "        MACHINE.files.fsync(file.fileno())\n",
         "",
         "a base, a manifest or a snapshot gets its name before its content is on disk",
-        "storage-stories",
+        "storage-timings",
         11,
     ),
     Mutation(
@@ -271,7 +271,7 @@ MUTATIONS = [
         "        sync_directory(os.path.dirname(self._path))\n",
         "",
         "a power cut brings back the former manifest or snapshot",
-        "storage-stories",
+        "storage-timings",
         11,
     ),
     Mutation(
@@ -396,7 +396,7 @@ MUTATIONS = [
         "aof.make_durable()  # A power",
         "aof.flush(force=True)  # A power",
         "a power cut leaves a gap between two incr files",
-        "storage-stories",
+        "storage-timings",
         11,
     ),
     Mutation(
@@ -405,7 +405,7 @@ MUTATIONS = [
         "self._remove_in_background([directory.path(name)])  # A power",
         "pass  # A power",
         "a power cut brings back the writes of a rewrite that was given up",
-        "storage-stories",
+        "storage-timings",
         12,
     ),
     Mutation(

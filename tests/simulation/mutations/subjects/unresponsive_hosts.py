@@ -9,7 +9,7 @@ MUTATIONS = [
         "return is_lost or unresponsive_ms > ctx.node_timeout_ms",
         "return unresponsive_ms > ctx.node_timeout_ms",
         "a durable shard waits for the node timeout, although its master's machine is silent",
-        "durable-silence",
+        "durable-unresponsive",
     ),
     Mutation(
         "silence-master-serves-on",
@@ -54,7 +54,7 @@ MUTATIONS = [
         "health.wait_for_majority(ctx)",
         "pass",
         "an ordinary master that was replaced early accepts writes until the node timeout",
-        "silent-master",
+        "unresponsive-master",
     ),
     Mutation(
         "silence-stale-replica",
@@ -62,6 +62,6 @@ MUTATIONS = [
         "master.unconfirmed_ms > timeout_ms(ctx) + AGREEMENT_MS",
         "False",
         "a replica that was cut off long before its master is elected early",
-        "silent-master-without-heir",
+        "unresponsive-master-without-successor",
     ),
 ]
