@@ -91,6 +91,8 @@ class Faults:
                 self.refuse_peers(frozenset(map(int, arguments)))
             case b"delay":
                 (self.delay_ms,) = map(_duration_ms, arguments)
+                if not self.delay_ms:
+                    self._server.pauses.retry_postponed()
             case b"refuse-clients":
                 self.refuse_clients()
             case b"refuse-writes":
@@ -256,6 +258,8 @@ class Faults:
         set_time.shorten_waits(server, (LATE_REPLY,), _CENTURY_MS)
         server.faults = Faults(server, self._record)
         server.conditions.refresh()
+        if self.delay_ms:
+            server.pauses.retry_postponed()
 
 
 def _is_local(client: Client) -> bool:
