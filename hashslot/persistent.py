@@ -16,7 +16,7 @@ from typing import Any, Final
 from hashslot import directories
 from hashslot.clusters import Cluster
 from hashslot.directives import text_of, write_private
-from hashslot.errors import FaultError, ReplyError
+from hashslot.errors import ReplyError, StartError
 from hashslot.replicated import Sentinel
 from hashslot.server import Server
 from hashslot.server_set import ServerSet
@@ -114,9 +114,13 @@ class PersistentCluster(_PersistentSet, Cluster):
 
     def _prepare_files(self) -> None:
         super()._prepare_files()
-        for slot in list(self._migrations.open):
-            with contextlib.suppress(FaultError):  # A master is down. The slot stays open, with all its keys.
-                self._migrations.finish(slot)
+        if not self._migrations.open:
+            return
+        with contextlib.suppress(OSError, ReplyError, StartError):  # If it fails, the slot stays open with its keys.
+            for node in [node for node in self.nodes if not node.pid]:
+                self.restart(node)
+            self.wait_until_ok(_SAVE_S)
+        self._finish_migrations()
 
     def _with_current_host(self, found: re.Match[str]) -> str:
         """Return the start of a line of nodes.conf. The set may have listened on another address before."""

@@ -340,13 +340,15 @@ def test_a_set_from_a_directory_listens_as_the_new_command_says(
 
 
 @pytest.mark.slow
-def test_faults_do_not_outlast_a_set_in_its_directory(shell: Shell, tmp_path: Path) -> None:
+@pytest.mark.parametrize("fault", ["loading", "kill"])
+def test_faults_do_not_outlast_a_set_in_its_directory(shell: Shell, tmp_path: Path, fault: str) -> None:
     words = ("up", "--masters", "2", "--replicas", "0", "--directory", str(tmp_path))
     shell.run(*words)
     with redis.Redis("127.0.0.1", shell.port) as first:
         first.set("b", 1)  # Slot 3300.
     shell.run("half-migrate", "b")
-    shell.run("loading", "master-2")  # A server that is loading would not save.
+    # A server that is loading would not save, and a killed one cannot close the slot.
+    shell.run(fault, "master-2" if fault == "loading" else "master-1")
     shell.down()
 
     assert shell.run(*words)["nodes"][1]["slots"] == "3300 8192-16383"
