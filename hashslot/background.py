@@ -59,8 +59,8 @@ NAMES: Final = {
     "single": "A single server",
 }
 _FAILURES: Final = (ReplyError, OSError, LookupError, RuntimeError, Unsupported, ValueError)
-_UNINTERRUPTED: Final = ("up", "restart", "reset", "down")
-"""The requests that start or stop servers, and therefore always run to their end."""
+_UNINTERRUPTED: Final = ("up", "reset", "down")
+"""The requests that start or stop the whole set, and therefore always run to their end."""
 
 
 class NotRunning(Exception):
@@ -206,21 +206,23 @@ class Keeper:
         if not hasattr(self.servers, method):
             raise ValueError(f"{NAMES[self.kind]} does not have this fault.")
         if node_of is not None:
-            words = [self._server_for(method, node_of), *words[1:]]
+            words = [self._server_for(method, node_of, options), *words[1:]]
         getattr(self.servers, method)(*words, **options)
 
-    def _server_for(self, method: str, key: str) -> Server:
+    def _server_for(self, method: str, key: str, options: dict[str, Any]) -> Server:
         """Return the master of a key, or a replica of it for ``lagging``.
 
-        A command that brings a server back means the master that a fault has stopped, not its healthy successor.
+        A command that ends a fault means the master that this fault has hit, not its healthy successor.
         """
         servers = self.servers
         if method == "resume":
-            if paused := servers._stopped_masters(key, "pause"):
+            if paused := servers._masters_hit(key, "pause"):
                 return paused[-1]
             raise ValueError("No master of this key is paused.")
         if method == "restart" and (former := servers.former_master_of(key)):
             return former
+        if method == "delay" and not options["seconds"] and (delayed := servers._masters_hit(key, "delay")):
+            return delayed[-1]
         master = servers.master_of(key)
         if method != "lagging":
             return master

@@ -19,7 +19,7 @@ from hashslot.lifecycle import Options
 from hashslot.listening import LOOPBACK
 from hashslot.migrations import Migrations, SlotTraffic
 from hashslot.server import Server, ask_all, fields
-from hashslot.server_set import STALLING, AnyServer, ServerSet, exclusive, setting_of
+from hashslot.server_set import AnyServer, ServerSet, answering, exclusive, setting_of
 from hashslot.slot_moves import SlotMove
 from hashslot.slots import SLOT_COUNT, key_slot
 from hashslot.snapshots import empty_snapshot
@@ -225,7 +225,7 @@ class Cluster(ServerSet):
     def _wait_for_agreement(self, former: Server, slots: int) -> None:
         """Wait for the end of a failover. While other faults last, the cluster may never become healthy."""
         others = [fault for fault in self._faults.active("kill", "pause", "partition") if fault.servers != [former]]
-        if not others and not self._sides and not self._faults.active(*STALLING):
+        if not others and not self._sides and not self._stalled():
             self.wait_until_ok()
             return
         nodes = [node for node in self._side_of(former) if node.is_reachable]
@@ -359,7 +359,9 @@ class Cluster(ServerSet):
     def without_quorum(self, node: AnyServer | None = None) -> None:
         """Disconnect a node, or all nodes, from all others. It answers CLUSTERDOWN until :meth:`heal`."""
         self._require_hashslot("without_quorum")
-        alone = self._reachable() if node is None else [self.node(node)]
+        alone = self._reachable() if node is None else [answering(self.node(node))]
+        if not alone:
+            raise RuntimeError("every node is killed or paused")
         self.partition(*alone)
         self.wait_for(lambda: all(map(self._refuses_queries, alone)), "nodes without a quorum to stop serving")
 
@@ -431,7 +433,7 @@ class Cluster(ServerSet):
         """Return whether a durable shard has a master, and the others follow it unless a fault stalls one."""
         self._follow_failovers()
         masters = [node for node, view in views_of(shard).items() if "master" in view.flags]
-        is_stalled = any(self._faults.active(*STALLING, on=node) for node in shard)
+        is_stalled = not self._stalled().isdisjoint(shard)
         return len(masters) == 1 and (is_stalled or all(_durable_field(node, "state") == "ok" for node in shard))
 
     def _elect(self, replica: Server, master_id: str) -> None:
@@ -455,18 +457,29 @@ class Cluster(ServerSet):
 
     def _awaits_election(self, server: Server) -> bool:
         """Return whether a node is in a durable shard without a master, whose election faults may prevent."""
-        shard = self.nodes[self.nodes.index(server) % self.master_count :: self.master_count]
-        if not self._is_durable or not any(self._faults.active("kill", "pause", *STALLING, on=node) for node in shard):
-            return False
-        return not any(node in shard and _durable_field(node, "state") == "ok" for node in self._writable())
+        hindered = self._stalled() | self._faults.servers_with("kill", "pause")
+        for shard in self._durable_shards:
+            if server in shard and (hindered.intersection(shard) or _has_lost_its_data(shard)):
+                return not any(node in shard and _durable_field(node, "state") == "ok" for node in self._writable())
+        return False
+
+    @property
+    def _durable_shards(self) -> list[list[Server]]:
+        return [self.nodes[first :: self.master_count] for first in range(self.master_count) if self._is_durable]
+
+    def _obstacle_to_recovery(self) -> str:
+        for shard in filter(_has_lost_its_data, self._durable_shards):
+            return (
+                f"the durable shard of {shard[0].name} cannot elect a master, because most of its members have "
+                "restarted without their data. With the directive appendonly yes, a killed server keeps them"
+            )
+        return super()._obstacle_to_recovery()
 
     def _needs_killed_servers(self) -> bool:
         """Return whether a killed master has no replica with its data, or too few nodes run to elect a master."""
         nodes = self._reachable()
-        if self._is_durable:
-            shards = [self.nodes[first :: self.master_count] for first in range(self.master_count)]
-            if any(map(self._lacks_majority, shards)):
-                return True
+        if any(map(self._lacks_majority, self._durable_shards)):
+            return True
         views = views_of(nodes)
         running = {self._ids[node.name] for node in nodes}
         with_successor = running | {view.master for node, view in views.items() if _may_take_over(node)}
@@ -578,6 +591,16 @@ def _may_take_over(replica: Server) -> bool:
 
 def _durable_field(node: Server, name: str) -> str:
     return fields(node.call("CLUSTER", "INFO"))[f"durable_{name}"]
+
+
+def _has_lost_its_data(shard: list[Server]) -> bool:
+    """Return whether a majority of a durable shard runs without data, and no elected master can send them any."""
+    running = [node for node in shard if node.is_reachable]
+    empty = [node for node in running if not _durable_position(node)]
+    if 2 * len(empty) <= len(shard):
+        return False
+    masters = [node for node, view in views_of(running).items() if "master" in view.flags]
+    return all(b"durable_elected:no" in node.call("CLUSTER", "INFO") for node in masters)
 
 
 def _by_priority(replicas: list[Server]) -> list[Server]:

@@ -66,6 +66,10 @@ class FaultLog:
         found = [fault for fault in self.entries if fault.state == "active" and (not names or fault.name in names)]
         return [fault for fault in found if on is None or on in fault.servers]
 
+    def servers_with(self, *names: str) -> set[Server]:
+        """Return the servers that have an active fault with one of these names."""
+        return {server for fault in self.active(*names) for server in fault.servers}
+
     def undo(self, fault: Fault) -> None:
         """Undo a fault. If that raises an exception, the fault stays active."""
         if fault in self._undo:

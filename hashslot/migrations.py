@@ -24,7 +24,7 @@ _OPEN_S: Final = 0.05
 """The time for which a slot that moves back and forth stays open, so that clients get ASK."""
 _POLL_S: Final = 0.02
 _STOPS_SOURCE: Final = ("loading",)
-_STOPS_TARGET: Final = ("loading", "out_of_memory", "read_only", "refuse_connections")
+_STOPS_TARGET: Final = ("loading", "out_of_memory", "read_only")
 _SHOWN_KEYS: Final = 5
 _ERRORS: Final = (OSError, ReplyError, LookupError, RuntimeError)
 
@@ -85,6 +85,8 @@ class Migrations:
 
     def _check_ends(self, move: SlotMove, views: dict[Server, View]) -> None:
         """Raise LookupError unless both masters can take part in a migration, and a majority is on their side."""
+        if self.cluster.node(move.target.name) in self.cluster._inaccessible():  # MIGRATE would block the source.
+            raise LookupError(f"{move.target.name} refuses connections or answers too late")
         running = {view.id for view in views.values()}
         for end, names in ((move.source, _STOPS_SOURCE), (move.target, _STOPS_TARGET)):
             for fault in self.cluster._faults.active(*names, on=self.cluster.node(end.name)):
@@ -97,7 +99,7 @@ class Migrations:
 
     def _followers(self, master: Server, views: dict[Server, View]) -> list[Server]:
         """Return the replicas of a master that no fault keeps from applying its writes."""
-        stalled = {fault.servers[0].name for fault in self.cluster._faults.active("lagging", "loading")}
+        stalled = {node.name for node in self.cluster._faults.servers_with("lagging", "loading")}
         return [node for node, view in views.items() if view.master == views[master].id and node.name not in stalled]
 
     def time_to_wait(self, move: SlotMove, nodes: Sequence[Server]) -> float | None:
@@ -190,7 +192,7 @@ class SlotTraffic:
     """
 
     def __init__(self, migrations: Migrations, move: SlotMove, fault: Fault, *, ends_with_heal: bool) -> None:
-        self.fault = fault
+        self.fault: Fault = fault
         self.ends_with_heal = ends_with_heal
         self.count = 0
         """The number of completed moves."""

@@ -15,7 +15,7 @@ from hashslot.faults import Fault
 from hashslot.libraries import Endpoint, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server, ask_all, fields, successors_among
-from hashslot.server_set import STALLING, AnyServer, ServerSet
+from hashslot.server_set import AnyServer, ServerSet
 from hashslot.snapshots import empty_snapshot
 
 if TYPE_CHECKING:
@@ -110,16 +110,16 @@ class Replication(ServerSet):
     def _wait_for_successor(self, former: Server) -> None:
         """Wait for the end of a failover. While other faults last, the set may never become healthy."""
         self.wait_for(lambda: self.master is not former, f"a replica to take over from {former!r}")
-        if self._faults.active("partition", "pause", *STALLING):
+        if self._faults.active("partition", "pause") or self._stalled():
             self._wait_for_role(former if former.is_reachable else self.master)
         else:
             self.wait_until_ok()
 
     def _successors(self, master: Server, replicas: Sequence[Server]) -> list[Server]:
         # The other servers must connect to the new master.
-        accepting = [node for node in replicas if not self._faults.active("refuse_connections", on=node)]
+        accepting = [node for node in replicas if node not in self._inaccessible()]
         if not accepting:
-            raise ValueError(f"every replica of {master!r} refuses connections")
+            raise ValueError(f"every replica of {master!r} refuses connections or answers too late")
         return super()._successors(master, accepting)
 
     def _replace(self, master: Server, successors: list[Server]) -> None:
@@ -308,13 +308,18 @@ class Sentinel(Replication):
         return [dict(zip(answer[::2], answer[1::2], strict=True)) for answer in answers]
 
     def _choose_master(self, masters: list[Server]) -> Server:
-        epochs = sorted((int(report[b"config-epoch"]), int(report[b"port"])) for report in self._reports())
-        by_port = {port: epoch for epoch, port in epochs}
+        """Choose the master that the Sentinel with the newest config epoch gives to clients.
+
+        Until all replicas follow the new master, SENTINEL MASTER has the new epoch but still the old port.
+        """
+        sentinels = [node for node in self.sentinels if node.is_reachable]
+        epochs = [int(report[b"config-epoch"]) for report in self._reports()]
+        by_port = {port: epoch for epoch, port in sorted(zip(epochs, map(self._master_port, sentinels), strict=True))}
         return max(masters, key=lambda node: by_port.get(node.port, -1))
 
     def _agrees_on_roles(self) -> bool:
-        """Ignore a master that refuses connections, because no Sentinel can change or check its role."""
-        masters = [node for node in self._writable() if not self._faults.active("refuse_connections", on=node)]
+        """Ignore a master that is inaccessible, because no Sentinel can change or check its role."""
+        masters = [node for node in self._writable() if node not in self._inaccessible()]
         return len(masters) < 2 or not any(node.is_reachable for node in self.sentinels)
 
     def _request_failover(self, sentinel: Server) -> None:
@@ -376,7 +381,7 @@ class Sentinel(Replication):
 
     def _free_a_successor(self, lost: list[Server], among: Sequence[Server]) -> bool:
         """Return whether the Sentinels have a replica to promote. If all lag, end that, because it stalls Sentinels."""
-        unfit = lost + [fault.servers[0] for fault in self._faults.active("loading", "refuse_connections")]
+        unfit = {*lost, *self._inaccessible(), *self._faults.servers_with("loading")}
         replicas = [node for node in self._following() if node in among and node not in unfit]
         if all(self._faults.active("lagging", on=node) for node in replicas):
             for fault in [fault for node in replicas for fault in self._faults.active("lagging", on=node)]:

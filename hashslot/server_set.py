@@ -36,8 +36,8 @@ _OF_PROCESS: Final = (
     *("lose_reply", "fail_next", "slow_next"),
 )
 """The faults that end with the server's process."""
-STALLING: Final = ("loading", "lagging", "refuse_connections")
-"""The faults that can keep a running server out of replication."""
+_BLOCKING_DELAY_S: Final = 5.0
+"""The delay at which the requests of other servers begin to time out, as if the server refused connections."""
 _OUT_OF_MEMORY: Final = {"maxmemory-policy": b"noeviction", "maxmemory": b"1"}
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 
@@ -75,7 +75,7 @@ class ServerSet(Resettable):
         self._noticed: set[Fault] = set()
         """The faults of which the other servers were told."""
         self._served: dict[Fault, int] = {}
-        """The slots that a server had as a master when it was killed or paused, as a bit mask."""
+        """The slots that a server had as a master when it was killed, paused or delayed, as a bit mask."""
         self._delays: dict[Server, float] = {}
         self._memory_settings: dict[Server, dict[str, bytes]] = {}
         """The settings that ``out_of_memory`` has replaced."""
@@ -241,10 +241,10 @@ class ServerSet(Resettable):
 
     def former_master_of(self, key: str | bytes) -> Server | None:
         """Return the killed or paused server that was the master of a key most recently, if there is one."""
-        return next(reversed(self._stopped_masters(key, "kill", "pause")), None)
+        return next(reversed(self._masters_hit(key, "kill", "pause")), None)
 
-    def _stopped_masters(self, key: str | bytes, *faults: str) -> list[Server]:
-        """Return the servers that these faults have stopped as masters of a key, oldest first."""
+    def _masters_hit(self, key: str | bytes, *faults: str) -> list[Server]:
+        """Return the servers that were masters of a key when one of these active faults began, oldest first."""
         slot = key_slot(as_bytes(key))
         return [fault.servers[0] for fault in self._faults.active(*faults) if self._served[fault] >> slot & 1]
 
@@ -392,16 +392,25 @@ class ServerSet(Resettable):
         """Return whether a server is a replica that has yet to connect to a master which can serve it."""
         info = server.info("replication") if server in self._data_nodes else {}
         master = self._master_in(info)
-        if master is None or info["master_link_status"] == "up" or self._faults.active(*STALLING, on=server):
+        if master is None or info["master_link_status"] == "up" or server in self._stalled():
             return False
         return self._can_serve_replicas(master)
 
     def _can_serve_replicas(self, server: Server) -> bool:
         """Return False for a stalled server, and for a replica that is not connected to a running master."""
-        if self._faults.active(*STALLING, on=server):
+        if server in self._stalled():
             return False
         info = server.info("replication")
         return info["role"] == "master" or (info["master_link_status"] == "up" and self._master_in(info) is not None)
+
+    def _inaccessible(self) -> set[Server]:
+        """Return the running servers to which a replica, a Sentinel or a slot's source cannot connect."""
+        slow = {server for server, seconds in self._delays.items() if seconds >= _BLOCKING_DELAY_S}
+        return slow | self._faults.servers_with("refuse_connections")
+
+    def _stalled(self) -> set[Server]:
+        """Return the running servers that a fault can keep out of replication."""
+        return self._inaccessible() | self._faults.servers_with("loading", "lagging")
 
     def _master_in(self, info: dict[str, str]) -> Server | None:
         """Return the master that a server's INFO names, unless it is killed or paused."""
@@ -457,6 +466,7 @@ class ServerSet(Resettable):
         """Delay all answers of a server. 0 ends the delay."""
         server = self._fault("delay", node, "DELAY", _milliseconds(seconds))
         delays = self._faults.active("delay", on=server)
+        self._served[delays[-1]] = self._served_slots(server)
         self._faults.end(*(delays[:-1] if seconds else delays))
         self._delays[server] = seconds
         return server
@@ -469,9 +479,9 @@ class ServerSet(Resettable):
     def heal(self) -> None:
         """End all faults except killed servers. Wait until the set is healthy, and the replicas have caught up.
 
-        Raises TimeoutError at once if it is evident that the set needs a killed server for that. After it has done all
-        that it can, it raises FaultError for the faults that have failed or cannot be ended. It tries the latter again
-        in the next call.
+        Raises TimeoutError at once if it is evident that the set needs a killed server or lost data for that. After it
+        has done all that it can, it raises FaultError for the faults that have failed or cannot be ended. It tries the
+        latter again in the next call.
         """
         self.find_ended()
         self._stop_threads(only_until_heal=True)
@@ -534,20 +544,24 @@ class ServerSet(Resettable):
                     self._faults.undo(fault)
 
     def _wait_for_recovery(self) -> None:
-        """Wait until the set is healthy. Raises TimeoutError as soon as that needs a killed server."""
-        killed = ", ".join(node.name for node in self.nodes if not node.pid)
-        is_lasting = False
+        """Wait until the set is healthy. Raises TimeoutError as soon as it is evident that this will not happen."""
+        obstacle = ""
 
         def is_decided() -> bool:
-            nonlocal is_lasting
-            is_lasting = bool(killed) and self._needs_killed_servers()
-            return is_lasting or self._has_recovered()
+            nonlocal obstacle
+            obstacle = self._obstacle_to_recovery()
+            return bool(obstacle) or self._has_recovered()
 
         self.wait_for(is_decided, f"{type(self).__name__} to be ok")
-        if is_lasting:
-            raise TimeoutError(
-                f"the faults are cleared, but the servers cannot recover until you restart one of: {killed}"
-            )
+        if obstacle:
+            raise TimeoutError(f"the faults are cleared, but {obstacle}")
+
+    def _obstacle_to_recovery(self) -> str:
+        """Say why the running servers can never become healthy by themselves. Return "" if they may."""
+        killed = ", ".join(node.name for node in self.nodes if not node.pid)
+        if killed and self._needs_killed_servers():
+            return f"the servers cannot recover until you restart one of: {killed}"
+        return ""
 
     # States -------------------------------------------------------------------------------------------------
 
@@ -562,7 +576,7 @@ class ServerSet(Resettable):
     @exclusive
     def out_of_memory(self, node: AnyServer | None = None) -> Server:
         """Make a server return OOM to writes, until :meth:`heal`."""
-        server = _answering(self._disturb(node))
+        server = answering(self._disturb(node))
         if not self._faults.active("out_of_memory", on=server):
             self._memory_settings[server] = {name: setting_of(server, name) for name in _OUT_OF_MEMORY}
         self._faults.add(Fault("out_of_memory", [server]), partial(self._restore_memory_settings, server))
@@ -582,7 +596,7 @@ class ServerSet(Resettable):
 
         This lasts until :meth:`heal`, or until the replica takes over.
         """
-        server = _answering(self._disturb(replica))
+        server = answering(self._disturb(replica))
         if server not in self._following():
             raise ValueError(f"{server!r} is not a replica")
         server.call_with_retry("CLIENT", "PAUSE", _LONG_MS, "WRITE")
@@ -593,7 +607,7 @@ class ServerSet(Resettable):
         """Return the replicas that can take over without a loss. Raises ValueError if faults leave none."""
         if blocking := self._faults.active("loading", on=master):
             raise ValueError(f"the fault {blocking[0]} prevents a failover")
-        stalled = [fault.servers[0] for fault in self._faults.active("lagging", "loading")]
+        stalled = self._faults.servers_with("lagging", "loading")
         able = [node for node in replicas if node not in stalled and node in self._side_of(master)]
         if not able:
             raise ValueError(f"every replica of {master!r} is lagging, loading or partitioned from it")
@@ -658,7 +672,7 @@ class ServerSet(Resettable):
         server = self._disturb(self._executor_of(key or "") if node is None else node)
         name = "|".join((command or "").split())
         keys = () if key is None else (key,)
-        _answering(server).call("DEBUG", "FAULT", fault.replace("_", "-"), value, count, name, *keys)
+        answering(server).call("DEBUG", "FAULT", fault.replace("_", "-"), value, count, name, *keys)
         self._with_faults.add(server)
         self._faults.add(Fault(fault, [server]))
         return server
@@ -770,7 +784,7 @@ class ServerSet(Resettable):
     def _fault(self, name: str, node: AnyServer | None, *arguments: str | int) -> Server:
         self._require_hashslot(name)
         server = self._disturb(node)
-        _answering(server).call_with_retry("DEBUG", "FAULT", *arguments)
+        answering(server).call_with_retry("DEBUG", "FAULT", *arguments)
         self._faults.add(Fault(name, [server]))
         return server
 
@@ -815,7 +829,8 @@ def _members(group: AnyServer | Iterable[AnyServer]) -> Iterable[AnyServer]:
     return [group] if isinstance(group, str) or not isinstance(group, Iterable) else group
 
 
-def _answering(server: Server) -> Server:
+def answering(server: Server) -> Server:
+    """Return a server. Raises RuntimeError if it is killed or paused."""
     if not server.is_reachable:
         raise RuntimeError(f"{server!r} {'is paused' if server.pid else 'does not run'}")
     return server

@@ -325,3 +325,20 @@ def test_hit_names_only_the_server_of_the_command_when_faults_overlap() -> None:
         assert hit("KILL --key b") == ["replica-1"]
         assert hit("RESUME --key b") == ["master-1"]
         assert hit("RESTART --key b") == ["replica-1"]
+
+        assert hit("DELAY --key a 10") == ["master-3"]
+        assert hit("FAIL-OVER --key a") == ["master-3"]
+        assert hit("DELAY --key a 0") == ["master-3"]
+
+
+@pytest.mark.slow
+def test_a_reset_ends_a_restart_that_waits_for_the_role() -> None:
+    with started("--masters", "1", "--replicas", "1") as (status, control):
+        with redis.Redis("127.0.0.1", status["port"]) as master:
+            control.execute_command("KILL", "replica-1")
+            master.execute_command("ACL", "SETUSER", "default", "-psync", "-sync")
+        with socket.create_connection(("127.0.0.1", status["control_port"]), 300) as earlier_test:
+            earlier_test.sendall(b"RESTART replica-1\r\n")
+            eventually(lambda: not is_closed(status["nodes"][1]["port"]), 120)
+            control.execute_command("RESET")
+            assert earlier_test.recv(200).endswith(b"still waiting for its effect when reset ended it\r\n")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import time
 
 import pytest
@@ -204,6 +205,44 @@ def test_a_restart_fails_if_the_server_does_not_get_its_data(monkeypatch):
         assert states(servers)[-1] == ("restart", "replica-1", "failed")
 
 
+def test_nothing_waits_for_a_server_whose_delay_outlasts_the_timeouts():
+    with hashslot.Cluster(2, 1) as cluster:
+        cluster.kill("replica-1")
+        cluster.delay("master-1", 3600)
+        cluster.restart("replica-1")
+        with pytest.raises(RuntimeError, match="master-1 refuses connections or answers too late"):
+            cluster.move_slot("a")
+        cluster.heal()
+        assert {fault.state for fault in cluster.faults} == {"ended"}
+
+
+@pytest.mark.parametrize("end", [hashslot.Node.heal, hashslot.Node.delay])
+def test_the_end_of_a_delay_releases_the_requests_that_are_waiting(end):
+    with hashslot.Node() as node, socket.create_connection(("127.0.0.1", node.port), 60) as client:
+        node.delay(seconds=3600)
+        client.sendall(b"INCR visits\r\n")
+        eventually(lambda: b" flags=b " in node.call("CLIENT", "LIST"))
+        end(node)
+        assert client.recv(10) == b":1\r\n"
+
+
+def test_a_stopped_node_cannot_be_left_without_a_quorum():
+    with hashslot.Cluster(2, 0) as cluster:
+        cluster.pause("master-1")
+        cluster.kill("master-2")
+        before = states(cluster)
+        for node, error in (("master-1", "is paused"), ("master-2", "does not run"), (None, "every node")):
+            with pytest.raises(RuntimeError, match=error):
+                cluster.without_quorum(node)
+        assert states(cluster) == before
+
+
+def test_the_master_is_the_promoted_replica_before_the_sentinels_have_finished():
+    with hashslot.Sentinel(2, 1) as servers:
+        servers.partition(["master", "replica-1"])  # The failover waits for replica-1 to follow.
+        assert servers.master is servers.node("replica-2")
+
+
 def test_a_restart_does_not_wait_for_news_of_a_killed_master(cluster):
     for name in ("replica-3", "master-1", "replica-1"):
         cluster.kill(name)
@@ -227,6 +266,16 @@ def test_the_members_of_a_killed_shard_restart_one_by_one():
             shard.restart(name)
         shard.heal()
         assert {fault.state for fault in shard.faults} == {"ended"}
+
+
+def test_heal_says_that_a_shard_has_lost_the_data_of_its_majority():
+    with hashslot.Shard() as shard:
+        shard.master.call("SET", "order", "paid")
+        killed = [shard.kill(shard.master) for _ in range(2)]
+        for node in reversed(killed):
+            shard.restart(node)
+        with pytest.raises(TimeoutError, match="most of its members have restarted without their data"):
+            shard.heal()
 
 
 def test_a_resume_does_not_wait_for_sentinels_that_cannot_connect():
