@@ -69,11 +69,13 @@ function write(pen, name, text, x, y, room = Infinity) {
 }
 
 // Write a text beside a point, at the first of some heights at which it covers no other label.
-function label(pen, name, text, x, heights, ground = "paper") {
+// With `keepsOrder`, it stands left of the point only at the right edge. Otherwise a claim could seem to precede its vote.
+function label(pen, name, text, x, heights, ground = "paper", keepsOrder = false) {
   text = text.replace(/\b([0-9a-f]{6})[0-9a-f]{34}\b/g, "$1…");
   text = text.length > 48 ? `${text.slice(0, 47)}…` : text;
   const width = pen.measureText(text).width + 4;
-  for (const left of [x + 7, x - width - 7].filter((left) => left >= layout.left && left + width <= layout.width)) {
+  const sides = [x + 7, x - width - 7].filter((left) => left >= layout.left && left + width <= layout.width);
+  for (const left of keepsOrder ? sides.slice(0, 1) : sides) {
     for (const y of heights) {
       if (taken.some(([x1, x2, other]) => left < x2 && left + width > x1 && Math.abs(y - other) < 13)) continue;
       taken.push([left, left + width, y]);
@@ -245,7 +247,7 @@ function drawLabel(pen, event) {
   const heights = [from + 8, from + 21].filter((y) => y < lanes[event.lane].top + lanes[event.lane].height + 4);
   const isShort = event.kind === "message" && layout.width < 900;
   const text = isShort ? event.text.replace(/^FAILOVER_|^P[IO]NG: |, epoch \d+$/g, "") : event.text;
-  return label(pen, KINDS[event.kind].colour, text, x, heights, ground);
+  return label(pen, KINDS[event.kind].colour, text, x, heights, ground, true);
 }
 
 function drawLabels(pen, visible) {
