@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import socket
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from cluster.node.tls.socket import TlsSocket
 from cluster.node.tls.stream import TlsStream
@@ -16,10 +16,6 @@ from cluster.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-
-READ_BYTES_MIN: Final = 448
-"""The read size for the small requests of most clients. Python takes a block of this size from its own pools; for one
-of 16 kB it would call malloc."""
 
 
 class Client(Session):
@@ -39,7 +35,6 @@ class Client(Session):
         "large_value_bytes",
         "parser",
         "proxy_node_id",
-        "read_bytes",
         "received_bytes",
         "sent_bytes",
         "sock",
@@ -59,8 +54,6 @@ class Client(Session):
         self.encryption: TlsStream | None = sock.stream if isinstance(sock, TlsSocket) else None
         self.uses_tls = self.must_queue_output = self.encryption is not None
         self.parser: FastParser = FastParser(limits)
-        self.read_bytes = READ_BYTES_MIN
-        """Size of the next read; grows while a client sends bulk data."""
         self.large_value_bytes = 0
         """The largest value lately read in several steps. Redis's query buffer would have grown to this size."""
         self.unsent: deque[bytes | memoryview] = deque()

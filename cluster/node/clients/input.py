@@ -1,7 +1,6 @@
 """The reading side of the reactor: reads the ready sockets, and hands their input to the dispatcher.
 
-The size of a client's next read depends on its last one: small for single requests, larger for pipelines, and largest
-inside a big value. Clients that use TLS are in a table of their own, so that the others need no check for it.
+Clients that use TLS are in a table of their own, so that the others need no check for it.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.machine import MACHINE
-from cluster.node.clients.connection import READ_BYTES_MIN, Client
+from cluster.node.clients.connection import Client
 from cluster.node.clients.output import Output
 from cluster.node.clients.poller import READ, WRITE
 from cluster.node.clients.run_queue import DEFERRED
@@ -26,10 +25,12 @@ READ_BYTES_MAX: Final = 1024 * 1024
 """The size of a read inside one big value. Reads of requests are smaller, so that other clients need not wait."""
 DIVERTED_READ_BYTES: Final = 128 * 1024
 SHORT_READ_BYTES: Final = 256
-"""A read of up to this size is taken for one small request, and the next read is expected to be another."""
-AFTER_SHORT_READ: Final = READ_BYTES - 1
-"""The read size after one short read. It may have been the rest of a pipeline that the first, small read cut off. Only
-after another one are small requests expected again, so that the next pipeline is read at once."""
+"""The requests in a read of up to this size take so little time that the clock is not read after them."""
+
+
+def _read_size(client: Client) -> int:
+    """Return the size of the next read of a client whose request is incomplete."""
+    return min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
 
 
 class Input:
@@ -71,7 +72,7 @@ class Input:
                         break
                     continue
             try:
-                data = receive(fd, READ_BYTES_MIN if client.read_bytes == READ_BYTES_MIN else client.read_bytes)
+                data = receive(fd, _read_size(client) if client.parser.pending else READ_BYTES)
             except BlockingIOError:
                 continue
             except OSError:
@@ -88,15 +89,12 @@ class Input:
             received += size
             # Short reads skip reading the clock: they take little time, and there are at most EVENTS_MAX of them.
             if size > SHORT_READ_BYTES:
-                client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
-                if client.read_bytes != READ_BYTES:
+                if client.parser.missing_bulk_bytes > READ_BYTES:
                     received += self._read_big_value(client)
-                elif size >= AFTER_SHORT_READ and self._writes_to_other_nodes():
+                elif size >= READ_BYTES and self._writes_to_other_nodes():
                     received += self._read_once_more(client)
                 if clock_ns() > ends_ns:
                     break
-            elif client.read_bytes != READ_BYTES_MIN:
-                client.read_bytes = READ_BYTES_MIN if client.read_bytes == AFTER_SHORT_READ else AFTER_SHORT_READ
         left = list(waiting)
         server.statistics.net_input_bytes += received
         server.statistics.reads_processed += len(events) - len(left) - not_read
@@ -168,10 +166,9 @@ class Input:
         encryption = client.encryption
         assert encryption is not None
         try:
-            received = self._receive(client.fd, client.read_bytes)
+            received = self._receive(client.fd, _read_size(client) if client.parser.pending else READ_BYTES)
             data = encryption.decrypt(received) if received else b""
             if data is None:  # The record is longer than the read.
-                client.read_bytes = READ_BYTES
                 data = encryption.decrypt(self._receive(client.fd, READ_BYTES))
         except BlockingIOError:
             return 0
@@ -189,12 +186,8 @@ class Input:
             client.write_scheduled = True
             self._output.scheduled.append(client)
         size = len(data)
-        if size > SHORT_READ_BYTES:
-            client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
-            if client.read_bytes != READ_BYTES:
-                size += self._read_big_value(client)
-        elif client.read_bytes != READ_BYTES_MIN:
-            client.read_bytes = READ_BYTES_MIN if client.read_bytes == AFTER_SHORT_READ else AFTER_SHORT_READ
+        if size > SHORT_READ_BYTES and client.parser.missing_bulk_bytes > READ_BYTES:
+            size += self._read_big_value(client)
         return size
 
     def _read_big_value(self, client: Client) -> int:

@@ -113,7 +113,6 @@ def test_an_iteration_reads_a_long_pipeline_twice_if_it_publishes_to_other_nodes
         server.engine = ClusterEngine(parse(conf, 1).state, server.settings, ClusterAdapter(server), Random(0), 1, 1)
         server.engine.tick(2, 2)  # It opens the link.
         server.engine.before_sleep(2)
-        client.session.read_bytes = READ_BYTES
         request = encode("PUBLISH", "news", b"x" * 1000)
         client.session.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * READ_BYTES)
         client._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * READ_BYTES)

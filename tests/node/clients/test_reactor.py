@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 from collections.abc import Callable
@@ -13,7 +14,7 @@ import trio
 from cluster.node.clients import input as input_module
 from cluster.node.clients import reactor as reactor_module
 from cluster.node.clients.accepting import refusal_for_protection
-from cluster.node.clients.connection import READ_BYTES_MIN, Client
+from cluster.node.clients.connection import Client
 from cluster.node.clients.input import READ_BYTES, READ_BYTES_MAX
 from cluster.node.clients.poller import LINGER_S, READ, Poller, SelectorPoller, new_poller
 from cluster.node.tls.context import TlsContexts
@@ -452,37 +453,39 @@ def test_protected_mode(bench: ServerHarness, address: str, password: str, admit
 # Reading --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("count", range(1, 80, 3))
-def test_equal_pipelines_are_each_read_at_once(bench: ServerHarness, client: HarnessClient, count: int) -> None:
-    """The first small read may cut off a pipeline. The others must not be cut."""
+@pytest.mark.parametrize("count", [1, 40, 1000])
+def test_a_pipeline_is_read_at_once(bench: ServerHarness, client: HarnessClient, count: int) -> None:
     pipeline = encode("PING") * count
-    client.send(pipeline)
     before = bench.server.statistics.reads_processed
     for _ in range(6):
         client.send(pipeline)
     assert bench.server.statistics.reads_processed == before + 6
 
 
-@pytest.mark.slow
-def test_reads_grow_for_the_inside_of_a_big_value_only(bench: ServerHarness, client: HarnessClient) -> None:
-    session = client.session
-    client.send(encode("PING"))
-    assert session.read_bytes == READ_BYTES_MIN
-    client.send(encode("PING") * 20_000)
-    assert session.read_bytes == READ_BYTES, "a long pipeline is read in pieces of one size"
-    client.send(b"*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$5000000\r\n")
-    client.send(b"x" * READ_BYTES)
-    assert session.read_bytes == READ_BYTES_MAX
-    for _ in range(70):
-        client.send(b"x" * 65536)
-    assert READ_BYTES < session.read_bytes < READ_BYTES_MAX, "no more than what is missing"
-    missing = session.parser.missing_bulk_bytes
-    while session.parser.missing_bulk_bytes > 65536:
-        client.send(b"x" * 65536)
-    missing = session.parser.missing_bulk_bytes
-    assert client.send(b"x" * (missing - 2) + b"\r\n") == b"+OK\r\n"
-    assert session.read_bytes == READ_BYTES
-    assert client.ask("STRLEN", "big") == b":5000000\r\n"
+def test_reads_grow_for_the_inside_of_a_big_value_only(
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sizes: list[int] = []
+
+    def receive(fd: int, size: int) -> bytes:
+        sizes.append(size)
+        return os.read(fd, size)
+
+    def size_of_first_read(data: bytes) -> int:
+        sizes.clear()
+        client.send(data)
+        return sizes[0]
+
+    monkeypatch.setattr(bench.server.reactor._input, "_receive", receive)
+    client.send(encode("PING") * 2000)
+    assert set(sizes) == {READ_BYTES}
+    client.send(b"*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$1200000\r\n")
+    assert size_of_first_read(b"x" * 50_000) == READ_BYTES_MAX
+    for _ in range(22):
+        client.send(b"x" * 50_000)
+    assert size_of_first_read(b"x" * 50_000 + b"\r\n") == 50_002
+    assert size_of_first_read(encode("PING")) == READ_BYTES
+    assert client.ask("STRLEN", "big") == b":1200000\r\n"
 
 
 def test_who_is_left_when_the_time_is_up_comes_first_in_the_next_iteration(

@@ -15,7 +15,6 @@ import pytest
 import trio
 
 from cluster import clock
-from cluster.node.clients.input import READ_BYTES
 from cluster.node.clients.time_slices import WORK_NS
 from cluster.node.execution import dispatch
 from cluster.node.replication.master_link import ReplicaLink
@@ -310,7 +309,6 @@ def test_the_acknowledgements_of_a_replica_go_ahead_of_the_run_queue(scene: Scen
         scene.client(request)
     link = scene.bench.connect()
     replica = link.session.replica = Replica(link.session, Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
-    link.session.read_bytes = READ_BYTES
     seen: list[int] = []
 
     def acknowledge() -> None:
