@@ -56,6 +56,7 @@ COMPILED = {
         "cluster/node/conditions.py",
         "cluster/node/event_loop.py",
         "cluster/node/server.py",
+        "cluster/node/time_share.py",
         "cluster/node/tls/stream.py",
         "cluster/slots/hashing.py",
         # Monitors and client libraries ask for INFO all the time.

@@ -255,7 +255,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     poller = new_poller()
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, poller, partial(encrypt_link, server))
     server.bus_monitor = BusMonitor(server, server.bus)
-    server.bus.around_input = partial(server.reactor.bus_input.read, poller.fileno())
+    server.reactor.bus_input.attach(poller.fileno(), server.bus.read_batch)
     if settings.cluster_members:
         from cluster.node.bootstrap import BootstrapAdapter  # noqa: PLC0415  # Other nodes need none of it.
 

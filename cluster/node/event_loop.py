@@ -77,10 +77,12 @@ class EventLoop:
         try:
             if migrations is not None and (self.has_migrations or (self.has_changes and migrations.engine.is_busy)):
                 migrations.advance()
-                self._save_and_replicate()
+                self._save_and_replicate(concerns_bus=True)
                 migrations.flush()
-            elif self.has_changes or self._keyspace.collects_effects or server.durable is not None:
-                self._save_and_replicate()
+            elif self.has_changes or server.durable is not None:
+                self._save_and_replicate(concerns_bus=True)
+            elif self._keyspace.collects_effects:
+                self._save_and_replicate(concerns_bus=False)
             elif self._aof.wants_effects:
                 self._aof.flush()
         except Exception:
@@ -90,12 +92,12 @@ class EventLoop:
         if server.sharing is not None:
             server.sharing.hold_if_overdue()
 
-    def _save_and_replicate(self) -> None:
+    def _save_and_replicate(self, *, concerns_bus: bool) -> None:
         server = self._server
         self.has_changes = False
         if server.durable is not None:
             server.durable.append_marker()
-        if server.bus is not None:
+        if server.bus is not None and concerns_bus:
             server.bus.before_sleep()
         if server.sentinel is not None:
             server.sentinel.before_sleep()

@@ -236,10 +236,14 @@ def test_a_busy_node_reads_publications_in_proportion_to_its_clients(
         batches.append(None)
         return True
 
-    bench.server.reactor.bus_input.read(-1, read_batch)
-    serve_clients(bench, 3)
-    bench.server.reactor.bus_input.read(-1, read_batch)
-    assert len(batches) == 1 + 3 * CATCH_UP_WEIGHT
+    bus_input = bench.server.reactor.bus_input
+    bus, peer = socket.socketpair()
+    with bus, peer:
+        bus_input.attach(bus.fileno(), read_batch)
+        bus_input.read()
+        serve_clients(bench, 3)
+        bus_input.read()
+    assert len(batches) == 2 + 3 * CATCH_UP_WEIGHT
 
 
 def test_a_subscriber_that_is_behind_gets_output_between_two_polls(bench: ServerHarness) -> None:

@@ -154,6 +154,7 @@ class Harness:
     actions: RecordingActions
     conf: NodesConfFile
     port: int
+    batch_results: list[bool] = attrs.Factory(list)
 
     def peer(self) -> socket.socket:
         """Connect to the bus port as a peer does."""
@@ -203,12 +204,21 @@ async def running(path: Path, settings: Settings | None = None, *, loaded: bool 
     listener.setblocking(False)
     conf = NodesConfFile(path / "nodes.conf")
     conf.lock()
-    bus = ClusterBus(engine, settings, conf, actions, [listener], new_poller())
+    poller = new_poller()
+    bus = ClusterBus(engine, settings, conf, actions, [listener], poller)
+    harness = Harness(bus, engine, actions, conf, listener.getsockname()[1])
+
+    async def read_forever() -> None:
+        while True:
+            await trio.lowlevel.wait_readable(poller.fileno())
+            harness.batch_results.append(bus.read_batch())
+
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(read_forever)
         await nursery.start(functools.partial(bus.run))
         if loaded:
             bus.data_loaded()
-        yield Harness(bus, engine, actions, conf, listener.getsockname()[1])
+        yield harness
         nursery.cancel_scope.cancel()
     bus.close()
 

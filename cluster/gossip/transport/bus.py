@@ -5,7 +5,7 @@ It guarantees the following:
 * State is on disk before it is sent: the bus effects of a batch start after its SaveConfig. Effects are performed
   synchronously, fsync included (as in Redis), so that no other batch can come between them.
 * While the disk fails, votes and requests for votes are not sent, and a client's command is undone.
-* One task reads all links, through one poller. The messages of one wake-up are one batch of inputs.
+* All links are in one poller. The node calls ``read_batch`` when it is readable, which makes one batch of inputs.
 * A link has one socket, and at most one write per batch. Bytes that the kernel does not take are sent later, in order.
   Invalid bytes or a broken socket close the link, and never end the node.
 * With a cluster token, the engine gets no link and no byte before authentication (listener.py, dialer.py).
@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import operator
 import os
 import socket
 from collections.abc import Callable, Iterable, Sequence
@@ -130,8 +129,6 @@ class ClusterBus:
         """The scope in which the task of the ticks waits for the next one; None if that comes soon."""
         self.refused_ports: frozenset[int] = frozenset()
         """The bus ports to which connections fail, as behind a firewall (DEBUG FAULT)."""
-        self.around_input: Callable[[Callable[[], bool]], object] = operator.call
-        """Calls the function that reads a batch. The node can then send the batch's output for clients at once."""
         self._has_read_publication = False
         self.on_input: Callable[[], None] | None = None
         """Called after messages were processed."""
@@ -148,7 +145,6 @@ class ClusterBus:
             try:
                 await self._loaded.wait()
                 self._bus_listener.open(nursery)
-                nursery.start_soon(self._read_forever)
                 await self._tick_forever()
             finally:
                 self._nursery = None
@@ -362,16 +358,13 @@ class ClusterBus:
 
     # -- reading --------------------------------------------------------------------------------------------------
 
-    async def _read_forever(self) -> None:
-        poller_fd = self._poller.fileno()
-        while True:
-            await MACHINE.loop.wait_readable(poller_fd)
-            self.around_input(self._read_batch)
-
-    def _read_batch(self) -> bool:
+    def read_batch(self) -> bool:
         """Read once from each link that has bytes or has ended. Return whether a Pub/Sub message has arrived."""
+        ready = self._poller.poll(0, LINKS_PER_BATCH)
+        if not ready:
+            return False
         self._has_read_publication = False
-        for fd, _events in self._poller.poll(0, LINKS_PER_BATCH):
+        for fd, _events in ready:
             connection = self._polled.get(fd)
             if connection is not None and connection.link.is_open:  # An earlier message of the batch can close it.
                 self._read(connection)

@@ -15,7 +15,7 @@ from cluster.machine import MACHINE
 READ: Final = 1
 WRITE: Final = 4
 """The numbers are EPOLLIN and EPOLLOUT, so that epoll's answers need no translation."""
-LINGER_S: Final = 0.001
+SHORTEST_WAIT_S: Final = 0.001
 """The shortest time for which epoll can wait."""
 
 

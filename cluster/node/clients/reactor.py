@@ -1,13 +1,15 @@
 """The reactor: one trio task that serves all client sockets through one poller.
 
 An event-loop iteration reads every ready client, runs its requests to completion, and collects the replies. Before
-sleeping, the server saves and replicates the changes; then each client's replies leave in one ``send``, and the other
-trio tasks (bus, replication link, cron) run. Commands never await, so execution is atomic and in order, as in Redis.
+sleeping, the server saves and replicates the changes; then each client's replies leave in one ``send``. Between
+iterations, the reactor reads the cluster bus (bus_input.py), and the other trio tasks (replication link, cron, timers)
+run. Commands never await, so execution is atomic and in order, as in Redis.
 
 A trio task for each client would serve about half as many requests per second as one task that waits for one epoll set.
 
-After an iteration, the reactor "lingers": it polls directly for up to LINGER_S, because waiting through trio takes
-about as long as serving a request. It does not linger while another task has work to do.
+Waiting through trio costs more than serving a request. After requests or publications, the reactor therefore "lingers":
+it waits in its own poller for the rest of its time slice, or until a timer is due. The other tasks wait no longer than
+they do while clients keep the reactor busy. It does not linger while one of them is known to have work.
 
 A replica collects a busy stream for a moment before it applies it (replication/read_delay.py), and lingers meanwhile.
 
@@ -34,7 +36,7 @@ from cluster.node.clients.bus_input import BusInput
 from cluster.node.clients.connection import Client
 from cluster.node.clients.input import Input
 from cluster.node.clients.output import Output
-from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
+from cluster.node.clients.poller import READ, SHORTEST_WAIT_S, WRITE, new_poller
 from cluster.node.clients.time_slices import NEVER_NS
 from cluster.node.monitoring.stalls import REACTOR_TASK
 from cluster.node.tls.login import certificate_names, log_in
@@ -73,6 +75,7 @@ class Reactor:
         self.acceptor = Acceptor(server, self)
         self.output = Output(server, self)
         self.bus_input = BusInput(self, self._client_ns)
+        self._time_slices.during_break = self.bus_input.read
         self._input: Input = Input(server, self, self.output)
         self._clients: dict[int, Client] = self._input.clients
         self._tls_clients: dict[int, Client] = self._input.tls_clients
@@ -107,7 +110,6 @@ class Reactor:
         diverted = [client for client, _take in self._input.diverted.values()]
         for client in [*self._clients.values(), *self._tls_clients.values(), *diverted]:
             self.disconnect(client)
-        self.bus_input.close()
         self.poller.close()
 
     def watch(self, fd: int, read: Callable[[], None]) -> None:
@@ -140,8 +142,8 @@ class Reactor:
     def delay_read(self, fd: int, continues: Callable[[], bool]) -> None:
         """Stop polling a watched socket, so that more data accumulates for the next read.
 
-        The delay lasts for LINGER_S, and again whenever ``continues`` returns True afterwards. A client's request ends
-        it early, and the watched socket is read before that request runs.
+        The delay lasts for SHORTEST_WAIT_S, and again whenever ``continues`` returns True afterwards. A client's
+        request ends it early, and the watched socket is read before that request runs.
         """
         if not self.busy_tasks and self._delayed_fd < 0:
             self.poller.modify(fd, 0)
@@ -182,8 +184,9 @@ class Reactor:
             await time_slices.wait()
         poll, clock_ns = self.poller.poll, clock.SOURCE.monotonic_ns
         poller_fd = self.poller.fileno()
+        bus_event: object = (self.bus_input.fd, READ)
         client_limit, statistics = self._server.client_limit, self._server.statistics
-        slice_began_ns = self._begin_time_slice()
+        ended_ns = slice_began_ns = self._begin_time_slice()
         events: list[tuple[int, int]] = []
         is_run_queue_next = False
         while True:
@@ -195,10 +198,10 @@ class Reactor:
                     self._served_fd = self._served_fd if events else -1
                 # The clients in the run queue may be ready too, and must not hide the others.
                 events_max = EVENTS_MAX + len(self) if is_run_queue_next else EVENTS_MAX
-                events = events or poll(LINGER_S if lingers else 0, events_max)
+                events = events or poll(self._linger_s(slice_began_ns, ended_ns) if lingers else 0, events_max)
                 if self._delayed_fd >= 0:
                     while lingers and self._may_linger and not events and self._delay_continues():
-                        events = poll(LINGER_S, events_max)
+                        events = poll(SHORTEST_WAIT_S, events_max)
                     events = self._end_read_delay(events, lingered=lingers)
                 self._may_linger = False
             if not events and not is_run_queue_next:
@@ -209,9 +212,11 @@ class Reactor:
                 self._is_asleep = False
                 if time_slices.must_yield:
                     await time_slices.wait()
-                slice_began_ns = self._begin_time_slice()
+                ended_ns = slice_began_ns = self._begin_time_slice()
                 continue
             self._may_linger = True
+            if bus_event in events:
+                events = self._read_bus(events)
             if self._relayed:
                 events = self._serve_relays(events)
             ended_ns = began_ns = clock_ns()
@@ -229,10 +234,34 @@ class Reactor:
                     self._server.latency.note_remainder(b"event-loop", (ended_ns - began_ns) // 1000)
             if ended_ns - slice_began_ns > self._slice_ns:
                 time_slices.end(ended_ns)
+                if events or is_run_queue_next:  # The next poll may be many time slices away.
+                    self.bus_input.read()
                 await trio.lowlevel.checkpoint()
                 if time_slices.must_yield:
                     await time_slices.wait()
-                slice_began_ns = self._begin_time_slice()
+                ended_ns = slice_began_ns = self._begin_time_slice()
+
+    def _linger_s(self, slice_began_ns: int, now_ns: int) -> float:
+        """Return how long to wait in the poller: up to the end of the time slice or the first timer, rounded up."""
+        if self._delayed_fd >= 0:
+            return SHORTEST_WAIT_S
+        ends_ms = self._server.timers.first_before((slice_began_ns + self._slice_ns) // 1_000_000)
+        return max(ends_ms - now_ns // 1_000_000, 1) / 1000
+
+    def _read_bus(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
+        """Read the cluster bus; return the other events."""
+        began_ns = clock.monotonic_ns()
+        self._time_slices.end(began_ns)
+        if not self.bus_input.read():
+            self._may_linger = False  # Any other message may have left work for a task, such as opening a link.
+        ended_ns = clock.monotonic_ns()
+        if ended_ns - began_ns >= _LATENCY_NS_MIN:
+            self._server.latency.note_remainder(b"background-task", (ended_ns - began_ns) // 1000)
+        self._time_slices.begin(ended_ns)
+        return self._without_bus(events)
+
+    def _without_bus(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
+        return [event for event in events if event[0] != self.bus_input.fd]
 
     def _serve_relays(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
         """Serve the sockets of relays, which need no event-loop iteration; return the other events."""
@@ -351,7 +380,7 @@ class Reactor:
         while self._run_queue.has_clients:
             self._serve_run_queue()
         events = []
-        for fd, mask in self._serve_relays(self.poller.poll(0, EVENTS_MAX)):
+        for fd, mask in self._serve_relays(self._without_bus(self.poller.poll(0, EVENTS_MAX))):
             if (self._clients.get(fd) or self._tls_clients.get(fd)) is not busy:
                 events.append((fd, mask))
             elif mask & WRITE:
@@ -382,10 +411,6 @@ class Reactor:
             self._flush_requested = True
             self.let_tasks_run()
             self._token.run_sync_soon(self._run_requested_flush)
-
-    def is_idle(self) -> bool:
-        """Return whether the reactor only waits for its sockets, and knows of no work for another task."""
-        return self._is_asleep and not (self._flush_requested or self.busy_tasks or self._time_slices.must_yield)
 
     def call_and_flush(self, work: Callable[[], bool]) -> bool:
         """Return the result of ``work``, and flush at once if it requests that. That saves a round of trio's loop."""

@@ -6,8 +6,8 @@ block a node. A transaction or script counts as one command, together with the b
 
 The reactor, the timers and the link to the master work in time slices. After WORK_NS, a slice starts no further
 request, timer, replicated command or large reply, and the event-loop iteration ends as usual. A break of BREAK_ROUNDS
-scheduler rounds follows, in which only other trio tasks run, such as the bus and the cron. Then the waiting tasks get
-their slices in order. Replicas and Sentinels use the client port, so run_queue.py gives them priority.
+scheduler rounds follows, in which the bus is read and only other trio tasks run, such as the cron. Then the waiting
+tasks get their slices in order. Replicas and Sentinels use the client port, so run_queue.py gives them priority.
 
 Units: monotonic ns.
 """
@@ -42,6 +42,8 @@ class TimeSlices:
         self.must_yield = False
         self.query_slice_ms = 5
         """The time after which a search query yields to other clients (search/long_queries.py)."""
+        self.during_break: Callable[[], object] = lambda: None
+        """Called in each round of a break, to read the cluster bus while the reactor waits."""
         self._order = trio.StrictFIFOLock()
 
     def begin(self, now_ns: int) -> None:
@@ -72,6 +74,7 @@ class TimeSlices:
             if was_due:
                 for _ in range(BREAK_ROUNDS):
                     await trio.lowlevel.checkpoint()
+                    self.during_break()
                 self.must_yield = False
         return was_due
 

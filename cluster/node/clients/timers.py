@@ -67,6 +67,10 @@ class Timers:
             self._changed.set()
         return timer
 
+    def first_before(self, limit_ms: int) -> int:
+        """Return the time of the first timer, or ``limit_ms`` if that is earlier."""
+        return min(self._heap[0][0], limit_ms) if self._heap else limit_ms
+
     def note_cancelled(self) -> None:
         """Count a cancelled timer in the heap; remove the cancelled timers once there are too many."""
         self._cancelled += 1

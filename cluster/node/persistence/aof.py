@@ -87,6 +87,7 @@ class ServerAofAdapter:
             done(sync())  # The loop ends: a task would not run.
         else:
             self._server.nursery.start_soon(run)
+            self._server.reactor.let_tasks_run()  # A client may wait for it in WAITAOF.
 
     def in_background(self, work: Callable[[], None]) -> None:
         async def run() -> None:

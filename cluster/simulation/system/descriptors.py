@@ -145,7 +145,7 @@ class Epoll(Descriptor):
         return READ if self._ready() else 0
 
     def poll(self, timeout_s: float, limit: int, /) -> list[tuple[int, int]]:
-        """Return the ready descriptors at once. The node's only timeout is one millisecond, to save CPU time."""
+        """Return the ready descriptors at once. The node passes a timeout only to save CPU time."""
         self._process.spin()
         return self._ready()[:limit]
 

@@ -354,8 +354,7 @@ async def test_the_links_that_are_ready_together_are_one_batch(tmp_path: Path) -
 @in_trio
 async def test_a_batch_tells_whether_it_had_a_publication(tmp_path: Path) -> None:
     async with running(tmp_path) as bench:
-        results: list[bool] = []
-        bench.bus.around_input = lambda read_batch: results.append(read_batch())
+        results = bench.batch_results
         with bench.peer() as peer:
             await until(lambda: bench.engine.links)
             peer.send(encode(message(MessageType.PUBLISH, Publish(b"news", b"text"))))

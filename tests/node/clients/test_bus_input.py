@@ -1,107 +1,136 @@
-"""Tests of the lingering for publications, and of the reads that share the writes to other nodes."""
+"""Tests of how the reactor reads the bus and lingers, and of the reads that share the writes to other nodes."""
 
 from __future__ import annotations
 
-import errno
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 
 import pytest
 import trio
 import trio.testing
 
+from cluster import clock
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.nodes_conf.parser import parse
 from cluster.machine import MACHINE
-from cluster.node.clients.bus_input import BURST_NS
 from cluster.node.clients.input import READ_BYTES
+from cluster.node.clients.reactor import TIME_SLICE_NS
 from cluster.node.cluster_mode import ClusterAdapter
 from tests.support.cluster_bus import ME, PEER
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
 
-BATCHES_IN_BURST = BURST_NS // 1_000_000
-"""Each batch of these tests takes a millisecond."""
+pytestmark = pytest.mark.linux
+SLICE_MS = TIME_SLICE_NS // 1_000_000
 
 
-def batches_of_second_call(
-    bench: ServerHarness,
-    time: FakeClock,
-    *,
-    has_publications: bool = True,
-    is_endless: bool = True,
-    between: Callable[[], object] = lambda: None,
-) -> int:
-    """Wake the task of the bus twice. Return the number of batches that it reads the second time."""
-    batches: list[None] = []
+class Node:
+    """A server whose bus is a socket, on which ``P`` is a publication. Its poller only records how long to wait."""
 
-    def read_batch() -> bool:
-        time.pass_ms(1)
-        batches.append(None)
-        return has_publications
+    def __init__(self, bench: ServerHarness, bus: socket.socket, peer: socket.socket) -> None:
+        self.bench, self._bus, self.peer = bench, bus, peer
+        self.after_message: Callable[[], object] = lambda: None
+        self.messages = b""
+        bench.server.reactor.bus_input.attach(bus.fileno(), self._read_batch)
 
-    async def main() -> None:
-        reactor = bench.server.reactor
-        bus, peer = socket.socketpair()
-        with bus, peer:
-            if is_endless:
-                peer.send(b"x")  # It is never read.
+    def _read_batch(self) -> bool:
+        try:
+            message = self._bus.recv(1)
+        except BlockingIOError:
+            return False
+        self.messages += message
+        self.after_message()
+        return message == b"P"
+
+    def run_until_asleep(self) -> None:
+        async def main() -> None:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(reactor.run)
+                nursery.start_soon(self.bench.server.reactor.run)
                 await trio.testing.wait_all_tasks_blocked()
-                reactor.bus_input.read(bus.fileno(), read_batch)
-                assert len(batches) == 1
-                between()
-                reactor.bus_input.read(bus.fileno(), read_batch)
                 nursery.cancel_scope.cancel()
 
-    trio.run(main)
-    return len(batches) - 1
+        trio.run(main)
 
 
-def test_endless_publications_are_read_in_a_row_until_the_other_tasks_are_due(still_time: FakeClock) -> None:
-    with ServerHarness() as bench:
-        assert batches_of_second_call(bench, still_time) == BATCHES_IN_BURST
+@pytest.fixture
+def waits_ms(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The times for which the reactor has lingered."""
+    waits: list[int] = []
+
+    def ready_sockets(epoll, timeout_s: float, limit: int) -> list[tuple[int, int]]:
+        if timeout_s:
+            waits.append(round(timeout_s * 1000))
+        return epoll.poll(0, limit)
+
+    monkeypatch.setattr(MACHINE.network, "ready_sockets", ready_sockets)
+    return waits
 
 
-def test_lingering_ends_without_further_input(still_time: FakeClock) -> None:
-    with ServerHarness() as bench:
-        assert batches_of_second_call(bench, still_time, is_endless=False) == 1
+@pytest.fixture
+def node(still_time: FakeClock, waits_ms: list[int]) -> Iterator[Node]:
+    bus, peer = socket.socketpair()
+    bus.setblocking(False)
+    with bus, peer, ServerHarness() as bench:
+        yield Node(bench, bus, peer)
 
 
-def test_other_messages_cause_no_lingering(still_time: FakeClock) -> None:
-    with ServerHarness() as bench:
-        assert batches_of_second_call(bench, still_time, has_publications=False) == 1
-
-
-def test_rare_publications_cause_no_lingering(still_time: FakeClock) -> None:
-    with ServerHarness() as bench:
-        assert batches_of_second_call(bench, still_time, between=lambda: still_time.pass_ms(2)) == 1
-
-
-def test_lingering_delays_no_client(still_time: FakeClock) -> None:
-    with ServerHarness() as bench:
-        client = bench.connect()
-        assert batches_of_second_call(bench, still_time, between=lambda: client.say(encode("PING"))) == 1
-
-
-def test_lingering_delays_no_task_at_work(still_time: FakeClock) -> None:
-    with ServerHarness() as bench:
-        bench.server.reactor.busy_tasks += 1
-        assert batches_of_second_call(bench, still_time) == 1
-
-
-def test_a_node_without_a_free_descriptor_does_not_linger(
-    still_time: FakeClock, monkeypatch: pytest.MonkeyPatch
+def test_publications_are_awaited_for_the_rest_of_the_time_slice(
+    node: Node, waits_ms: list[int], still_time: FakeClock
 ) -> None:
-    def refuse() -> None:
-        raise OSError(errno.EMFILE, "Too many open files")
+    node.after_message = lambda: still_time.pass_ms(1)
+    node.peer.send(b"PPP")
+    node.run_until_asleep()
+    assert node.messages == b"PPP"
+    assert waits_ms == [SLICE_MS - 1, SLICE_MS - 2, SLICE_MS - 3]
 
-    with ServerHarness() as bench:
-        monkeypatch.setattr(MACHINE.network, "new_epoll", refuse)
-        assert batches_of_second_call(bench, still_time) == 1
+
+def test_other_messages_cause_no_lingering(node: Node, waits_ms: list[int]) -> None:
+    node.peer.send(b"x")
+    node.run_until_asleep()
+    assert (node.messages, waits_ms) == (b"x", [])
+
+
+def test_lingering_ends_when_a_timer_is_due(node: Node, waits_ms: list[int]) -> None:
+    node.bench.server.timers.call_at(clock.monotonic_ms() + 2, lambda: None)
+    node.bench.connect().say(encode("PING"))
+    node.run_until_asleep()
+    assert waits_ms == [2]
+
+
+def test_lingering_delays_no_task_at_work(node: Node, waits_ms: list[int]) -> None:
+    node.bench.server.reactor.busy_tasks += 1
+    node.peer.send(b"P")
+    node.run_until_asleep()
+    assert (node.messages, waits_ms) == (b"P", [])
+
+
+@pytest.mark.parametrize("command_ms", [SLICE_MS + 1, 400])
+def test_the_bus_is_read_between_the_clients_of_one_poll(
+    node: Node, still_time: FakeClock, monkeypatch: pytest.MonkeyPatch, command_ms: int
+) -> None:
+    read_before: list[int] = []
+
+    def slow(_client: object, _argv: object) -> bytes:
+        read_before.append(len(node.messages))
+        still_time.pass_ms(command_ms)
+        node.peer.send(b"x")
+        return b"+OK\r\n"
+
+    monkeypatch.setattr(node.bench.server.commands.find(b"keys"), "handler", slow)
+    for client in [node.bench.connect() for _ in range(4)]:
+        client.say(encode("KEYS", "x" * 300))
+    node.run_until_asleep()
+    assert read_before == [0, 1, 2, 3]
+
+
+def test_the_bus_is_read_during_a_break_that_another_task_takes(node: Node) -> None:
+    time_slices = node.bench.server.time_slices
+    time_slices.must_yield = True
+    node.peer.send(b"x")
+    trio.run(time_slices.wait)
+    assert node.messages == b"x"
 
 
 @pytest.mark.parametrize(("has_peer", "reads"), [(True, 2), (False, 1)])
