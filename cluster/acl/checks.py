@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster.acl.databases import used_databases
 from cluster.acl.selectors import READ, WRITE, Selector, c_string
@@ -142,6 +142,7 @@ def every_key(_row: Command, _argv: list[bytes]) -> list[NeededPrefix]:
 _NEEDED: Final = {"access": READ, "insert": WRITE, "delete": WRITE, "update": WRITE}
 
 
+@final
 class Checker:
     """The permission check."""
 

@@ -9,7 +9,7 @@ Source: ACLSetSelector in acl.c. As in C, words are compared without regard to c
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, final
 
 from cluster.acl import errors
 from cluster.acl.catalog import ALL_COMMANDS, NO_COMMANDS, Catalog, CatalogCommand
@@ -28,6 +28,7 @@ READ_AND_WRITE: Final = READ | WRITE
 """Permissions on keys: those that a key pattern gives, and those that a request needs."""
 
 
+@final
 class Selector:
     """The permissions that the rules applied so far give."""
 

@@ -10,7 +10,7 @@ node are not applied, and a message with an epoch of 2**63 or more is ignored, s
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, final
 
 from cluster.gossip import extensions, invitations, links, membership, outgoing, persistence_levels, successors
 from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, Send, StartReplication
@@ -47,6 +47,7 @@ _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
 
 
+@final
 class GossipEngine:
     """The steps of gossip for one node. They collect effects in the Context; ``before_sleep`` returns them."""
 

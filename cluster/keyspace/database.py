@@ -14,7 +14,7 @@ from __future__ import annotations
 import heapq
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from cluster.errors import STRING_TOO_LONG, WRONGTYPE, CommandError
 from cluster.keyspace.access.hashes import Hash
@@ -62,6 +62,7 @@ def _string_or_none(value: Value | None) -> StringValue | None:
     raise CommandError(WRONGTYPE)
 
 
+@final
 class Database:
     """A numbered database."""
 

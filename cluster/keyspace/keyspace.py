@@ -17,6 +17,7 @@ A slot is hidden from clients while an atomic slot migration imports it, or whil
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import final
 
 from cluster.keyspace.database import Database
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
@@ -40,6 +41,7 @@ Notifier = Callable[[str, bytes, bytes, int], None]
 """A function that is called as ``notifier(event_class, event, key, database_index)`` for keyspace notifications."""
 
 
+@final
 class Keyspace:
     """All databases of a server, and the state that they share."""
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock
 from cluster.keyspace.effects import FileOnly
@@ -19,6 +19,7 @@ second and more."""
 _encode_writes: Final = kernel.encode_writes
 
 
+@final
 class EventLoop:
     """The steps that one server takes before and after the requests of an event-loop iteration."""
 

@@ -25,7 +25,7 @@ import errno
 import os
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, final
 
 from cluster import clock
 from cluster.errors import ConfigError
@@ -58,6 +58,7 @@ _ON: Final = AofState.ON
 """Each write compares with this, and looking up a member of an enum is slow."""
 
 
+@final
 class AppendOnlyFile:
     """A server's append-only file."""
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sys
 from bisect import bisect_left, bisect_right
-from typing import Final
+from typing import Final, final
 
 from cluster.compat.families import Family
 
@@ -38,6 +38,7 @@ def object_bytes(length: int) -> int:
     return (size + 15 if size <= _SMALL_BLOCK_BYTES else size + 23) & ~15
 
 
+@final
 class Backlog:
     """A part of the stream that grows at its end and is trimmed by whole chunks at its beginning."""
 

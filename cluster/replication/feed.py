@@ -21,6 +21,8 @@ beforeSleep), networking.c (client-output-buffer-limit).
 
 from __future__ import annotations
 
+from typing import final
+
 from cluster.replication.backlog import CHUNK_BYTES, Backlog, object_bytes
 from cluster.replication.effects import (
     CloseReplica,
@@ -71,6 +73,7 @@ _GETACK_AFTER_SYNC = b"*5" + _GETACK[2:] + b"$4\r\nFACK\r\n$1\r\n1\r\n"
 """Redis, Valkey and release 0.4 ignore the further arguments."""
 
 
+@final
 class ReplicationFeed:
     """The replication stream of a server, and the replicas that read it."""
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections import deque
 from io import BytesIO
-from typing import Final
+from typing import Final, final
 
 from cluster.native.kernel import scan
 from cluster.replication.unit_encoding import joined_unless_large
@@ -44,6 +44,7 @@ class StreamError(Exception):
     """The bytes are not a valid stream of commands. The text is for the log."""
 
 
+@final
 class StreamParser:
     """The parser of a stream: feed it with data, take commands, and release the bytes of the taken ones."""
 

@@ -26,7 +26,7 @@ import functools
 import re
 from collections.abc import Callable
 from io import BytesIO
-from typing import Final
+from typing import Final, final
 
 from cluster.errors import ProtocolError
 from cluster.native import kernel
@@ -383,6 +383,7 @@ class RequestParser:
 _LINE_ENDS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
 
+@final
 class FastParser(RequestParser):
     """A faster RequestParser with the same results."""
 

@@ -7,11 +7,14 @@ are local: each node of a cluster and each replica publishes its own. Keys of hi
 
 from __future__ import annotations
 
+from typing import final
+
 from cluster.keyspace.keyspace import Keyspace
 from cluster.sessions.channels import ChannelTable
 from cluster.settings import EVENT_CLASSES, NOTIFY_KEYEVENT, NOTIFY_KEYSPACE, NOTIFY_NEW, Settings
 
 
+@final
 class KeyspaceEvents:
     """The publisher of keyspace events of one server."""
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, final
 
 from cluster.compat.table import COMPAT_MODES, VALKEY_9_1
 from cluster.sessions import records as recorded
@@ -107,6 +107,7 @@ _USES_DATA: Final = {
 """The commands whose flags and keys do not tell whether they use data."""
 
 
+@final
 class Command:
     """One row of the table. ``name`` is the full lower-case name, ``client|setname`` for a subcommand."""
 

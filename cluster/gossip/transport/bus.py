@@ -22,7 +22,7 @@ import errno
 import os
 import socket
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar, final
 
 import trio
 
@@ -90,6 +90,7 @@ class BusEngine(Protocol):
     def checkpoint(self, scope: Scope | None = None) -> Checkpoint: ...
 
 
+@final
 class ClusterBus:
     """The running bus of one node. Start ``run`` in the node's nursery; it waits for ``data_loaded``."""
 

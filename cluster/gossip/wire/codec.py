@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cache
 from struct import Struct
-from typing import Any, Final
+from typing import Any, Final, final
 
 from cluster.errors import BusError
 from cluster.gossip.effects import LogLevel
@@ -469,6 +469,7 @@ def _c_string(field: bytes) -> str:
 # -- framing ------------------------------------------------------------------------------------------------------
 
 
+@final
 class FrameDecoder:
     """Decoder for the byte stream of one link, which can arrive in pieces of any size.
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import socket
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, final
 
 from cluster.node.tls.socket import TlsSocket
 from cluster.node.tls.stream import TlsStream
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 
+@final
 class Client(Session):
     """A session with a connection."""
 

@@ -6,7 +6,7 @@ Clients that use TLS are in a table of their own, so that the others need no che
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock
 from cluster.machine import MACHINE
@@ -33,6 +33,7 @@ def _read_size(client: Client) -> int:
     return min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
 
 
+@final
 class Input:
     """The input of one reactor's clients."""
 

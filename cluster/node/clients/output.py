@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import socket
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, cast, final
 
 from cluster import clock, system
 from cluster.machine import MACHINE
@@ -32,6 +32,7 @@ LARGE_BYTES: Final = 64 * 1024
 """Sending more than this to one client counts as a separate unit of work in the time slice."""
 
 
+@final
 class Output:
     """The output of one reactor's clients."""
 

@@ -25,7 +25,7 @@ import contextlib
 import socket
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 import trio
 
@@ -63,6 +63,7 @@ _LATENCY_NS_MIN: Final = 1_000_000
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 
+@final
 class Reactor:
     """The owner of one server's client sockets."""
 

@@ -15,7 +15,7 @@ Units: monotonic ns.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, final
 
 import trio
 
@@ -31,6 +31,7 @@ BREAK_ROUNDS: Final = 16
 NEVER_NS: Final = 1 << 61
 
 
+@final
 class TimeSlices:
     """The time slices of one server. A task ends its time slice before it awaits anything."""
 

@@ -8,7 +8,7 @@ command table entry, of the client, or of the server's conditions (cluster.node.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import errors
 from cluster.compat.wording import reworded
@@ -80,6 +80,7 @@ def _protected_text(cmd: Command) -> bytes:
     )
 
 
+@final
 class CommandChecks:
     """The checks of one server."""
 

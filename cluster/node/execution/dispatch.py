@@ -11,7 +11,7 @@ When the time slice is over, a client's further requests are deferred (clients/t
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock
 from cluster.errors import CommandError
@@ -49,6 +49,7 @@ def _next_unless_blocked(client: Client) -> list[bytes] | None:
     return client.parser.next() if client.blocked is None else None
 
 
+@final
 class Dispatcher:
     """The runner of one server's requests."""
 

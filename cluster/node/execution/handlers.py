@@ -15,7 +15,7 @@ that case the node exits (unexpected_exceptions.py).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock
 from cluster.compat.wording import reworded
@@ -45,6 +45,7 @@ def _reply_bytes(session: Session, reply: bytes | None, first: int) -> int:
     return sum(map(len, session.out[first:])) if reply is None else len(reply)
 
 
+@final
 class Handlers:
     """The handlers of one server's commands."""
 

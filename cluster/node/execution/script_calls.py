@@ -11,7 +11,7 @@ the script began, and stay on this node until its end.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from cluster import clock, errors
 from cluster.keyspace.effects import FileOnly, ReplicasOnly
@@ -68,6 +68,7 @@ class ScriptRun:
         return self._keys_here
 
 
+@final
 class ScriptCalls:
     """The runner of the commands that one server's scripts call."""
 

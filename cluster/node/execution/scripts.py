@@ -17,7 +17,7 @@ Source: script.c, eval.c; networking.c (processEventsWhileBlocked).
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
@@ -70,6 +70,7 @@ class CachedScript:
         self.function = function
 
 
+@final
 class Scripting:
     """The cache and the runner of one server's scripts and functions."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.redirections import has_foreign_data
@@ -52,6 +52,7 @@ def _slot_of_queue(queue: list[tuple[Command, list[bytes]]]) -> int:
     return common
 
 
+@final
 class SlotMaps:
     """The maps of one server, with a byte for each slot. Call :meth:`refresh` after cluster state may have changed."""
 

@@ -17,7 +17,7 @@ Source: networking.c (getClientMemoryUsage, evictClients), server.c (updateClien
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster.errors import CommandError
 from cluster.node.memory.meter import CLIENT_BYTES, names_bytes
@@ -104,6 +104,7 @@ def _buffered_bytes(request: list[bytes]) -> int:
     return size
 
 
+@final
 class ClientLimit:
     """The limit ``maxmemory-clients`` of one server."""
 

@@ -22,7 +22,7 @@ Source: evict.c (performEvictions, getMaxmemoryState, evictionTimeLimitUs).
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
@@ -57,6 +57,7 @@ _TIMER_SLICE_US: Final = 2500
 """The time for which the timer evicts. Waking up takes as long as evicting a hundred keys."""
 
 
+@final
 class MemoryLimit:
     """The limit ``maxmemory`` of one server."""
 

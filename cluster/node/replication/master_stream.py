@@ -18,7 +18,7 @@ Source: networking.c (commandProcessed for CLIENT_MASTER).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock
 from cluster.durability.failed_commands import changes_data
@@ -52,6 +52,7 @@ def _only_writes_keys(cmd: Command, argv: list[bytes]) -> bool:
     return cmd.uses_only_keys and cmd.is_write
 
 
+@final
 class MasterStream:
     """The stream of one established link. ``session`` is the master's session, with which commands run."""
 

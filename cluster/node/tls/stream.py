@@ -14,7 +14,7 @@ OpenSSL never shrinks its buffers. So they are filled with at most one record, o
 from __future__ import annotations
 
 import ssl
-from typing import Final
+from typing import Final, final
 
 RECORD_BYTES: Final = 16 * 1024
 """The maximum amount of data in one TLS record."""
@@ -27,6 +27,7 @@ _INPUT_BYTES: Final = 2 * RECORD_BYTES
 """The maximum amount of input that OpenSSL gets at once."""
 
 
+@final
 class TlsStream:
     """The TLS state of one connection."""
 
