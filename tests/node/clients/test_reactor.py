@@ -16,7 +16,7 @@ from cluster.node.clients import reactor as reactor_module
 from cluster.node.clients.accepting import refusal_for_protection
 from cluster.node.clients.connection import Client
 from cluster.node.clients.input import READ_BYTES, READ_BYTES_MAX
-from cluster.node.clients.poller import LINGER_S, READ, Poller, SelectorPoller, new_poller
+from cluster.node.clients.poller import READ, Poller, SelectorPoller, new_poller
 from cluster.node.tls.context import TlsContexts
 from cluster.node.tls.socket import TlsSocket
 from cluster.node.tls.stream import RECORD_BYTES
@@ -583,7 +583,7 @@ def test_the_reactor_waits_shortly_for_the_next_request(bench: ServerHarness, *,
 
     trio.run(serve_two_requests)
     # Waiting in the poller keeps the other tasks from running.
-    assert (LINGER_S in poller.waits) != another_task_works
+    assert any(poller.waits) != another_task_works
 
 
 def test_busy_clients_do_not_keep_another_task_waiting(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
