@@ -38,7 +38,7 @@ class Sidecar(NamedTuple):
         return line.decode("latin-1").split()
 
     def read_appendix(self, base: str) -> list[str]:
-        """Return the words of the second line, which Hashslot 0.4 ignores.
+        """Return the words of the second line.
 
         Its checksum also covers the first line, so it stays valid across writes of the same words without an appendix.
         """

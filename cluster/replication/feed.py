@@ -70,7 +70,7 @@ PING = b"*1\r\n$4\r\nPING\r\n"
 OVERCOMING = "overcoming of output buffer limits."
 _GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 _GETACK_AFTER_SYNC = b"*5" + _GETACK[2:] + b"$4\r\nFACK\r\n$1\r\n1\r\n"
-"""Redis, Valkey and release 0.4 ignore the further arguments."""
+"""Redis and Valkey ignore the further arguments."""
 
 
 @final

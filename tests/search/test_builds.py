@@ -344,7 +344,7 @@ def test_queries_go_on_while_all_nodes_alter_an_index(held: set[Any]) -> None:
 
     replies: list[Any] = []
     for query in (b"*", b"@t:{x}"):  # These queries began before FT.ALTER.
-        question = msgspec.msgpack.encode(ShardRequest([b"FT.SEARCH", b"i", query], checksum, None, b"\xff" * 2048))
+        question = msgspec.msgpack.encode(ShardRequest([b"FT.SEARCH", b"i", query], checksum, b"\xff" * 2048))
         Connection(second, PORT).send([["FT._PART", question]], replies.extend)
     world.run(catalog.WAIT_MS + 100)
 

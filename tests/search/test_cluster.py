@@ -336,21 +336,15 @@ def test_each_node_checks_the_prefixes_of_a_shared_index_and_the_internal_comman
     for request in (SEARCH, SUM, ["FT.INFO", "i"], ["FT.DROPINDEX", "i"]):
         assert ask(second, login, request).startswith("NOPERM")
     for name, words in ((b"FT._PART", b"FT.SEARCH"), (b"FT._PURGE", b"FT._PURGE")):
-        question = msgspec.msgpack.encode(ShardRequest([words, b"i", b"*"], b"", None))
+        question = msgspec.msgpack.encode(ShardRequest([words, b"i", b"*"], b""))
         assert ask(first, login, [name, question]).startswith("NOPERM")
     assert ask(first, ["FT._PART", question]) == ask(first, ["FT._PART", b"\xc1"]) == "ERR syntax error"
     assert ask(first, login, ["FT.DROPINDEX", "i", "DD"]) == b"OK"
     assert ask(first, ["DBSIZE"]) + ask(second, ["DBSIZE"]) == 0
 
 
-def test_a_request_with_key_patterns_is_refused_with_the_way_to_upgrade() -> None:
-    first = start(1).nodes[0]
-    ask(first, CREATE)
-    checksum = shard.checksum_of(first.server.search.followers[b"i"].definition)
-    of_0_2 = {"argv": [b"FT._PURGE", b"i", b"*"], "checksum": checksum, "patterns": [b"d1*"], "slots": b"\xff" * 2048}
-
-    assert "one release at a time" in ask(first, ["FT._PURGE", msgspec.msgpack.encode(of_0_2)])
-    assert ask(first, ["DBSIZE"]) == len(KEYS)
+def test_a_request_has_the_field_that_the_last_release_requires() -> None:
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(ShardRequest([], b"")))["patterns"] is None
 
 
 def test_dd_spares_a_foreign_index_that_has_taken_the_name_meanwhile() -> None:
@@ -413,7 +407,7 @@ def test_the_internal_commands_give_no_user_a_further_command_or_database(rules:
     checksum = shard.checksum_of(first.server.search.followers[b"i"].definition)
 
     for name, carried in ((b"FT._PART", b"FT.SEARCH"), (b"FT._PURGE", b"FT._PURGE")):
-        question = msgspec.msgpack.encode(ShardRequest([carried, b"i", b"*"], checksum, None, b"\xff" * 2048))
+        question = msgspec.msgpack.encode(ShardRequest([carried, b"i", b"*"], checksum, b"\xff" * 2048))
         assert ask(first, *login, [name, question])[:6] == "NOPERM"
     assert ask(first, ["DBSIZE"]) == len(KEYS)
 

@@ -154,7 +154,7 @@ class Monitor:
         if all(each.refusal for each in listeners):
             raise Refused(
                 f"[ERR] No node can be monitored: {printable_name(next(iter(listeners)).refusal)}",
-                hint="This needs Hashslot 0.5 or later without strict-compatibility, and the permission for MONITOR.",
+                hint="This needs Hashslot without strict-compatibility, and the permission for MONITOR.",
             )
         self.context.console.complain(f"Monitoring the cluster bus of {len(listeners)} nodes. Press Ctrl-C to stop.")
 

@@ -23,7 +23,7 @@ from cluster.slots.hashing import key_slot
 
 _TIMEOUT_S: Final = 10
 _UNSUPPORTED: Final = (
-    "it lacks HOTKEYS, which needs Redis 8.6, or Hashslot 0.4 with 'compatible-with' redis-7.0 or redis-8.0 and "
+    "it lacks HOTKEYS, which needs Redis 8.6, or Hashslot with 'compatible-with' redis-7.0 or redis-8.0 and "
     "'strict-compatibility no'"
 )
 _TRUNCATED_NAME: Final = re.compile(rb".{16384}\.\.\. \(\d+ bytes, crc32 \w{8}, slot (\d{1,5})\)", re.DOTALL)

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from cluster.admin.nodes.versions import OLDEST_PEER, hashslot_release, is_hashslot, is_valkey, release
+from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.compat.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.consumer_groups import RELEASED
@@ -208,8 +208,7 @@ def _lowest_version(entry: Entry) -> int:
 
 def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:
     if is_hashslot(info):
-        known = frozenset({*_REDIS_VERSIONS.values(), VALKEY_9_VERSION}) - {_REDIS_7_2_VERSION}
-        return known if hashslot_release(info) >= OLDEST_PEER else frozenset({RDB_VERSION})
+        return frozenset({*_REDIS_VERSIONS.values(), VALKEY_9_VERSION}) - {_REDIS_7_2_VERSION}
     if is_valkey(info):
         return frozenset({RDB_VERSION, _REDIS_7_2_VERSION, *([VALKEY_9_VERSION] if release(info) >= (9,) else [])})
     return frozenset(version for first, version in _REDIS_VERSIONS.items() if release(info) >= first)

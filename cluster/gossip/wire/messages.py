@@ -121,7 +121,7 @@ class Header:
     """The short id of the former master of the sender's shard, which has handed over its role and may fail back."""
     memory_limit_kb: int = 0
     memory_needed_kb: int = 0
-    """The sender's ``maxmemory``, and the memory that its successor needs (successors.py). 0 before version 0.4."""
+    """The sender's ``maxmemory``, and the memory that its successor needs (successors.py)."""
     replica_priority: int = 0
     """The sender's ``cluster-replica-priority``. As an extension, Valkey 9.1 would log a warning for each message."""
 

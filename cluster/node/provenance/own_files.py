@@ -36,8 +36,6 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _NONE: Final = "-"
-_UNUSED_WORDS: Final = ("0", _NONE)
-"""The end of the record, which Hashslot 0.4 requires."""
 
 
 class Ending(enum.StrEnum):
@@ -332,7 +330,7 @@ class OwnFiles:
         self._is_on_disk = True
         inodes = self._inodes(is_aof=False) | self._inodes(is_aof=True)
         words = record._replace(inodes=",".join(map("=".join, inodes.items())) or _NONE)
-        if not sidecars.FILES.write(self._base, (*words, *_UNUSED_WORDS), fsync=fsync):
+        if not sidecars.FILES.write(self._base, words, fsync=fsync):
             # With a stale record, the next start would take its own files for a backup.
             remove_quietly(self._base + sidecars.FILES.suffix)
 

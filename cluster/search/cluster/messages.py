@@ -32,8 +32,6 @@ class ShardRequest(msgspec.Struct, frozen=True, rename=_WIRE_NAMES):
     """The command, the name of the index, the query, and its options."""
     checksum: bytes
     """The checksum of the definition."""
-    patterns: None
-    """Unused, but Hashslot 0.4 requires it. A request with key patterns, which Hashslot 0.2 sends, is refused."""
     slots: bytes = b""
     importing: bytes = b""
     """The slots among ``slots`` whose owner has answered, and has named this master as their migration's target."""
@@ -41,10 +39,10 @@ class ShardRequest(msgspec.Struct, frozen=True, rename=_WIRE_NAMES):
     """The keys for which such owners have answered."""
     needs_commit: bool = False
     """True if the client has sent CLIENT DURABLE ON. A durable shard then answers once its part is committed."""
-    asks_again: bool = True
-    """Tells Hashslot 0.4 to answer with ``ShardResponse.building`` instead of waiting for a build."""
     only_if_short: bool = False
     """True if the master is to give up after one time slice."""
+    patterns: None = None
+    """Unused, but Hashslot 0.5 refuses a request without it."""
 
 
 class ShardResponse(msgspec.Struct, frozen=True, rename=_WIRE_NAMES):

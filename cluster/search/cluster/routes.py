@@ -85,7 +85,7 @@ def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
         # It goes first, because the parts take memory while it waits.
         return catalog_of(client.server).queries.reply(client, partial(reply, encoded), dependencies, goes_first=True)
 
-    collect(client, ShardRequest(words, checksum_of(definition), None), finish)
+    collect(client, ShardRequest(words, checksum_of(definition)), finish)
 
 
 def count_shards(client: Session, definition: Definition, describe: Callable[[Counters], bytes]) -> None:
@@ -96,7 +96,7 @@ def count_shards(client: Session, definition: Definition, describe: Callable[[Co
         shards = list(by_node.values())
         return describe({name: _MERGES.get(name, sum)([one.get(name, 0) for one in shards]) for name in shards[0]})
 
-    collect(client, ShardRequest([INFO, definition.name, b"*"], checksum_of(definition), None), finish)
+    collect(client, ShardRequest([INFO, definition.name, b"*"], checksum_of(definition)), finish)
 
 
 def purge_shards(client: Session, definition: Definition, drop: Handler) -> None:
@@ -109,6 +109,6 @@ def purge_shards(client: Session, definition: Definition, drop: Handler) -> None
 
     collect(
         client,
-        ShardRequest([PURGE, definition.name, b"*"], checksum_of(definition), None),
+        ShardRequest([PURGE, definition.name, b"*"], checksum_of(definition)),
         finish,
     )

@@ -47,7 +47,6 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.search.index import Index
 
-_OTHER_RELEASE: Final = b"ERR this request comes from an unsupported release: upgrade a cluster one release at a time"
 PURGE: Final = b"FT._PURGE"
 """The command in a shard request that deletes documents."""
 INFO: Final = b"FT.INFO"
@@ -214,8 +213,6 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
         raise CommandError(b"ERR This instance has cluster support disabled")
     try:
         request = msgspec.msgpack.decode(argv[1], type=ShardRequest)
-    except msgspec.ValidationError:
-        raise CommandError(_OTHER_RELEASE) from None
     except msgspec.DecodeError:
         raise CommandError(errors.SYNTAX) from None
     is_known = len(request.argv) >= 3 and (request.argv[0] in _QUERIES or request.argv[0] in _PARTS)

@@ -13,7 +13,6 @@ OLDER = {
     "Redis 7.0": {"redis_version": "7.0.15"},
     "Redis 8.8": {"redis_version": "8.8.0"},
     "Valkey 9": {"redis_version": "7.2.4", "valkey_version": "9.1.0"},
-    "Hashslot 0.1": {"redis_version": "7.0.15", "hashslot_version": "0.1.0"},
 }
 
 

@@ -9,15 +9,15 @@ from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 OF_REDIS = ("listening-port", 7001, "capa", "eof", "capa", "psync2")
-OF_0_1 = (*OF_REDIS, "capa", "any-family")
-OURS = (*OF_0_1, "capa", "json")
+WITHOUT_JSON = (*OF_REDIS, "capa", "any-family")
+OURS = (*WITHOUT_JSON, "capa", "json")
 DOCUMENT = ("JSON.SET", "k", "$", "1")
 VECTOR = ("VADD", "k", "VALUES", 1, 1, "a")
 INDEX = ("FT.CREATE", "index", "SCHEMA", "a", "TAG")
 CASES = [
     (OURS, "", DOCUMENT, b""),
-    (OF_0_1, "", VECTOR, b""),
-    (OF_0_1, "ReJSON-RL", DOCUMENT, b"lacks the type ReJSON-RL"),
+    (WITHOUT_JSON, "", VECTOR, b""),
+    (WITHOUT_JSON, "ReJSON-RL", DOCUMENT, b"lacks the type ReJSON-RL"),
     (OF_REDIS, "vectorset", DOCUMENT, b"may lack the type ReJSON-RL"),
     ((*OF_REDIS, "version", "9.0.0"), "", VECTOR, b"may lack the type vectorset"),
     (OF_REDIS, "vectorset, rejson-rl", DOCUMENT, b""),
@@ -53,7 +53,7 @@ def attach(bench: ServerHarness, options: Words, replid: str = "?", offset: int 
     return replica, replica.ask("PSYNC", replid, offset)
 
 
-@pytest.mark.parametrize(("options", "named", "write", "refusal"), [*CASES, (OF_0_1, "", INDEX, b"ReJSON-RL")])
+@pytest.mark.parametrize(("options", "named", "write", "refusal"), [*CASES, (WITHOUT_JSON, "", INDEX, b"ReJSON-RL")])
 def test_a_write_after_the_replica(
     bench: ServerHarness, client: HarnessClient, options: Words, named: str, write: Words, refusal: bytes
 ) -> None:
@@ -137,12 +137,12 @@ def test_restore_is_such_a_write(bench: ServerHarness, client: HarnessClient) ->
     client.ask(*DOCUMENT)
     payload = decode(client.ask("DUMP", "k"))
     client.ask("DEL", "k")
-    attach(bench, OF_0_1)
+    attach(bench, WITHOUT_JSON)
 
     assert b"lacks the type ReJSON-RL" in client.ask("RESTORE", "k", 0, payload)
 
 
-@pytest.mark.parametrize(("options", "continues"), [(OURS, True), (OF_0_1, False)])
+@pytest.mark.parametrize(("options", "continues"), [(OURS, True), (WITHOUT_JSON, False)])
 def test_a_replica_does_not_continue_over_commands_that_it_lacks(
     bench: ServerHarness, client: HarnessClient, options: Words, continues: bool
 ) -> None:
