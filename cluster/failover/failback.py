@@ -39,7 +39,11 @@ RETRY_MS: Final = 500
 A random time up to twice as much is added, because masters can be restored together.
 """
 BY_CONTENT: Final = "0"
-"""The last word of a stop record. Without it, the record is of Hashslot 0.3, whose digests can include timestamps."""
+"""The last word of a stop record. Hashslot 0.3 wrote none, and its digests can include timestamps.
+
+Such a record is ignored. Otherwise the node would take its own files for a backup, and its successor's writes would be
+lost.
+"""
 
 
 class Event(enum.Enum):

@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
 _NOTE: Final = sidecars.ONE_START.suffix
 _OUTDATED: Final = ".outdated"
-_TIMESTAMP_DIGITS: Final = 19
-"""Hashslot 0.3 wrote a timestamp in place of the digest. Only the size counts then."""
 
 
 class ShutdownSnapshot:
@@ -105,5 +103,5 @@ def _identity(path: str) -> list[str]:
 
 
 def _has_note(path: str) -> bool:
-    note, identity = sidecars.ONE_START.read(path), _identity(path)
-    return len(note) == 2 and (note == identity or (note[:1] == identity[:1] and len(note[1]) == _TIMESTAMP_DIGITS))
+    note = sidecars.ONE_START.read(path)
+    return bool(note) and note == _identity(path)
