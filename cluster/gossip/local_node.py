@@ -49,7 +49,7 @@ class LocalNode(Protocol):
         """Return whether a synchronisation with the current master has finished, even if the link is down now."""
 
     def was_in_full_sync(self, at_ms: int) -> bool:
-        """Return whether a full sync or its load was under way then, and later writes may still be missing."""
+        """Return whether the last completed full sync, including its load, was under way at this time."""
 
     def has_complete_data(self, now_ms: int) -> bool:
         """Return whether the data set is complete. Asked of replicas only.

@@ -134,8 +134,6 @@ class ReplicationState:
 
     The first is 0 for a snapshot from the master's disk, whose save may have begun long before for another replica.
     """
-    has_caught_up: bool = False
-    """True once the writes that the master accepted during that synchronisation have arrived."""
     has_complete_data: bool = False
     """For a replica: True if the data set is complete, whatever its age. False while a snapshot replaces the data, and
     before the first synchronisation of a server without data."""
@@ -318,7 +316,7 @@ class ReplicationState:
         )
         self.cached_master = None
         began_ms = self.transfer.began_ms if self.transfer is not None and not self.transfer.total_bytes else 0
-        self.last_full_sync_ms, self.has_caught_up = (began_ms, now_ms), False
+        self.last_full_sync_ms = (began_ms, now_ms)
         self.transfer = None
         self.link = LinkState.CONNECTED
         self.down_since_ms = None

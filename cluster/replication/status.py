@@ -51,9 +51,8 @@ class ReplicationStatus:
         return self._replication.state.has_synchronised
 
     def was_in_full_sync(self, at_ms: int) -> bool:
-        state = self._replication.state
-        began_ms, ended_ms = state.last_full_sync_ms
-        return began_ms < at_ms < ended_ms and not state.has_caught_up
+        began_ms, ended_ms = self._replication.state.last_full_sync_ms
+        return began_ms < at_ms < ended_ms
 
     def has_complete_data(self, now_ms: int) -> bool:
         replication = self._replication

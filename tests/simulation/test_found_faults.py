@@ -387,11 +387,14 @@ def test_a_replica_that_was_loading_its_snapshot_at_a_crash_is_not_elected_early
 
 @pytest.mark.parametrize("diskless", ["yes", "no"])
 @pytest.mark.parametrize("clients", ["wait 0", "clients log; hurry 2000"])
-def test_a_replica_that_has_just_caught_up_after_a_full_sync_is_elected_early(clients: str, diskless: str) -> None:
+@pytest.mark.parametrize(("age_ms", "role"), [(20, "not-master"), (300, "master 0")])
+def test_a_replica_is_elected_early_from_250_ms_after_its_full_sync(
+    age_ms: int, role: str, clients: str, diskless: str
+) -> None:
     steps = f"""
         set cluster-node-timeout 15000; set repl-diskless-sync {diskless}; cluster 2 1 1; ballast 8; {clients}
         stop node3; erase node3 data; load-time node3 400; start node3
-        until node3 in-step 9000; wait 20; kill node0; expect node3 master 2000
+        until node3 in-step 9000; wait {age_ms}; kill node0; wait 2000; expect node3 {role}
     """
     tell(Story(0, steps_in(steps)))
 

@@ -136,7 +136,8 @@ def _was_in_sync(ctx: Context, master: Node) -> bool:
     if not successors.is_safe(ctx, ctx.state.myself, master):
         return False
     # If master A crashes while replica B loads its snapshot, B's link comes up after the load and ends only then. It
-    # seems to have lasted until the crash, but B lacks the writes since the snapshot.
+    # seems to have lasted until the crash, but B lacks the writes since the snapshot. Those writes follow the load, and
+    # nothing marks their end, so a crash just after the load is treated alike.
     if local_node.was_in_full_sync(master.crashed_ms - IN_SYNC_MS):
         return False
     is_link_open = master.is_unreachable and local_node.is_in_sync()  # An unresponsive host closes no connection.

@@ -27,7 +27,6 @@ from cluster.keyspace.reclaim import RECLAIMER
 from cluster.late_imports import LATE_IMPORTS
 from cluster.machine import MACHINE
 from cluster.node.erase_guard.full_sync import OldData
-from cluster.node.replication.catch_up import CatchUp
 from cluster.node.replication.lost_writes import LostWrites
 from cluster.node.replication.master_stream import SLICE_NS, MasterStream
 from cluster.node.replication.read_delay import ReadDelay
@@ -102,7 +101,6 @@ class ReplicaLink:
         self._receiver: SnapshotReceiver | None = None
         self._lost_writes: LostWrites | None = None
         self._old_data: OldData | None = None
-        self._catching_up: CatchUp | None = None
         self._newline_sent_ms = 0
         self._is_applying = False
         """True while received commands are being run, with other tasks running in between."""
@@ -179,7 +177,6 @@ class ReplicaLink:
         except OSError:
             return  # There is no data, or an error that reading will report.
         if not data:
-            self._note_clean_close()
             self._connection_lost("connection lost")
         elif uses_tls:
             self._stream.receive(data)
@@ -323,10 +320,6 @@ class ReplicaLink:
             self._receiver.interrupted()
         self._perform_effects(self._connection.lost(reason, clock.monotonic_ms()))
 
-    def _note_clean_close(self) -> None:
-        if self._catching_up is not None:
-            self._catching_up.note_clean_close()
-
     def _failed(self, reason: str) -> None:
         self._perform_effects(self._connection.failed(reason))
 
@@ -416,8 +409,6 @@ class ReplicaLink:
         self._perform_effects(self._connection.snapshot_loaded(loaded.database, clock.monotonic_ms()))
         self._server.shard.snapshot_received(loaded.saved_position)
         if not self._closed:  # Closed if the master was changed during the load.
-            assert self._socket is not None
-            self._catching_up = CatchUp(self._replication.state, self._socket)
             self._begin_stream()
             if streamed:
                 self._perform_effects(self._replication.send_ack())
@@ -473,8 +464,6 @@ class ReplicaLink:
             may_delay = has_read and not is_in_large_value
             self._share.reset()
             has_more = has_read and (self._catch_up() if self._is_behind else self._apply_slice())
-            if self._catching_up is not None and has_read and not (has_more or self._is_behind):
-                self._catching_up.note_drained()
         except Exception:
             # A bug in this program ends the link, not the node.
             self._server.report_exception()
@@ -502,7 +491,6 @@ class ReplicaLink:
             self._has_ended = True
             return False
         if not data:
-            self._note_clean_close()
             self._has_ended = True
             return False
         self._is_behind = len(data) >= SHORT_READ_BYTES
