@@ -238,7 +238,7 @@ class LostDataWait:
             case Order.DIVERGED if self._has_keys:
                 return False
         histories = parse_history(self._loaded_history), parse_history(replica.history or "")
-        if not self._has_keys and self._loaded.were_emptied_after(*histories, replica.repl_offset):
+        if not self._has_keys and self._loaded.were_emptied_after(*histories):
             return False
         return is_expected and self._seems_ahead(replica)
 

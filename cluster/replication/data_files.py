@@ -6,7 +6,7 @@ import enum
 from typing import Final
 
 from cluster.lazy_attrs import frozen
-from cluster.replication.history import SLACK_BYTES, Order, ReplicationHistory, Span, compare, contains
+from cluster.replication.history import Order, ReplicationHistory, compare, contains
 
 
 class Provenance(enum.Enum):
@@ -48,19 +48,17 @@ class DataFiles:
         """True if an operator wants this data, even if newer data exists."""
         return self.is_restored or self.provenance is Provenance.ROLLED_BACK
 
-    def were_emptied_after(self, history: ReplicationHistory, replica: ReplicationHistory, replica_offset: int) -> bool:
+    def were_emptied_after(self, history: ReplicationHistory, replica: ReplicationHistory) -> bool:
         """Return whether these files, which have ``history`` and no keys, supersede the keys of a replica.
 
         Having no keys is not the same as having lost them. Suppose that replica B crashes, and that its master A gets
         FLUSHALL and restarts. B's append-only file gives only a range of offsets, so A cannot prove that B is stale,
-        but a yield would undo the flush. So, like a master with keys, A yields only to a replica that is ahead,
-        provided that its files can be compared with that replica.
+        but a yield would undo the flush. So, like a master with keys, A yields only to a replica that is provably
+        ahead, provided that its files can be compared with that replica.
         """
         if contains(history, replica):
             return True
         if self.is_restored or history.position is None or compare(replica, history) is Order.AHEAD:
-            return False
-        if _has_gone_further(replica, replica_offset, history.position):
             return False
         if replica.position is not None and history.span_of(replica.position.replid) is not None:
             return True
@@ -68,19 +66,6 @@ class DataFiles:
         # files and restarts once more has new ones, whose history is unrelated.
         is_unrelated = replica.ancestors and not any(history.span_of(span.replid) for span in replica.ancestors)
         return (self.is_current or self.is_aof) and history.position.offset > 0 and not is_unrelated
-
-
-def _has_gone_further(replica: ReplicationHistory, replica_offset: int, position: Span) -> bool:
-    """Return whether a replica has probably passed ``position``, although the histories do not prove it.
-
-    An AOF that has outgrown its record has streamed about as much as it has grown. A truncated one has a true lower
-    bound, which needs no estimate. A Redis replica reports only an offset.
-    """
-    end = max(position.offset, position.reach - SLACK_BYTES)
-    if (span := replica.span_of(position.replid)) is not None:
-        has_lower_bound = span.offset > 0 and replica.position == span.as_truncated_position
-        return span.offset > end or (not has_lower_bound and span.likely_end - SLACK_BYTES > end)
-    return not replica.ancestors and replica_offset > end
 
 
 NO_FILES: Final = DataFiles()

@@ -173,7 +173,7 @@ class EmptyMasterGuard:
     def _examine_as_empty(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
         state, loaded = self._state, self._loaded
         is_known = replid == state.replid or (replid == state.replid2 and offset <= state.second_repl_offset)
-        is_stale = loaded is not None and self._files.were_emptied_after(loaded, announced.history, offset - 1)
+        is_stale = loaded is not None and self._files.were_emptied_after(loaded, announced.history)
         if announced.has_data and not is_known and not is_stale and name not in self._served:
             if announced.takes_over and self._may_yield(now_ms) and not self.has_written_more(announced.history):
                 self._yield_to(announced, name, now_ms)

@@ -46,11 +46,6 @@ class Span(NamedTuple):
         return cls(replid, offset, offset)
 
     @property
-    def likely_end(self) -> int:
-        """The offset that a crashed node has reached if its stream has grown just as much as its AOF."""
-        return self.offset + max(self.reach - self.offset - SLACK_BYTES, 0) // STREAM_BYTES_PER_FILE_BYTE
-
-    @property
     def as_truncated_position(self) -> Span:
         """The position of a truncated AOF that ends in this span. Its last write may be anywhere before that end."""
         return Span(self.replid, 0, self.reach)

@@ -78,7 +78,7 @@ STALE = DataFiles(lacks_later_writes=True)
         (STALE, True, [AHEAD, UNRELATED, ""]),
         (DataFiles(provenance=Provenance.UNKNOWN, lacks_later_writes=True), True, [AHEAD, UNRELATED, ""]),
         (DataFiles(), False, [AHEAD, DIVERGED, UNRELATED, ""]),
-        (DataFiles(is_aof=True), False, [AHEAD, UNRELATED, ""]),
+        (DataFiles(is_aof=True), False, [AHEAD, UNRELATED]),
         (DataFiles(provenance=Provenance.REPLACED), False, [AHEAD, DIVERGED, UNRELATED, ""]),
     ],
 )

@@ -10,7 +10,6 @@ from tests.support.histories import history
 REPLICAS = {
     "behind": "a:30",
     "inexact": "a:30:500",
-    "far ahead by the size of its AOF": "a:30:900",
     "truncated before the end of the files": "a:0:9000 | a:30:9000",
     "truncated after it": "a:0:200 | a:41:200",
     "former master": "z:70",
@@ -37,11 +36,6 @@ COMPARABLE = ["behind", "inexact", "truncated before the end of the files", "for
 def test_which_replicas_the_files_of_an_emptied_master_supersede(
     files: DataFiles, loaded: str, superseded: list[str]
 ) -> None:
-    names = [name for name, text in REPLICAS.items() if files.were_emptied_after(history(loaded), history(text), 0)]
+    names = [name for name, text in REPLICAS.items() if files.were_emptied_after(history(loaded), history(text))]
 
     assert names == superseded
-
-
-@pytest.mark.parametrize(("offset", "is_superseded"), [(40, True), (41, False)])
-def test_a_replica_without_a_history_is_compared_by_its_offset(offset: int, is_superseded: bool) -> None:
-    assert DataFiles(is_aof=True).were_emptied_after(history("a:40"), history(""), offset) is is_superseded

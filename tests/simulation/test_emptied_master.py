@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from cluster.replication.history import SLACK_BYTES
 from cluster.simulation.clients.connection import Word
 from cluster.simulation.machines.node import DIR, Configuration, Node
 from cluster.simulation.story import perform
@@ -244,11 +245,12 @@ def cut_off_aof(node: Node, lost_bytes: int) -> None:
 
 
 @pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
-def test_a_master_yields_if_its_aof_has_lost_a_single_write_after_a_flush(set_up: str) -> None:
+def test_a_master_yields_if_its_aof_has_lost_a_long_write_after_a_flush(set_up: str) -> None:
     story = Story(set_up, "aof")
     story.add_jobs()
     story.master.command("FLUSHALL")
-    story.add_jobs()
+    story.master.command("RPUSH", JOBS, "x" * 2 * SLACK_BYTES)
+    story.world.run(300)
     story.stop(story.master, "kill")
 
     cut_off_aof(story.master, 5)
@@ -408,10 +410,12 @@ def test_a_replica_that_cannot_show_its_lead_keeps_a_safety_snapshot() -> None:
 
 
 @pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
-def test_messages_after_its_lost_write_do_not_make_a_master_with_a_truncated_aof_seem_ahead(set_up: str) -> None:
+def test_a_write_that_a_truncated_aof_may_still_have_is_kept_in_a_safety_snapshot(set_up: str) -> None:
+    """The bounds of the master's AOF include the replica's offset, so the replica resyncs as in Redis."""
     story = with_long_stream(set_up, "aof")
     story.master.command("FLUSHALL")
-    story.add_jobs()
+    story.master.command("SET", "{b}unproven", 1)
+    story.world.run(300)
     story.stop(story.replica)
     publish(story)
     story.stop(story.master, "kill")
@@ -420,7 +424,8 @@ def test_messages_after_its_lost_write_do_not_make_a_master_with_a_truncated_aof
     story.replica.start()
     story.master.start()
 
-    assert story.jobs_in_the_end() == [1, 1]
+    assert story.jobs_in_the_end() == [0, 0]
+    assert any(b"{b}unproven" in content for path, content in story.replica.disk.files(DIR).items() if ".rdb" in path)
 
 
 @pytest.mark.parametrize(("lost", "written"), [(1, 50), (50, 1)])

@@ -19,7 +19,7 @@ from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.snapshot import HISTORY_FIELD, SAVED_POSITION_FIELD
 from cluster.persistence.snapshot_head import SnapshotHead, parse_head
 from cluster.recovery.safety_snapshots import Reason
-from cluster.replication.history import SLACK_BYTES, ReplicationHistory, Span, contains, parse_history, with_ancestor
+from cluster.replication.history import ReplicationHistory, Span, contains, parse_history, with_ancestor
 from cluster.replication.lost_writes import deleted_names
 
 if TYPE_CHECKING:
@@ -39,12 +39,13 @@ def evidence_of_histories(own: ReplicationHistory, master: ReplicationHistory, m
     """Return what the histories say about replacing ``own`` by a snapshot of the master; None if they are unrelated."""
     if (is_contained := contains(master, own)) is not None:
         return Evidence.PREFIX if is_contained else Evidence.DROPPED_WRITES
-    if (end := own.end) is None or (shared := master.span_of(end.replid)) is None:
+    if own.position is None or master.span_of(own.position.replid) is None:
         return None
-    # One of the two has crashed, and has only an estimate of how far its AOF goes.
-    if shared.replid == master_replid:
+    # One of the two has crashed, so its AOF gives a range of offsets, and the other's offset is in that range.
+    if own.position.replid == master_replid:
         return Evidence.PREFIX  # A master that still uses this id has every byte that was sent under it.
-    return Evidence.CRASH if end.likely_end <= shared.likely_end + SLACK_BYTES else Evidence.NONE
+    # The position of a truncated AOF has no lower bound, so more than the last writes may be missing.
+    return Evidence.CRASH if own.position.offset > 0 else Evidence.NONE
 
 
 class OldData:

@@ -12,7 +12,7 @@ from cluster.node.provenance import replaced_data
 from cluster.persistence.aof_base_writer import temporary_names
 from cluster.persistence.snapshot import temp_file_name
 from cluster.recovery.safety_snapshots import State
-from cluster.replication.history import SLACK_BYTES, ReplicationHistory, Span
+from cluster.replication.history import ReplicationHistory, Span
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, Node
 from tests.node.erase_guard.harness import FULL_SYNC, Scene, kept_by, logged
@@ -28,9 +28,8 @@ REPLACED = f"{DIR}/replaced-dump.rdb"
         (Span.exactly(OLD, 100), 100, Evidence.PREFIX),
         (Span.exactly(OLD, 101), 100, Evidence.DROPPED_WRITES),
         (Span(OLD, 50, 100), 100, Evidence.PREFIX),
-        (Span(OLD, 50, 100 + SLACK_BYTES), 100, Evidence.CRASH),
-        (Span(OLD, 50, 5000), 100, Evidence.NONE),
-        (Span.exactly(OLD, 4000), 5000, Evidence.NONE),
+        (Span(OLD, 50, 101), 100, Evidence.CRASH),
+        (Span(OLD, 50, 101).as_truncated_position, 100, Evidence.NONE),
         (Span(OLD, 101, 200), 100, Evidence.DROPPED_WRITES),
         (Span(NEW, 500, 900), 100, Evidence.PREFIX),
         (Span.exactly(OLD, 150), 150, Evidence.CRASH),
@@ -43,14 +42,6 @@ def test_the_evidence_of_two_histories(position: Span | None, master_reach: int,
     master = ReplicationHistory(None, (Span.exactly(NEW, 500), Span(OLD, 100, master_reach)))
 
     assert evidence_of_histories(ReplicationHistory(position), master, NEW) is evidence
-
-
-@pytest.mark.parametrize(("lower_bound", "evidence"), [(200, Evidence.CRASH), (500, Evidence.NONE)])
-def test_the_lower_bound_of_a_truncated_aof_counts_as_evidence(lower_bound: int, evidence: Evidence) -> None:
-    end = Span(OLD, lower_bound, lower_bound + SLACK_BYTES)
-    master = ReplicationHistory(None, (Span.exactly(NEW, 500), Span.exactly(OLD, 100)))
-
-    assert evidence_of_histories(ReplicationHistory(end.as_truncated_position, (end,)), master, NEW) is evidence
 
 
 @pytest.mark.ci
