@@ -10,7 +10,6 @@ rare features go to attrs at once.
 from __future__ import annotations
 
 import contextlib
-import importlib
 from collections.abc import Callable
 from functools import cached_property, partial
 from types import FunctionType, SimpleNamespace
@@ -18,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-__all__ = ["define", "define_in_place", "frozen", "generate_all", "import_library"]
+__all__ = ["define", "define_in_place", "frozen", "generate_all"]
 
 GENERAL_INSTANCES: Final = 20
 """The number of instances that the general ``__init__`` serves. It is about ten times slower than a generated one."""
@@ -175,12 +174,3 @@ if TYPE_CHECKING:
 else:
     define = partial(_with_slots, _DEFINE)
     frozen = partial(_with_slots, _FROZEN)
-
-
-def import_library(name: str) -> None:
-    """Import a library that uses attrs, with this module's decorators in place of attrs' own."""
-    vars(attrs).update(define=define, frozen=frozen)
-    try:
-        importlib.import_module(name)
-    finally:
-        vars(attrs).update(define=_DEFINE, frozen=_FROZEN)

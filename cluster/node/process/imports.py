@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import _imp
 import contextlib
-import importlib
 import marshal
 import os
 import sys
@@ -25,14 +24,10 @@ from typing import Final
 _PACKAGE: Final = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
 _SUFFIXES: Final = (*EXTENSION_SUFFIXES, ".py")
 _NOT_FOR_SERVERS: Final = ("admin", "simulation", "__pycache__")
-_UNUSED: Final = ("idna", "shutil", "tempfile")
-"""trio imports these modules for functions that a server rarely or never calls. They load at their first use."""
 
 
 def begin_start() -> None:
     """Speed up the imports until :func:`end_start`."""
-    for name in _UNUSED:
-        sys.modules.setdefault(name, _StandIn(name))
     if sys.pycache_prefix is None and not sys.flags.optimize:  # Otherwise bytecode files have other names.
         sys.meta_path.insert(sys.meta_path.index(PathFinder), _QuickFinder)
 
@@ -41,27 +36,12 @@ def end_start() -> None:
     """Read the modules that may be imported later."""
     if _QuickFinder in sys.meta_path:
         sys.meta_path.remove(_QuickFinder)
-    for name in _UNUSED:
-        _remove_stand_in(name)
     with contextlib.suppress(OSError):  # The node starts even if its files are gone already.
         for name, path in _sources_in(_PACKAGE, "cluster"):
             if name not in sys.modules:
                 _KeptFinder.loaders[name] = _KeptLoader(name, path)
     sys.meta_path.insert(0, _KeptFinder)
     _entries.cache_clear()
-
-
-class _StandIn(ModuleType):
-    """Imports the real module at the use of a member. Unlike with ``LazyLoader``, a failed import is repeated."""
-
-    def __getattr__(self, member: str) -> object:
-        _remove_stand_in(self.__name__)
-        return getattr(importlib.import_module(self.__name__), member)
-
-
-def _remove_stand_in(name: str) -> None:
-    if isinstance(sys.modules.get(name), _StandIn):
-        del sys.modules[name]
 
 
 @cache

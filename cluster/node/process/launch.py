@@ -80,7 +80,6 @@ def run_process(argv: list[str], on_server: Callable[[Server], None] = lambda _s
 
 def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], None]) -> int:
     if options.sentinel_mode:
-        lazy_attrs.import_library("trio")
         from cluster.node.sentinel.start import run_sentinel  # noqa: PLC0415
 
         return run_sentinel(options, config, on_server)
@@ -96,7 +95,6 @@ def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], N
     listeners = listen_at_start(settings, log)
     if listeners is None:
         return 1
-    lazy_attrs.import_library("trio")
     from cluster.node.process.start import run_node  # noqa: PLC0415
 
     try:

@@ -18,7 +18,6 @@ def library(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
     monkeypatch.setattr(imports._KeptFinder, "loaders", {})
     monkeypatch.setattr(imports, "_PACKAGE", str(tmp_path / "own"))
-    monkeypatch.setattr(imports, "_UNUSED", ("fruit_unused",))
     monkeypatch.syspath_prepend(tmp_path)
     imports._entries.cache_clear()
     yield tmp_path
@@ -69,29 +68,6 @@ def test_code_names_its_file_although_it_was_compiled_elsewhere(library):
     py_compile.compile(source, dfile="/gone/fruit.py", invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)
     imports.begin_start()
     assert importlib.import_module("fruit").peel.__code__.co_filename == str(source)
-
-
-@pytest.mark.parametrize("is_starting", [False, True])
-def test_an_unused_package_loads_at_its_first_use(library, is_starting):
-    write(library / "fruit_unused/__init__.py", "from .core import NAME")
-    write(library / "fruit_unused/core.py", "NAME = 'late'")
-    imports.begin_start()
-    module = importlib.import_module("fruit_unused")
-    if not is_starting:
-        imports.end_start()
-    assert "fruit_unused.core" not in sys.modules
-    assert module.NAME == importlib.import_module("fruit_unused").NAME == "late"
-
-
-def test_an_unused_module_loads_after_a_failed_attempt(library):
-    write(library / "fruit_unused.py", f"NAME = open({str(library / 'name')!r}).close() or 'late'")
-    imports.begin_start()
-    module = importlib.import_module("fruit_unused")
-    imports.end_start()
-    with pytest.raises(FileNotFoundError):
-        _ = module.NAME
-    write(library / "name", "")
-    assert module.NAME == "late"
 
 
 @pytest.mark.parametrize("code", [b"", b"\xff", b"N"], ids=["truncated", "no marshal data", "no code"])
