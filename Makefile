@@ -34,6 +34,8 @@ TEST_BUILD := build/test-build
 BENCH_BUILD := $(VENV)/optimised
 # The build that pip compiles, which `make bench` measures beside it.
 BENCH_PIP_BUILD := $(VENV)/compiled
+# The Python build with the C of cluster/native, which compiles in seconds. The examples run it by default.
+MIXED := build/mixed
 # A build also holds copies of the package's other files, such as the Lua sandbox and the command tables.
 files-in = $(shell find $(1) \( -name __pycache__ -o -name '*.egg-info' -o -name '.*' \) -prune -o -type f -print 2>/dev/null)
 SOURCES := setup.py pyproject.toml $(PINS) $(call files-in,cluster)
@@ -41,14 +43,16 @@ SOURCES := setup.py pyproject.toml $(PINS) $(call files-in,cluster)
 # The first port of an example, e.g.  make six-node PORT=8000. A PORT in the environment is meant for other programs.
 FIRST_PORT = $(if $(filter command line,$(origin PORT)),$(PORT))
 MAKE_COMPILED = $(FRESH_MAKE) VENV=$(VENV) COMPILED=$(COMPILED) --no-print-directory compiled
-# An example runs the compiled build if that is up to date. HASHSLOT_COMPILE=1 compiles first, and 0 ignores that build.
+# An example runs the compiled build if that is up to date, else the mixed build, and the Python build if that fails.
+# HASHSLOT_COMPILE=1 makes the compiled build first, and 0 chooses the Python build.
 start-example = \
 	if [ "$(HASHSLOT_COMPILE)" != 0 ] && [ -e $(COMPILED)/.done ] && $(MAKE_COMPILED) --question; then \
 		export PYTHONPATH="$(abspath $(COMPILED))"; \
 	elif .ci/can-compile $(BIN)/python; then \
 		if [ -n "$(filter-out 0,$(HASHSLOT_COMPILE))" ] && $(MAKE_COMPILED); then \
 			export PYTHONPATH="$(abspath $(COMPILED))"; \
-		else \
+		elif $(BIN)/python .ci/make-mixed-build $(MIXED); then \
+			export PYTHONPATH="$(abspath $(MIXED))"; \
 			[ ! -e $(COMPILED)/.done ] || echo "$(COMPILED) is older than the source." >&2; \
 			echo "For the faster compiled build: make compiled $@-stop $@" >&2; \
 		fi; \

@@ -35,7 +35,7 @@ STEP = 300
 """The distance between two choices of ports. The examples begin 100 apart, so their choices never meet."""
 CHOICES = 9
 LAST_PORT = 65_535
-BUILDS = {b"compiled": "compiled", b"plain": "Python"}
+BUILDS = {b"compiled": "compiled", b"mixed": "mixed", b"plain": "Python"}
 PORTS_IN_FILES = {
     "nodes.conf": r"^\w{40} \S+",
     "redis.conf": r'^port \d+|^(?:replicaof|sentinel \S+ \S+) "?127\.0\.0\.1"? \d+',

@@ -35,7 +35,8 @@ def checkout(directory: Path, venv: str = ".venv") -> Path:
         (directory / name).touch()
         os.utime(directory / name, (2, 2))
     shutil.copy(REPOSITORY / "Makefile", directory)
-    for name, line in ((".ci/can-compile", ""), (f"{venv}/bin/python", 'echo "$PYTHON|$PYTHONPATH|$*" >> calls')):
+    python = 'echo "$PYTHON|$PYTHONPATH|$*" >> calls; [ "$1" != "$FAILING" ]'
+    for name, line in ((".ci/can-compile", '[ "$HASHSLOT_COMPILE" != 0 ]'), (f"{venv}/bin/python", python)):
         (directory / name).parent.mkdir()
         (directory / name).write_text(f"#!/bin/sh\n{line}\n")
         (directory / name).chmod(0o755)
@@ -59,10 +60,10 @@ def test_six_node_passes_its_variables_on(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("example", ["six-node", "sentinel", "plain-port"])
 @pytest.mark.parametrize(
-    ("built_at", "choice", "is_used"), [(3, "", True), (1, "", False), (None, "", False), (3, "0", False)]
+    ("built_at", "choice", "used"), [(3, "", "compiled"), (1, "", "mixed"), (None, "", "mixed"), (3, "0", None)]
 )
-def test_an_example_runs_a_compiled_build_that_is_up_to_date(
-    tmp_path: Path, example: str, built_at: int | None, choice: str, is_used: bool
+def test_an_example_runs_the_best_build_that_is_up_to_date(
+    tmp_path: Path, example: str, built_at: int | None, choice: str, used: str | None
 ) -> None:
     checkout(tmp_path)
     build = tmp_path / "build" / "compiled"
@@ -70,8 +71,15 @@ def test_an_example_runs_a_compiled_build_that_is_up_to_date(
         build.mkdir(parents=True)
         (build / ".done").touch()
         os.utime(build / ".done", (built_at, built_at))
-    [(_, path, _)] = calls_of(tmp_path, example, HASHSLOT_COMPILE=choice)
-    assert path == (str(build.resolve()) if is_used else "")
+    *before, (_, path, _) = calls_of(tmp_path, example, HASHSLOT_COMPILE=choice)
+    assert path == (str(tmp_path.resolve() / "build" / used) if used else "")
+    assert [words for _, _, words in before] == [".ci/make-mixed-build build/mixed"] * (used == "mixed")
+
+
+def test_an_example_runs_the_python_build_if_the_mixed_one_fails(tmp_path: Path) -> None:
+    checkout(tmp_path)
+    _, path, words = calls_of(tmp_path, "six-node", FAILING=".ci/make-mixed-build")[-1]
+    assert (path, words) == ("", "examples/six-node/six_node.py start")
 
 
 def test_a_changed_lua_file_makes_a_build_outdated(tmp_path: Path) -> None:
@@ -81,8 +89,7 @@ def test_a_changed_lua_file_makes_a_build_outdated(tmp_path: Path) -> None:
     done.touch()
     os.utime(done, (3, 3))
     (tmp_path / "cluster" / "sandbox.lua").touch()
-    [(_, path, _)] = calls_of(tmp_path, "six-node")
-    assert path == ""
+    assert calls_of(tmp_path, "six-node")[-1][1].endswith("build/mixed")
 
 
 def test_only_the_command_line_chooses_the_port(tmp_path: Path) -> None:
@@ -94,7 +101,7 @@ def test_only_the_command_line_chooses_the_port(tmp_path: Path) -> None:
 def test_an_example_installs_no_extra(tmp_path: Path) -> None:
     checkout(tmp_path)
     (tmp_path / ".venv" / ".runtime").unlink()
-    installation, _start = calls_of(tmp_path, "six-node")
+    installation = calls_of(tmp_path, "six-node")[0]
     assert installation[2].endswith(" -e . redis>=5")
 
 

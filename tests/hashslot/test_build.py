@@ -13,8 +13,10 @@ from tests.support.servers import REPOSITORY, OurNode
 
 
 def named_build() -> str:
-    directory = Path(os.environ.get(BUILD_VARIABLE) or REPOSITORY, "cluster/node/execution")
-    return "compiled" if any(directory.glob("dispatch.*.so")) else "plain"
+    package = Path(os.environ.get(BUILD_VARIABLE) or REPOSITORY, "cluster")
+    if any(package.glob("node/execution/dispatch.*.so")):
+        return "compiled"
+    return "mixed" if any(package.glob("native/kernel.*.so")) else "plain"
 
 
 @pytest.mark.parametrize("start", ["fork", pytest.param("exec", marks=pytest.mark.exec_nodes)])

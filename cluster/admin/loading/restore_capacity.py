@@ -72,7 +72,8 @@ def costs_of(info: Mapping[str, str]) -> Costs:
     """Return the costs of the node with this INFO."""
     if not is_hashslot(info):
         return _OF_REDIS
-    return _OF_COMPILED_BUILD if info.get("hashslot_build") == "compiled" else _OF_PYTHON_BUILD
+    # The C extension stores the keys, and the mixed build has it too.
+    return _OF_COMPILED_BUILD if info.get("hashslot_build") in ("compiled", "mixed") else _OF_PYTHON_BUILD
 
 
 def memory_of(entry: Entry, shape: Shape, costs: Costs) -> int:
