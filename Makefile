@@ -176,6 +176,7 @@ bench:  ## benchmark against redis-server and update the published figures; ONLY
 bench-in-venv: $(VENV)/.development redis
 	@if .ci/can-compile $(BIN)/python; then $(MAKE) --no-print-directory $(BENCH_BUILD)/.done $(BENCH_PIP_BUILD)/.done; fi
 	@if .ci/can-compile $(BIN)/python 2>/dev/null; then export HASHSLOT_PACKAGE=$(BENCH_BUILD) HASHSLOT_PIP_PACKAGE=$(BENCH_PIP_BUILD); \
+		$(BIN)/python .ci/make-mixed-build $(VENV)/mixed && export HASHSLOT_MIXED_PACKAGE=$(VENV)/mixed; \
 		echo "Measuring the compiled build, optimised as for the wheels."; fi; \
 	$(BIN)/python -m benchmarks $(ONLY)
 

@@ -1,8 +1,10 @@
 """Measure Hashslot and redis-server, and write benchmarks/results/, benchmarks/RESULTS.md and the figures of README.md.
 
 A complete run takes about 50 minutes on two cores. --quick makes a tenth of the requests, and writes nothing.
+The name `readme` stands for the parts that README.md shows. HASHSLOT_PACKAGE names the directory of the build to
+measure, and `production` adds those in HASHSLOT_PIP_PACKAGE and HASHSLOT_MIXED_PACKAGE; `make bench` sets all three.
 `lost-machine` needs root, `ip` and `etcd`. Without them, a complete run leaves it out and says so.
-`other-tools` and BullMQ in `production` need a package index.
+`other-tools` and BullMQ in `deployment` need a package index.
 """
 
 from __future__ import annotations
@@ -19,12 +21,14 @@ from benchmarks import (
     backup_speed,
     cache,
     commands,
+    deployment,
     documents,
     durable,
     encrypted,
     everyday,
     footprint,
     full_load,
+    full_text,
     headlines,
     key_memory,
     large_values,
@@ -61,15 +65,16 @@ def main() -> int:
     if options.pages:
         write_pages()
         return 0
-    if unknown := set(options.names).difference(names):
+    chosen = {name for word in options.names for name in (headlines.SECTIONS if word == "readme" else [word])}
+    if unknown := chosen.difference(names):
         parser.error(f"no such measurement: {', '.join(sorted(unknown))}")
     if reason := real_redis_missing():
         print(f"benchmarks compare with redis-server: {reason}", file=sys.stderr)
         return 1
-    build, status = report.our_build(), 0
+    node, status = report.our_node(), 0
     failed: list[str] = []
     for name, measure in measurements(options.quick).items():
-        if options.names and name not in options.names:
+        if chosen and name not in chosen:
             continue
         if name == "lost-machine" and (reason := lost_machine.missing()):
             print(f"{name} is not measured: {reason}", file=sys.stderr)
@@ -85,7 +90,7 @@ def main() -> int:
         progress_for(name)(f"took {time.monotonic() - began:.0f} s")
         print("", name, section.command, section.remark, "", *report.table(section, "peer"), sep="\n", flush=True)
         if not options.quick:
-            save(name, section, report.conditions(build, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
+            save(name, section, report.conditions(node, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
             write_pages()
     if failed:
         print(f"These parts failed and keep their old figures: {' '.join(failed)}", file=sys.stderr)
@@ -105,12 +110,13 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
     scale, few, many = (0.1, 1, 3) if quick else (1.0, 3, 11)
     return {
         "commands": lambda progress: commands.measure(few, scale, progress),
-        "everyday": lambda progress: everyday.measure(few, scale, progress),
-        "every-command": lambda progress: everyday.measure_commands(few, scale, progress),
-        "production": lambda progress: production.measure(few, scale, progress),
-        "monitoring": lambda progress: monitoring.measure(3, scale, progress),
+        "everyday": lambda progress: everyday.measure(scale, progress),
+        "every-command": lambda progress: everyday.measure_commands(scale, progress),
+        "production": lambda progress: production.measure(scale, progress),
+        "deployment": lambda progress: deployment.measure(few, scale, progress),
+        "monitoring": lambda progress: monitoring.measure(scale, progress),
         "cluster-mode": lambda progress: throughput.measure(few, scale, progress),
-        "publishing": lambda progress: publishing.measure(few, scale, progress),
+        "publishing": lambda progress: publishing.measure(scale, progress),
         "tls": lambda progress: encrypted.measure(few, scale, progress),
         "cache": lambda progress: cache.measure(few, scale, progress),
         "cache-rates": lambda progress: cache.measure_rates(few, scale, progress),
@@ -122,12 +128,14 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "scripts": lambda progress: scripts.measure(few, scale, progress),
         "json": lambda progress: documents.measure(few, scale, progress),
         "search": lambda progress: search.measure(few, scale, progress),
+        "full-text": lambda progress: full_text.measure(scale, progress),
         "key-memory": lambda progress: key_memory.measure(scale, progress),
         "memory": lambda progress: footprint.measure_memory(few, progress),
         "start": lambda progress: footprint.measure_start(many, progress),
         "persistence": lambda progress: persistence.measure(0.05 if quick else 1.0, progress),
+        "loading": lambda progress: persistence.measure_loading(1 if quick else 7, scale, progress),
         "large-values": lambda progress: large_values.measure(min(few, 3), scale, progress),
-        "outage": lambda progress: availability.measure(few, progress),
+        "outage": lambda progress: availability.measure(scale, progress),
         "full-load": lambda progress: full_load.measure(few, progress),
         "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 5, progress),
         "lost-machine": lambda progress: lost_machine.measure(1 if quick else 7, progress),

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import random
 import signal
 import time
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
@@ -16,38 +18,50 @@ from tests.support.writers import ContinuousWriter
 
 NODE_TIMEOUT_MS: Final = 15_000
 """The default of both servers. Test clusters use a shorter one."""
-SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGSTOP)
-"""After SIGSTOP, the master answers nothing, and no connection is closed or refused."""
+RUNS: Final[dict[signal.Signals, dict[Kind, int]]] = {
+    signal.SIGKILL: {"ours": 21, "real": 13},
+    signal.SIGTERM: {"ours": 3, "real": 3},
+    signal.SIGSTOP: {"ours": 7, "real": 13},
+}
+"""The number of clusters for each signal. An outage depends on random timers, so a median needs many to repeat.
+
+After SIGSTOP, the master answers nothing, and no connection is closed or refused.
+"""
 FAILOVER_SECONDS: Final = 60.0
 MASTERS: Final = 3
 PING_SECONDS: Final = 1.0
 """Each node pings a random one this often. The master is killed at a random moment in between."""
-KINDS: tuple[Kind, Kind] = ("ours", "real")
 
 
-def measure(repetitions: int, progress: Progress) -> Section:
-    """Signal a master of a new cluster, `repetitions` times for each kind and signal."""
+def measure(scale: float, progress: Progress) -> Section:
+    """Signal a master of each of many new clusters."""
+    runs = [(kind, ending) for ending in RUNS for kind, n in RUNS[ending].items() for _ in range(math.ceil(n * scale))]
+    outages: dict[tuple[Kind, signal.Signals], list[float]] = defaultdict(list)
+
+    def record(run: tuple[Kind, signal.Signals]) -> None:
+        seconds = outage(*run)
+        outages[run].append(seconds)
+        progress(f"{run[1].name}, {run[0]}: {seconds:.2f} s")
+
+    with ThreadPoolExecutor(len(runs)) as pool:
+        list(pool.map(record, [run for run in runs if _waits_for_timeout(*run)]))
+    for run in runs:
+        if not _waits_for_timeout(*run):
+            record(run)
     return Section(
         command="a client that writes all the time, default timeouts",
         unit="s",
-        rows=[_row(ending, repetitions, progress) for ending in SIGNALS],
+        rows=[Row(ending.name, outages["ours", ending], outages["real", ending]) for ending in RUNS],
         remark=(
             "Three masters, one replica each; a writer on the killed master's slots that follows redirections. The "
             "longest time without an acknowledged write. The writer waits one second for a reply, then asks another "
-            f"node. {repetitions} clusters of each kind for each signal. Clusters that wait for the node timeout run "
-            "at the same time."
+            "node. Clusters that wait for the node timeout run at the same time, and the others alone."
         ),
     )
 
 
-def _row(ending: signal.Signals, repetitions: int, progress: Progress) -> Row:
-    outages: dict[Kind, list[float]] = {}
-    for kind in KINDS:
-        waits_for_timeout = kind == "real" or ending is signal.SIGSTOP
-        with ThreadPoolExecutor(repetitions if waits_for_timeout else 1) as pool:
-            outages[kind] = list(pool.map(outage, [kind] * repetitions, [ending] * repetitions))
-        progress(f"{ending.name}, {kind}: " + ", ".join(f"{seconds:.2f} s" for seconds in outages[kind]))
-    return Row(ending.name, outages["ours"], outages["real"])
+def _waits_for_timeout(kind: Kind, ending: signal.Signals) -> bool:
+    return kind == "real" or ending is signal.SIGSTOP
 
 
 def outage(kind: Kind, ending: signal.Signals) -> float:
@@ -60,7 +74,8 @@ def outage(kind: Kind, ending: signal.Signals) -> float:
         victim, *others = cluster.nodes
         first, last = slot_ranges(MASTERS)[0]
         keys = [key for key in map(str, range(300)) if first <= key_slot(key.encode()) <= last]
-        with ContinuousWriter([node.port for node in others], keys, key_slot, timeout=1.0, pause=0.001) as writer:
+        pause = 0.02 if _waits_for_timeout(kind, ending) else 0.001  # Many writers share this process.
+        with ContinuousWriter([node.port for node in others], keys, key_slot, timeout=1.0, pause=pause) as writer:
             writer.wait_for_writes(100)
             time.sleep(random.uniform(0, PING_SECONDS))
             if ending is signal.SIGSTOP:

@@ -16,7 +16,7 @@ BARS: Final = (
     ("atomic migration, CPU time", "whole-moves", "2,000,000 keys"),
     ("everyday requests, CPU time", "everyday", "all cases, -P 16"),
     ("production node, CPU time", "production", "production, master"),
-    ("loading a snapshot", "persistence", "load at start"),
+    ("loading a snapshot", "loading", "load at start"),
     ("every command, CPU time", "every-command", "all cases, -P 16"),
     ("memory of an idle node", "memory", "resident memory"),
     ("startup time", "start", "exec to first PONG"),

@@ -13,10 +13,9 @@ import random
 import re
 import shlex
 import statistics
-import time
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 import hiredis
@@ -26,6 +25,7 @@ from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES, GROUPS, Case
 from benchmarks.figures import Progress, Row, Section, ratio
 from benchmarks.throughput import own_all_slots
+from benchmarks.turns import alternate, cost_us, median_ratio, paired_row
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.wire import RawConnection, ReplyError
 
@@ -33,15 +33,17 @@ CONNECTIONS: Final = 8
 NUMBERS: Final = 20_000
 PIPELINES: Final = (1, 16)
 LOADING_PIPELINE: Final = 1000
-SAMPLE_SECONDS: Final = 0.15
+ROUNDS: Final = 30
+TURN_EXCHANGES: Final = {1: 12, 16: 3}
+"""How often each connection sends in a turn, for each depth of pipelines. One more exchange warms the caches first."""
 PEERS: Final[Mapping[Kind, str]] = {"real": "Redis 7.0", "redis-8.8": "Redis 8.8", "valkey-9.1": "Valkey 9.1"}
 UNOPTIMISED: Final = f"all cases, -P {PIPELINES[-1]}, Python not optimised"
 METHOD: Final = (
     "The server's CPU time for one request, user and system. One node in cluster mode that owns all slots. "
-    "Repetitions: {repetitions}, in which all servers get the same requests. Each case is compared with the best of "
+    "All servers get the same requests, in {rounds} rounds of turns. Each case is compared with the best of "
     "Redis 7.0, Redis 8.8 and Valkey 9.1. With -P 1 a connection sends one run of a case at once, such as a whole "
     "transaction. With -P 16 it sends as many runs as fit into 16 requests. Channels have no subscribers. Means are "
-    "geometric, of the medians of the cases."
+    "geometric."
 )
 
 
@@ -52,35 +54,35 @@ class Batch(NamedTuple):
     requests: int
 
 
-def measure(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Run every everyday case `repetitions` times on all servers, with and without pipelines.
+def measure(scale: float, progress: Progress) -> Section:
+    """Run every everyday case on all servers, with and without pipelines.
 
     If the machine also has a Python that is not optimised, a second node runs on it, and gives one more mean.
     """
     numbers = random.Random(1).sample(range(1, NUMBERS + 1), int(NUMBERS * scale))
-    other = pythons.unoptimised()
-    rows = _rows(CASES, numbers, PIPELINES, repetitions, SAMPLE_SECONDS * scale, progress, other)
+    other, rounds = pythons.unoptimised(), int(ROUNDS * scale)
+    rows = _rows(CASES, numbers, PIPELINES, rounds, progress, other)
     return Section(
-        command=f"{CONNECTIONS} connections, the cases of `everyday_cases.py`, beside the best of three servers",
+        command=f"alternating turns on {CONNECTIONS} connections, with the cases of `everyday_cases.py`",
         unit="µs",
         rows=[
             *(row for pipeline in PIPELINES for row in _summary(rows[pipeline], pipeline, GROUPS)),
             *([_mean(UNOPTIMISED, rows[UNOPTIMISED].values(), {"python": str(other)})] if other else []),
             *(row for pipeline in PIPELINES for row in rows[pipeline].values()),
         ],
-        remark=METHOD.format(repetitions=repetitions),
+        remark=METHOD.format(rounds=rounds),
     )
 
 
-def measure_commands(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Run the case of each command `repetitions` times, in pipelines."""
-    pipeline = PIPELINES[-1]
-    rows = _rows(COMMAND_CASES, range(100), [pipeline], repetitions, SAMPLE_SECONDS * scale / 2, progress)[pipeline]
+def measure_commands(scale: float, progress: Progress) -> Section:
+    """Run the case of each command, in pipelines."""
+    pipeline, rounds = PIPELINES[-1], int(ROUNDS * scale / 2)
+    rows = _rows(COMMAND_CASES, range(100), [pipeline], rounds, progress)[pipeline]
     return Section(
-        command=f"{CONNECTIONS} connections, the cases of `command_cases.py`, beside the best of three servers",
+        command=f"alternating turns on {CONNECTIONS} connections, with the cases of `command_cases.py`",
         unit="µs",
         rows=[*_summary(rows, pipeline, {}), *rows.values()],
-        remark=METHOD.format(repetitions=repetitions),
+        remark=METHOD.format(rounds=rounds),
     )
 
 
@@ -88,8 +90,7 @@ def _rows(
     cases: Mapping[str, Case],
     numbers: Sequence[int],
     pipelines: Sequence[int],
-    repetitions: int,
-    seconds: float,
+    rounds: int,
     progress: Progress,
     other: pythons.Python | None = None,
 ) -> dict[int | str, dict[str, Row]]:
@@ -107,18 +108,15 @@ def _rows(
             data = join_runs(encode_runs(case.data, sorted(numbers)), LOADING_PIPELINE) if case.data else []
             runs = encode_runs(case.requests, numbers)
             for pipeline in pipelines:
-                batches = join_runs(runs, pipeline)
                 further = others if pipeline == pipelines[-1] else []
-                costs: dict[Server, list[float]] = defaultdict(list)
-                for _ in range(repetitions):
-                    for server, cost_us in _costs_us([ours, *peers, *further], case, data, batches, seconds):
-                        costs[server].append(round(cost_us, 3))
-                best = min((peer for peer in peers if peer in costs), key=lambda peer: statistics.median(costs[peer]))
-                row = Row(f"{name}, -P {pipeline}", costs[ours], costs[best], {"best": PEERS[best.kind]})
+                costs = _costs_us([ours, *peers, *further], case, data, runs, pipeline, rounds)
+                ratios = {peer: median_ratio(costs[ours], costs[peer]) for peer in peers if peer in costs}
+                best = max(ratios, key=ratios.__getitem__)
+                row = paired_row(f"{name}, -P {pipeline}", costs[ours], costs[best], best=PEERS[best.kind])
                 rows[pipeline][name] = row
                 for node in further:
-                    rows[UNOPTIMISED][name] = Row(row.name, costs[node], row.real)
-                progress(f"{row.name}: {ratio(row):.2f}")
+                    rows[UNOPTIMISED][name] = paired_row(row.name, costs[node], costs[best])
+                progress(f"{row.name}: {ratios[best]:.2f}")
     return rows
 
 
@@ -141,26 +139,27 @@ def join_runs(runs: Sequence[Batch], pipeline: int) -> list[Batch]:
 
 
 def _costs_us(
-    servers: Iterable[Server], case: Case, data: Sequence[Batch], batches: Sequence[Batch], seconds: float
-) -> Iterator[tuple[Server, float]]:
-    """Yield each server's time for one request. The first runs for `seconds`, and the others get the same requests.
+    servers: Iterable[Server], case: Case, data: Sequence[Batch], runs: Sequence[Batch], pipeline: int, rounds: int
+) -> dict[Server, list[float]]:
+    """Return each server's time for one request in each round. A real server that lacks a command is left out."""
+    batches = join_runs(runs, pipeline)
 
-    A real server that lacks a command is left out.
-    """
-    first_requests = 0
-    for server in servers:
-        with _prepared(server, case, data) as connections:
-            supply = itertools.cycle(batches)
-            requests, end, before_ns = 0, time.monotonic() + seconds, cpu_ns(server)
+    def turn(server: Server, send: Callable[[], int], _round: int) -> float:
+        send()
+        return cost_us(server, lambda: sum(send() for _ in range(TURN_EXCHANGES[pipeline])))
+
+    with contextlib.ExitStack() as stack:
+        turns = {}
+        for server in servers:
+            send = partial(exchange, stack.enter_context(_prepared(server, case, data)), itertools.cycle(batches))
             try:
-                while requests < first_requests if first_requests else time.monotonic() < end:
-                    requests += exchange(connections, supply)
+                send()
             except ReplyError as refusal:
                 if server.kind == "ours" or not str(refusal).startswith("ERR unknown"):
                     raise
-                continue
-            yield server, (cpu_ns(server) - before_ns) / 1000 / requests
-        first_requests = requests
+            else:
+                turns[server] = partial(turn, server, send)
+        return alternate(turns, rounds)
 
 
 @contextlib.contextmanager
@@ -178,11 +177,16 @@ def _prepared(server: Server, case: Case, data: Sequence[Batch]) -> Iterator[lis
         yield connections
 
 
-def exchange(connections: Sequence[RawConnection], batches: Iterable[Batch]) -> int:
+def exchange(
+    connections: Sequence[RawConnection],
+    batches: Iterable[Batch],
+    while_sending: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+) -> int:
     """Send a batch on each connection, then read all replies. Return their number. Raises an error reply."""
     pairs = list(zip(connections, batches, strict=False))
-    for connection, batch in pairs:
-        connection.sendall(batch.data)
+    with while_sending():
+        for connection, batch in pairs:
+            connection.sendall(batch.data)
     for connection, batch in pairs:
         for _ in range(batch.requests):
             if isinstance(reply := connection.reply(), ReplyError):
@@ -190,9 +194,10 @@ def exchange(connections: Sequence[RawConnection], batches: Iterable[Batch]) -> 
     return sum(batch.requests for _, batch in pairs)
 
 
-def cpu_ns(server: Server) -> int:
-    """Return the CPU time of all threads. The ticks of /proc/<pid>/stat are too coarse for short samples."""
-    return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{server.pid}/task").glob("*/schedstat"))
+def send_all(connection: RawConnection, text: str, numbers: Iterable[int]) -> None:
+    """Send the requests in `text` once for each number, in long pipelines."""
+    for batch in join_runs(encode_runs(text, numbers), 300):
+        exchange([connection], [batch])
 
 
 def _summary(rows: dict[str, Row], pipeline: int, groups: Mapping[str, Iterable[str]]) -> list[Row]:

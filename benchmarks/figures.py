@@ -70,6 +70,11 @@ def saved_machine(name: str) -> str:
     return "{machine}, {system}, Python {python}".format_map(json.loads((RESULTS / f"{name}.json").read_text()))
 
 
+def saved_version(name: str) -> str:
+    """Return the version of Hashslot on which a section was measured."""
+    return str(json.loads((RESULTS / f"{name}.json").read_text())["version"])
+
+
 def is_saved(name: str, row_name: str) -> bool:
     """Return whether a row was measured."""
     return (RESULTS / f"{name}.json").exists() and any(row.name == row_name for row in saved(name).rows)

@@ -76,7 +76,7 @@ def measure(repetitions: int, progress: Progress) -> Section:
     rows.append(_row("beside a hasty Sentinel", ours["three members"], others["hasty Sentinel"]))
     rows.append(_row("beside etcd", ours["three members"], others["etcd"], etcd=etcd_version()))
     load = statistics.median(run.load for found in ours.values() for run in found)
-    build = "compiled" if report.our_build() == "compiled" else "Python"
+    build = report.our_node()["build"].replace("plain", "Python")
     return Section(
         command=f"{repetitions} runs, {build} build, load {load:.0f}",
         unit="s",

@@ -5,21 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from benchmarks.everyday import CONNECTIONS, cpu_ns
-from benchmarks.figures import Progress, Row, Section, ratio
+from benchmarks.everyday import CONNECTIONS
+from benchmarks.figures import Progress, Section, ratio
 from benchmarks.throughput import own_all_slots
+from benchmarks.turns import alternate, cost_us, paired_row
 from tests.support.metrics import exporter_of, get, metrics_ports
 from tests.support.servers import OurNode, RealRedis, Server
 from tests.support.wire import RawConnection
 
 SECTIONS = ("default", "all", "memory", "stats", "replication")
 PIPELINES = (1, 16)
+ROUNDS = 100
 USED = "SET k v; GET k; DEL k; INCR k; EXPIRE k 1000; TTL k; HSET h f v; HGETALL h; RPUSH l v; LPOP l; ZADD z 1 m; PING"
 """The commands that have statistics."""
 
 
-def measure(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Run each case `repetitions` times, alternating between the two servers."""
+def measure(scale: float, progress: Progress) -> Section:
+    """Run each case on both servers."""
     ours, real = OurNode(cluster=True), RealRedis(cluster=True)
     rows = []
     with metrics_ports([ours]), ours, real, exporter_of(real) as exporter:
@@ -36,14 +38,14 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         }
         cases["scrape"] = [partial(_scrape, ours), partial(_scrape, exporter)]
         for name, (for_ours, for_real) in cases.items():
-            count = int((200 if name == "scrape" else 2000) * scale)
-            costs = [(_cost_us(ours, for_ours, count), _cost_us(real, for_real, count)) for _ in range(repetitions)]
-            rows.append(Row(name, *zip(*costs, strict=True)))  # type: ignore[arg-type]
+            turns = {ours: partial(_turn, ours, for_ours), real: partial(_turn, real, for_real)}
+            costs = alternate(turns, int(ROUNDS * scale))
+            rows.append(paired_row(name, costs[ours], costs[real]))
             progress(f"{name}: {ratio(rows[-1]):.2f}")
         for connection in (connection for each in connections for connection in each):
             connection.close()
     return Section(
-        command=f"`INFO` on {CONNECTIONS} connections; `/metrics` beside one scrape of redis-server by redis_exporter",
+        command=f"alternating turns; `INFO` on {CONNECTIONS} connections, and `/metrics` beside redis_exporter",
         unit="µs",
         rows=rows,
         remark="The server's CPU time, without that of the exporter. One node in cluster mode with all slots.",
@@ -61,10 +63,6 @@ def _scrape(target: Server | int) -> int:
     return 1
 
 
-def _cost_us(server: Server, run: Callable[[], int], count: int) -> float:
-    """Return the server's time for one request. ``run`` makes some requests, and returns their number."""
-    run()
-    done, before_ns = 0, cpu_ns(server)
-    while done < count:
-        done += run()
-    return round((cpu_ns(server) - before_ns) / 1000 / done, 1)
+def _turn(server: Server, run: Callable[[], int], _round: int) -> float:
+    run()  # Warm the caches.
+    return cost_us(server, run)

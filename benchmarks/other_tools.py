@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks.figures import DIRECTORY, Progress, Row, Section, saved, saved_machine
+from benchmarks.figures import DIRECTORY, Progress, Row, Section, saved, saved_machine, saved_version
 from benchmarks.headlines import BEGIN, END
 from tests.support.wheels import copy_sources, run
 
@@ -139,7 +139,8 @@ def updated(page: str) -> str:
     lines.append(["Docker, testcontainers", *["not measured"] * len(_COLUMNS)])
     table = "".join(f"| {' | '.join(line)} |\n" for line in lines)
     before, rest = page.split(BEGIN)
-    return f"{before}{BEGIN}\n{table}\nMachine: {saved_machine(NAME)}.\n\n{END}{rest.split(END)[1]}"
+    conditions = f"Measured on Hashslot {saved_version(NAME)}. Machine: {saved_machine(NAME)}."
+    return f"{before}{BEGIN}\n{table}\n{conditions}\n\n{END}{rest.split(END)[1]}"
 
 
 def _cell(value: float, unit: str) -> str:

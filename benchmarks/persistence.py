@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
+import shutil
 import time
 from collections.abc import Callable
+from functools import partial
 
 import attrs
 
 from benchmarks.figures import Progress, Row, Section
 from benchmarks.memory_watch import MemoryWatch, status_bytes
 from benchmarks.mixed_keys import KEYS, fill
+from benchmarks.turns import alternate, paired_row
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -33,7 +36,6 @@ def measure(scale: float, progress: Progress) -> Section:
     """Fill one server of each kind, and run all operations on it."""
     keys = int(KEYS * scale)
     costs: dict[tuple[str, Kind], Cost] = {}
-    logged: dict[Kind, float] = {}
     for kind in ORDER:
         with KINDS[kind]() as server:
             fill(server, keys)
@@ -41,14 +43,10 @@ def measure(scale: float, progress: Progress) -> Section:
             for name, run in OPERATIONS.items():
                 cost = costs[name, kind] = run(server)
                 progress(f"{kind}: {name}: {cost.seconds:.2f} s, {cost.peak_bytes / MEGABYTE:.0f} MB")
-            logged[kind] = float(re.findall(r"DB loaded from disk: ([\d.]+)", server.log_text())[-1])
     return Section(
         command="a node without other clients",
         unit="s",
-        rows=[
-            *(row(name, costs[name, "ours"], costs[name, "real"]) for name in OPERATIONS),
-            Row("load without the start of the process", [logged["ours"]], [logged["real"]]),
-        ],
+        rows=[row(name, costs[name, "ours"], costs[name, "real"]) for name in OPERATIONS],
         remark=(
             f"{keys:,} mixed keys: half are strings, the others hashes, lists, sets, sorted sets and streams. Memory "
             "is the server's peak minus its memory at the beginning, plus the peak of the child's own pages. For a "
@@ -56,6 +54,34 @@ def measure(scale: float, progress: Progress) -> Section:
             "servers notice the end of a child after a while (redis-server checks every 100 ms)."
         ),
     )
+
+
+def measure_loading(repetitions: int, scale: float, progress: Progress) -> Section:
+    """Restart both servers in turn from the same snapshot."""
+    with KINDS["ours"]() as ours, KINDS["real"]() as real:
+        fill(real, int(KEYS * scale))
+        save(real)
+        shutil.copy(real.directory / "dump.rdb", ours.directory)
+        ours.restart(wait=False)
+        poll(lambda: is_ready(ours), "the data set to be loaded")
+        assert ours.call("DBSIZE") == real.call("DBSIZE"), ours.log_text()
+        progress("both servers have the snapshot")
+        times = alternate({server: partial(_restart_seconds, server) for server in (ours, real)}, repetitions)
+    return Section(
+        command="alternating turns of a restart from one snapshot: until the first `PONG`, and as each server logs it",
+        unit="s",
+        rows=[
+            paired_row(name, [turn[name] for turn in times[ours]], [turn[name] for turn in times[real]])
+            for name in times[ours][0]
+        ],
+        remark=f"{repetitions} restarts of each with {int(KEYS * scale):,} mixed keys, which redis-server has saved.",
+    )
+
+
+def _restart_seconds(server: Server, _round: int) -> dict[str, float]:
+    whole = load(server).seconds
+    logged = float(re.findall(r"DB loaded from disk: ([\d.]+)", server.log_text())[-1])
+    return {"load at start": whole, "load without the start of the process": logged}
 
 
 def row(name: str, ours: Cost, real: Cost) -> Row:

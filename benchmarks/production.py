@@ -1,8 +1,4 @@
-"""Costs that appear in deployments rather than on a bare node, beside Valkey.
-
-The scenarios are a web application's requests on a shard with production settings, a reconnect storm, BullMQ jobs, and
-the peak memory of a snapshot under writes. BullMQ needs npm and Node.js, and is left out without them.
-"""
+"""CPU time of a master and its replica under a web application's requests, busy and lightly loaded, beside Valkey."""
 
 from __future__ import annotations
 
@@ -11,40 +7,35 @@ import hashlib
 import itertools
 import os
 import random
-import resource
-import shutil
 import signal
-import subprocess
-import tempfile
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+import time
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 from unittest import mock
 
-from benchmarks.everyday import cpu_ns, encode_runs, exchange, join_runs
+from benchmarks.everyday import encode_runs, exchange, send_all
 from benchmarks.figures import DIRECTORY, Progress, Row, Section
-from benchmarks.memory_watch import children, status_bytes
 from benchmarks.throughput import own_all_slots
+from benchmarks.turns import POLL_SECONDS, alternate, cost_us, paired_row, settled_us
 from tests.support.certificates import shared_certificates
-from tests.support.processes import BUILD_VARIABLE
-from tests.support.servers import Kind, Server, make_server
+from tests.support.processes import BUILD_VARIABLE, state_of
+from tests.support.servers import Kind, make_server
 from tests.support.waiting import eventually
-from tests.support.wire import RawConnection
 
-KINDS: Final[tuple[Kind, Kind]] = ("ours", "valkey-9.1")
-PIP_BUILD_VARIABLE: Final = "HASHSLOT_PIP_PACKAGE"
-"""Names the directory with the build that pip compiles, if the other measurements run that of the wheels."""
+PEER: Final[Kind] = "valkey-9.1"
+OTHER_BUILDS: Final = {
+    "pip's build": os.environ.get("HASHSLOT_PIP_PACKAGE"),
+    "mixed build": os.environ.get("HASHSLOT_MIXED_PACKAGE"),
+    "Python build": str(DIRECTORY.parent),
+}
+"""The directories of the builds that a user gets without a wheel. One that has no directory is left out."""
 CONNECTIONS: Final = 20
 USERS: Final = 10_000
-STORM_CLIENTS: Final = 3000
-STORM_WAVE: Final = 50
-JOBS: Final = 2000
-BULLMQ: Final = ("bullmq@6.9.0", "ioredis@6.2.0")
-SAVED_KEYS: Final = {200: 300_000, 3000: 30_000}
-"""The number of keys in the snapshot for each value size."""
-CHANGED_PERCENTS: Final = (1, 25)
-TIMEOUT_S: Final = 300
+ROUNDS: Final = 200
+TURN_EXCHANGES: Final = 2
+"""How often each connection of a busy node sends in a turn. One more exchange warms the caches first."""
+LIGHT_PAUSE_SECONDS: Final = 0.002
 
 PRODUCTION: Final = {
     "appendonly": "yes",
@@ -74,51 +65,50 @@ PAGE_VIEW: Final = (
     f"EVALSHA {hashlib.sha1(RATE_LIMITER).hexdigest()} 1 {{user#}}:rate 10"
 )
 """One pipeline, in the notation of everyday_cases.py."""
+LIGHT_REQUESTS: Final = ("GET page:#",) * 4 + (f"SET page:# {'q' * 200} EX 3600",)
+LIGHT_TURN_REQUESTS: Final = 20
 
-Figures = Iterator[tuple[str, str, float]]
-"""The name, the unit and the value of each sample."""
 
-
-def measure(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Run each scenario ``repetitions`` times, alternating between the two servers."""
-    samples: dict[tuple[str, str], dict[Kind, list[float]]] = defaultdict(lambda: defaultdict(list))
+def measure(scale: float, progress: Progress) -> Section:
+    """Measure a shard with default settings, and then one with production settings in every build."""
+    users, rounds = int(USERS * scale), int(ROUNDS * scale)
     with contextlib.ExitStack() as stack:
-        scenarios: list[Callable[[Kind], Figures]] = [partial(_reconnect_storm, int(STORM_CLIENTS * scale))]
-        for name, is_production in (("replica only", False), ("production", True)):
-            shards = {kind: _WebShard(stack, kind, int(USERS * scale), is_production) for kind in KINDS}
-            scenarios.append(partial(_page_views, name, shards))
-        others: dict[str, _WebShard] = {}
-        for build, directory in _other_builds().items():
-            with mock.patch.dict(os.environ, {BUILD_VARIABLE: directory}):
-                others[build] = _WebShard(stack, "ours", int(USERS * scale), is_production=True)
-        scenarios.append(partial(_page_views_of_builds, others, shards[KINDS[1]]))
-        if shutil.which("npm"):
-            modules = _install_bullmq(stack.enter_context(tempfile.TemporaryDirectory()))
-            scenarios.append(partial(_bullmq, modules, int(JOBS * scale)))
-        else:
-            progress("BullMQ is not measured: npm is missing")
-        scenarios *= repetitions
-        # Memory does not depend on timing, so one repetition is enough.
-        scenarios += [partial(_snapshot_memory, size, int(keys * scale)) for size, keys in SAVED_KEYS.items()]
-        for scenario, kind in itertools.product(scenarios, KINDS):
-            for name, unit, value in scenario(kind):
-                progress(f"{kind}, {name}: {value:.2f} {unit}")
-                samples[name, unit][kind].append(round(value, 3))
+        ours, peer = (_WebShard(stack, kind, users, is_production=False) for kind in ("ours", PEER))
+        light = alternate({shard: shard.light_turn for shard in (ours, peer)}, rounds)
+        rows = [paired_row("light load, master", light[ours], light[peer])]
+        rows += _busy_rows({"replica only": ours}, peer, rounds)
+    progress("the shards with default settings are measured")
+    with contextlib.ExitStack() as stack:
+        ours, peer = (_WebShard(stack, kind, users, is_production=True) for kind in ("ours", PEER))
+        shards = {"production": ours}
+        for build, directory in OTHER_BUILDS.items():
+            if directory:
+                with mock.patch.dict(os.environ, {BUILD_VARIABLE: directory}):
+                    shards[f"production, {build}"] = _WebShard(stack, "ours", users, is_production=True)
+        rows += _busy_rows(shards, peer, rounds)
     return Section(
-        command=f"the scenarios of `production.py`; web requests are pipelines of 11 on {CONNECTIONS} connections",
+        command=(
+            f"alternating turns; a busy node finds a pipeline of 11 web requests on each of {CONNECTIONS} connections "
+            "at once, and the one client of a lightly loaded node pauses "
+            f"{LIGHT_PAUSE_SECONDS * 1000:.0f} ms after each `GET` or `SET`"
+        ),
         unit="µs",
-        rows=[Row(name, found[KINDS[0]], found[KINDS[1]], unit=unit) for (name, unit), found in samples.items()],
+        rows=rows,
         remark=(
-            "All times are the server's CPU time. The replica's is divided by the master's requests, including reads. "
-            f"BullMQ runs on a bare node, with {' and '.join(BULLMQ)}. The snapshot's child is stopped while random "
-            "keys are overwritten, so that the same writes fall into each server's save."
+            f"The server's CPU time, in {rounds} rounds. The replica's is divided by the master's requests, including "
+            "reads. That of a lightly loaded node includes its timers during the pauses."
         ),
     )
 
 
-def _send_all(connections: list[RawConnection], text: str, numbers: Iterable[int]) -> None:
-    for batch in join_runs(encode_runs(text, numbers), 300):
-        exchange(connections, [batch])
+def _busy_rows(shards: dict[str, _WebShard], peer: _WebShard, rounds: int) -> list[Row]:
+    """Measure all shards in the same rounds, so that their rows share the peer's figure."""
+    costs = alternate({shard: shard.busy_turn for shard in (*shards.values(), peer)}, rounds)
+    return [
+        paired_row(f"{name}, {role}", [turn[role] for turn in costs[shard]], [turn[role] for turn in costs[peer]])
+        for name, shard in shards.items()
+        for role in ("master", "replica")
+    ]
 
 
 class _WebShard:
@@ -126,7 +116,7 @@ class _WebShard:
 
     def __init__(self, stack: contextlib.ExitStack, kind: Kind, users: int, is_production: bool) -> None:
         options: dict[str, Any] = {**PRODUCTION, "tls": shared_certificates()} if is_production else {}
-        self.nodes = master, replica = [
+        self.master, self.replica = master, replica = [
             stack.enter_context(make_server(kind, cluster=True, cluster_node_timeout=15_000, **options))
             for _ in range(2)
         ]
@@ -143,90 +133,48 @@ class _WebShard:
             stack.enter_context(master.raw()).call("PSUBSCRIBE", "__keyevent@*__:expired")
             for connection in self.connections:
                 connection.call("AUTH", "app", "secret")
-        _send_all(self.connections, WEB_DATA, range(users))
-        self.views = encode_runs(PAGE_VIEW, random.Random(1).choices(range(users), k=users))
+        send_all(self.connections[0], WEB_DATA, range(users))
+        self._wait_for_replica()
+        visitors = random.Random(1).choices(range(users), k=users)
+        self._views = itertools.cycle(encode_runs(PAGE_VIEW, visitors))
+        texts = itertools.cycle(LIGHT_REQUESTS)
+        self._single_requests = itertools.cycle(encode_runs(next(texts), [user])[0] for user in visitors)
 
-    def wait_for_replica(self) -> None:
+    def busy_turn(self, _round: int) -> dict[str, float]:
+        """Return the time for one request on the master and on the replica."""
+        send = partial(exchange, self.connections, self._views, self._master_stopped)
+        replica_before_us = settled_us(self.replica)
+        requests = send() * (1 + TURN_EXCHANGES)
+        master_us = cost_us(self.master, lambda: sum(send() for _ in range(TURN_EXCHANGES)))
+        self._wait_for_replica()
+        return {"master": master_us, "replica": (settled_us(self.replica) - replica_before_us) / requests}
+
+    def light_turn(self, _round: int) -> float:
+        """Return the master's time for one request that has an event-loop iteration to itself."""
+        batches = list(itertools.islice(self._single_requests, LIGHT_TURN_REQUESTS))
+
+        def send() -> int:
+            for batch in batches:
+                exchange(self.connections[:1], [batch])
+                time.sleep(LIGHT_PAUSE_SECONDS)
+            return len(batches)
+
+        return cost_us(self.master, send)
+
+    @contextlib.contextmanager
+    def _master_stopped(self) -> Iterator[None]:
+        """Let requests queue up, as on a busy node. Our client is too slow for that, so a faster server would otherwise
+        find fewer requests in each event-loop iteration, and write to its AOF and its replica more often.
+        """
+        pid = self.master.pid
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            eventually(lambda: state_of(pid) == "T", interval=POLL_SECONDS)
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+    def _wait_for_replica(self) -> None:
         """Wait until the replica has applied all writes."""
         self.connections[0].call("SET", "page:last", 1)
         assert self.connections[0].call("WAIT", 1, 0) == 1
-
-
-def _page_views(name: str, shards: dict[Kind, _WebShard], kind: Kind) -> Figures:
-    shard = shards[kind]
-    shard.wait_for_replica()
-    before = list(map(cpu_ns, shard.nodes))
-    starts = range(0, len(shard.views), CONNECTIONS)
-    requests = sum(exchange(shard.connections, shard.views[start : start + CONNECTIONS]) for start in starts)
-    shard.wait_for_replica()
-    for role, node, before_ns in zip(("master", "replica"), shard.nodes, before, strict=True):
-        yield f"{name}, {role}", "µs", (cpu_ns(node) - before_ns) / 1000 / requests
-
-
-def _other_builds() -> dict[str, str]:
-    """Return the directories of the builds that a user gets without a wheel."""
-    directories = {"pip's build": os.environ.get(PIP_BUILD_VARIABLE), "Python build": str(DIRECTORY.parent)}
-    return {build: directory for build, directory in directories.items() if directory}
-
-
-def _page_views_of_builds(builds: dict[str, _WebShard], peer: _WebShard, kind: Kind) -> Figures:
-    for build, shard in builds.items():
-        yield from _page_views(f"production, {build}", {KINDS[0]: shard, KINDS[1]: peer}, kind)
-
-
-def _reconnect_storm(clients: int, kind: Kind) -> Figures:
-    """Connect as ioredis does, with INFO as the readiness check. Every other client then waits for a job."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(2 * clients, hard)), hard))
-    with make_server(kind) as server, contextlib.ExitStack() as stack:
-        before_ns = cpu_ns(server)
-        for _ in range(clients // STORM_WAVE):
-            wave = [stack.enter_context(server.raw()) for _ in range(STORM_WAVE)]
-            exchange(wave, encode_runs("INFO", range(STORM_WAVE)))
-            for connection in wave[::2]:
-                connection.send("BZPOPMIN", "jobs", 0)
-        yield "reconnect storm", "ms", (cpu_ns(server) - before_ns) / 1e6
-
-
-def _install_bullmq(directory: str) -> str:
-    """Install the packages into a directory, and return their NODE_PATH."""
-    options = ["--prefix", directory, "--loglevel=error", "--ignore-scripts", "--no-audit", "--no-fund"]
-    subprocess.run(["npm", "install", *options, *BULLMQ], check=True, stdout=subprocess.DEVNULL, timeout=TIMEOUT_S)
-    return os.path.join(directory, "node_modules")
-
-
-def _bullmq(modules: str, jobs: int, kind: Kind) -> Figures:
-    with make_server(kind) as server:
-        for count in (20, jobs):  # The first run loads the scripts.
-            before_ns = cpu_ns(server)
-            command = ["node", str(DIRECTORY / "bullmq_jobs.js"), str(server.port), str(count)]
-            subprocess.run(command, env={**os.environ, "NODE_PATH": modules}, check=True, timeout=TIMEOUT_S)
-        yield "BullMQ job", "µs", (cpu_ns(server) - before_ns) / 1000 / jobs
-
-
-def _snapshot_memory(value_bytes: int, keys: int, kind: Kind) -> Figures:
-    """Yield the memory of a cache and its child beyond that of the empty process, as a multiple of ``used_memory``."""
-    write = f"SET page:# #{'p' * (value_bytes - 5)} EX 3600"  # Equal values could share their memory.
-    with make_server(kind, maxmemory="4gb", maxmemory_policy="allkeys-lru") as server, server.raw() as connection:
-        empty_bytes = status_bytes(server.pid, "RssAnon")
-        _send_all([connection], write, range(keys))
-        for percent in CHANGED_PERCENTS:
-            with _stopped_save(server):
-                _send_all([connection], write, random.Random(percent).sample(range(keys), keys * percent // 100))
-            info = server.info()
-            peak_bytes = status_bytes(server.pid, "RssAnon") - empty_bytes + int(info["rdb_last_cow_size"])
-            yield f"BGSAVE, {value_bytes} bytes, {percent} %", "×", peak_bytes / int(info["used_memory"])
-
-
-@contextlib.contextmanager
-def _stopped_save(server: Server) -> Iterator[None]:
-    """Run BGSAVE to its end, with the child stopped during the block."""
-    server.call("BGSAVE")
-    (child,) = children(server.pid)
-    os.kill(child, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        os.kill(child, signal.SIGCONT)
-    eventually(lambda: server.info("persistence")["rdb_bgsave_in_progress"] == "0", TIMEOUT_S)
-    assert server.info("persistence")["rdb_last_bgsave_status"] == "ok"

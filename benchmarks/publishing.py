@@ -2,58 +2,64 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from contextlib import ExitStack
+from functools import partial
 from typing import Final
 
-from benchmarks.everyday import cpu_ns
-from benchmarks.figures import Progress, Row, Section, ratio
+from benchmarks.figures import Progress, Section, ratio
+from benchmarks.turns import alternate, paired_row, settled_us
 from tests.support.clusters import ClusterFixture
-from tests.support.servers import Kind
-from tests.support.wire import encode
+from tests.support.servers import Kind, Server
+from tests.support.wire import RawConnection, encode
 
 SIZES: Final = (3, 6)
 PAYLOAD_BYTES: Final = (100, 1000)
 PIPELINE: Final = 16
-BATCHES: Final = 1000
+ROUNDS: Final = 200
+TURN_BATCHES: Final = 15
 _KINDS: Final[tuple[Kind, ...]] = ("ours", "real")
 
 
-def measure(repetitions: int, scale: float, progress: Progress) -> Section:
+def measure(scale: float, progress: Progress) -> Section:
     """Publish on one master. Each other master has a subscriber."""
     rows = []
     for size in SIZES:
-        costs: dict[str, dict[Kind, list[float]]] = defaultdict(lambda: defaultdict(list))
-        for kind in _KINDS:
-            with ClusterFixture(masters=size, kind=kind) as cluster:
-                cluster.prevent_failovers()
-                for payload_bytes in PAYLOAD_BYTES * repetitions:
-                    for side, cost_us in _costs_us(cluster, payload_bytes, int(BATCHES * scale)).items():
-                        costs[f"{side}, {size} nodes, {payload_bytes} bytes"][kind].append(round(cost_us, 2))
-        for name, found in costs.items():
-            rows.append(Row(name, found["ours"], found["real"]))
-            progress(f"{name}: {ratio(rows[-1]):.2f}")
+        with ExitStack() as stack:
+            clusters = {kind: _subscribed_cluster(stack, kind, size) for kind in _KINDS}
+            for payload_bytes in PAYLOAD_BYTES:
+                turns = {kind: partial(_turn, clients, payload_bytes) for kind, clients in clusters.items()}
+                costs = alternate(turns, int(ROUNDS * scale))
+                for side in ("sender", "receiver"):
+                    ours, real = ([turn[side] for turn in costs[kind]] for kind in _KINDS)
+                    rows.append(paired_row(f"{side}, {size} nodes, {payload_bytes} bytes", ours, real))
+                    progress(f"{rows[-1].name}: {ratio(rows[-1]):.2f}")
     return Section(
-        command=f"`PUBLISH` in pipelines of {PIPELINE}; each other node has a subscriber",
+        command=f"alternating turns of `PUBLISH` in pipelines of {PIPELINE}; each other node has a subscriber",
         unit="µs",
         rows=rows,
         remark="CPU time of one node for one message. The next pipeline follows when all messages have arrived.",
     )
 
 
-def _costs_us(cluster: ClusterFixture, payload_bytes: int, batches: int) -> dict[str, float]:
+def _subscribed_cluster(stack: ExitStack, kind: Kind, size: int) -> dict[Server, RawConnection]:
+    """Start a cluster, and return a connection to each node. All but the first one are subscribed."""
+    cluster = stack.enter_context(ClusterFixture(masters=size, kind=kind))
+    cluster.prevent_failovers()
+    clients = {node: stack.enter_context(node.raw()) for node in cluster.nodes}
+    for node in cluster.nodes[1:]:
+        clients[node].call("SUBSCRIBE", "news")
+    return clients
+
+
+def _turn(clients: dict[Server, RawConnection], payload_bytes: int, _round: int) -> dict[str, float]:
     """Return the time for a message on the sending node, and on one receiving node."""
-    with ExitStack() as stack:
-        publisher, *subscribers = (stack.enter_context(node.raw()) for node in cluster.nodes)
-        for subscriber in subscribers:
-            subscriber.call("SUBSCRIBE", "news")
-        batch = encode("PUBLISH", "news", b"x" * payload_bytes) * PIPELINE
-        before_ns = list(map(cpu_ns, cluster.nodes))
-        for _ in range(batches):
-            publisher.sendall(batch)
-            for connection in (publisher, *subscribers):
-                for _ in range(PIPELINE):
-                    connection.reply()
-        spent_ns = [cpu_ns(node) - before for node, before in zip(cluster.nodes, before_ns, strict=True)]
-    sender, *receivers = (spent / 1000 / batches / PIPELINE for spent in spent_ns)
+    publisher = next(iter(clients.values()))
+    batch = encode("PUBLISH", "news", b"x" * payload_bytes) * PIPELINE
+    before_us = {node: settled_us(node) for node in clients}
+    for _ in range(TURN_BATCHES):
+        publisher.sendall(batch)
+        for connection in clients.values():
+            for _ in range(PIPELINE):
+                connection.reply()
+    sender, *receivers = ((settled_us(node) - before_us[node]) / TURN_BATCHES / PIPELINE for node in clients)
     return {"sender": sender, "receiver": sum(receivers) / len(receivers)}

@@ -22,6 +22,7 @@ from benchmarks.figures import (
     saved,
     saved_machine,
     saved_row,
+    saved_version,
 )
 from tests.support.servers import OurNode
 
@@ -56,9 +57,10 @@ SHOWN: Final = {
             "search",
             "grouping and sorting by a SORTABLE tag",
         ),
-        ("indexing a text of 50 words", "search", "indexing a text"),
-        ("ranked query for a common word in 20,000 texts", "search", "ranked query, a common word"),
-        ("the same for eight common words", "search", "ranked query, eight common words"),
+        ("indexing a text of 50 words; SQLite commits once for all texts", "full-text", "indexing a text"),
+        ("the same if SQLite commits each text", "full-text", "indexing a text, a commit for each"),
+        ("ranked query for a common word in 20,000 texts", "full-text", "ranked query, a common word"),
+        ("the same for eight common words", "full-text", "ranked query, eight common words"),
     ),
     "Production workloads": (
         ("CPU time of a web application's request on a master with a replica", "production", "replica only, master"),
@@ -66,17 +68,19 @@ SHOWN: Final = {
         ("the same master with AOF, ACL, `maxmemory`, notifications and TLS", "production", "production, master"),
         ("of its replica", "production", "production, replica"),
         ("that master with the build that pip compiles", "production", "production, pip's build, master"),
+        ("that master with the mixed build", "production", "production, mixed build, master"),
         ("that master with the Python build", "production", "production, Python build, master"),
-        ("CPU time while 3,000 clients reconnect and send `INFO`", "production", "reconnect storm"),
-        ("CPU time of a BullMQ job", "production", "BullMQ job"),
+        ("CPU time of a `GET` or `SET` on a lightly loaded master with a replica", "production", "light load, master"),
+        ("CPU time while 3,000 clients reconnect and send `INFO`", "deployment", "reconnect storm"),
+        ("CPU time of a BullMQ job", "deployment", "BullMQ job"),
         (
             "peak memory over `used_memory` if 1 % of 200-byte values change during `BGSAVE`",
-            "production",
+            "deployment",
             "BGSAVE, 200 bytes, 1 %",
         ),
-        ("the same if 25 % change", "production", "BGSAVE, 200 bytes, 25 %"),
-        ("the same if 1 % of 3 kB values change", "production", "BGSAVE, 3000 bytes, 1 %"),
-        ("the same if 25 % of them change", "production", "BGSAVE, 3000 bytes, 25 %"),
+        ("the same if 25 % change", "deployment", "BGSAVE, 200 bytes, 25 %"),
+        ("the same if 1 % of 3 kB values change", "deployment", "BGSAVE, 3000 bytes, 1 %"),
+        ("the same if 25 % of them change", "deployment", "BGSAVE, 3000 bytes, 25 %"),
     ),
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
@@ -99,7 +103,8 @@ SHOWN: Final = {
     ),
     "Snapshots": (
         ("`BGSAVE` of 1,000,000 keys", "persistence", "BGSAVE"),
-        ("loading them at startup", "persistence", "load at start"),
+        ("loading them at startup", "loading", "load at start"),
+        ("the same without the startup time of the process", "loading", "load without the start of the process"),
         ("full sync to a new replica", "persistence", "full synchronisation, diskless"),
     ),
     "Large values": (
@@ -170,10 +175,11 @@ PEER_OF_SECTION: Final = {
     "everyday": BEST,
     "every-command": BEST,
     "json": "{peer}",
-    "search": "FTS5 of SQLite {sqlite}",
+    "full-text": "FTS5 of SQLite {sqlite}",
     "durable": f"{REDIS}, `SET` and `WAIT 1`",
     "passed-on": "HAProxy in front of Hashslot's master",
     "production": VALKEY,
+    "deployment": VALKEY,
     "large-values": VALKEY,
     "full-load": VALKEY,
     "sentinel": f"{REDIS} with Sentinel",
@@ -204,19 +210,25 @@ HEAD: Final = """\
 
 This page compares Hashslot's throughput, latency and memory use with those of a peer, usually Redis or Valkey. Each
 ratio is Hashslot's figure divided by the peer's from the same run, so higher is better for rates (/s) and lower is
-better for everything else. Where two figures are separated by a slash, Hashslot's comes first. The last column refers
-to the table of [methods](#method).
+better for everything else. Where two figures are separated by a slash, Hashslot's comes first. The last two columns
+give the version of Hashslot that was measured, and refer to the table of [methods](#method).
 
 ![Hashslot's time and memory as multiples of the peer's; the tables below have the figures](results/results.svg)
 """
-COLUMNS: Final = "| | Hashslot | peer | ratio | compared with | method |\n|---|---|---|---|---|---|\n"
+COLUMNS: Final = "| | Hashslot | peer | ratio | compared with | version | method |\n|---|---|---|---|---|---|---|\n"
 METHOD: Final = """
 ## Method
 
 `make bench` measures Hashslot and the peer in turn, on one machine with the same settings, and generates this page.
 Clients and servers share two cores. Each figure is the median of its repetitions, means are geometric, and "Redis
 7.0" is redis-server 7.0.15. `make bench ONLY=NAME` reruns one part and writes `results/NAME.json`, which also holds
-the individual repetitions, further measurements and the date.
+further measurements and the date. `ONLY=readme` reruns the parts that the README shows.
+
+The speed of a virtual machine can change twofold within seconds. Where a method names *alternating turns*, all
+servers therefore run at the same time, and get the same work one after the other, usually for some milliseconds each.
+The ratio is the median over many such rounds, the peer's figure is its own median, and Hashslot's is the product of
+the two. The ratio repeats much better than the times do. A median leaves out rare work such as an fsync, so the JSON
+files also give the ratio of the sums. The other parts alternate between longer samples, and their ratios vary more.
 
 Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisation, unless a row names
 [another build](../docs/reference/builds.md). `make bench` also prefers an optimised Python;
@@ -251,11 +263,11 @@ def results() -> str:
                 section, row = saved_row(name, row_name)
                 methods.setdefault(section.command, []).append(name)
                 method = list(methods).index(section.command) + 1
-                cells = [text.format_map(row.notes), *_cells(row, section.unit), _peer(name, row), str(method)]
-                parts.append(f"| {' | '.join(cells)} |\n")
+                cells = [text.format_map(row.notes), *_cells(row, section.unit), _peer(name, row), saved_version(name)]
+                parts.append(f"| {' | '.join(cells)} | {method} |\n")
                 names.append(name)
     if (RESULTS / "many-nodes.json").exists():
-        parts.append(many_nodes.page(saved("many-nodes")))
+        parts += [many_nodes.page(saved("many-nodes")), f"Measured on Hashslot {saved_version('many-nodes')}.\n"]
         names.append("many-nodes")
     return "".join([*parts, METHOD, *_methods(methods), *_machines(names)])
 
@@ -307,13 +319,14 @@ def _figure(samples: Samples | None, unit: str) -> str:
     return f"{value:,.{digits}f} {unit}"
 
 
-def our_build() -> str:
-    """Return the build that our nodes run."""
+def our_node() -> dict[str, str]:
+    """Return the version and the build that our nodes run."""
     with OurNode() as node:
-        return node.info("server")["hashslot_build"]
+        info = node.info("server")
+    return {"version": info["hashslot_version"], "build": info["hashslot_build"]}
 
 
-def conditions(build: str, when: str) -> dict[str, object]:
+def conditions(node: dict[str, str], when: str) -> dict[str, object]:
     """Return the machine, the versions, the build of our nodes and the date, for the files."""
     redis = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=False).stdout.split()
     cpus = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")]
@@ -323,7 +336,7 @@ def conditions(build: str, when: str) -> dict[str, object]:
         "system": f"{platform.system()} {platform.release()}, {platform.machine()}",
         "python": str(pythons.ask()),
         "redis_server": next((word.partition("=")[2] for word in redis if word.startswith("v=")), "?"),
-        "build": build,
+        **node,
     }
 
 

@@ -1,13 +1,8 @@
-"""CPU time of search: how a tag query scales with ten times the documents, and full text against SQLite's FTS5."""
+"""CPU time of search: how a tag query scales with ten times the documents, and what embeddings cost a sort."""
 
 from __future__ import annotations
 
-import itertools
-import random
-import sqlite3
-import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from functools import partial
 
 from benchmarks.figures import Progress, Row, Section
@@ -18,26 +13,16 @@ from tests.support.wire import encode
 DOCUMENTS = 10_000
 REQUESTS = 20_000
 QUERY = ["FT.SEARCH", "items", "@group:{g77}"]
-TEXTS = 20_000
-INDEXING = "indexing a text"
-RANKED = {"ranked query, a common word": slice(5, 6), "ranked query, eight common words": slice(10, 18)}
-"""The words of each query, by their rank in the vocabulary."""
 SORTABLE = "grouping and sorting by a SORTABLE tag"
 SORTED_DOCUMENTS = 5000
 _BATCH = 500
-_RANKED_REQUESTS = 25
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     return Section(
-        command="`redis-benchmark -c 50` for tags; one client and 20,000 texts of 50 words for full text",
+        command="`redis-benchmark -c 50` for the tag query, and one client for grouping and sorting",
         unit="µs",
-        rows=[
-            _tag_row(repetitions, scale, progress),
-            *_text_rows(min(repetitions, 3), scale, progress),
-            _sortable_row(repetitions, scale, progress),
-        ],
-        remark="The highest acceptable ratio is 5 for indexing, and 2 for a query. Both sides stem and rank by BM25.",
+        rows=[_tag_row(repetitions, scale, progress), _sortable_row(repetitions, scale, progress)],
     )
 
 
@@ -55,31 +40,6 @@ def _tag_row(repetitions: int, scale: float, progress: Progress) -> Row:
                 samples.append((cpu_seconds(node) - before) / requests * 1e6)
                 progress(f"{samples[-1]:.0f} µs")
     return Row("tag query", times[large], times[small])
-
-
-def _text_rows(repetitions: int, scale: float, progress: Progress) -> list[Row]:
-    """Index the same texts on both sides. Their words come from a skewed vocabulary of 50,000."""
-    rng = random.Random(1)
-    syllables = [one + other for one in "bdfgklmnprtvz" for other in "aiou"]
-    words = list(dict.fromkeys("".join(rng.choices(syllables, k=rng.randint(3, 4))) + "k" for _ in range(52_000)))[
-        :50_000
-    ]
-    weights = list(itertools.accumulate(1 / (rank + 10) for rank in range(len(words))))
-    texts = [" ".join(rng.choices(words, cum_weights=weights, k=50)) for _ in range(int(TEXTS * scale))]
-    ours, theirs = [], []
-    for _ in range(repetitions):
-        ours.append(_our_times(texts, words))
-        theirs.append(_times_of_fts5(texts, words))
-        progress(f"{ours[-1][0]:.0f} µs for a text")
-    return [
-        Row(
-            name,
-            [times[place] for times in ours],
-            [times[place] for times in theirs],
-            {"sqlite": sqlite3.sqlite_version},
-        )
-        for place, name in enumerate([INDEXING, *RANKED])
-    ]
 
 
 def _sortable_row(repetitions: int, scale: float, progress: Progress) -> Row:
@@ -106,42 +66,6 @@ def _microseconds(clock: Callable[[], float], work: Callable[[], object], times:
     for _ in range(times):
         work()
     return (clock() - before) / times * 1e6
-
-
-def _our_times(texts: list[str], words: list[str]) -> list[float]:
-    """Return the time for each row. The time to write the hashes without an index is subtracted."""
-    with OurNode() as node:
-        clock = partial(cpu_seconds, node)
-
-        def written(prefix: str) -> float:
-            requests = [encode("HSET", f"{prefix}{number}", "body", text) for number, text in enumerate(texts)]
-            return _microseconds(clock, partial(_send, node, requests)) / len(texts)
-
-        bare = written("bare:")
-        node.call("FT.CREATE", "texts", "PREFIX", 1, "text:", "SKIPINITIALSCAN", "SCHEMA", "body", "TEXT")
-        times = [written("text:") - bare]
-        assert node.call("FT.SEARCH", "texts", "*", "LIMIT", 0, 0) == [len(texts)]
-        for ranks in RANKED.values():
-            ask = partial(node.call, "FT.SEARCH", "texts", "|".join(words[ranks]), "NOCONTENT", "DIALECT", 2)
-            times.append(_microseconds(clock, ask, _RANKED_REQUESTS))
-    return times
-
-
-def _times_of_fts5(texts: list[str], words: list[str]) -> list[float]:
-    with closing(sqlite3.connect(":memory:")) as table:
-
-        def write() -> None:
-            table.executemany("insert into texts values (?)", zip(texts))
-            table.commit()
-
-        def ask(query: str) -> None:
-            table.execute("select rowid from texts where texts match ? order by rank limit 10", [query]).fetchall()
-
-        table.execute("create virtual table texts using fts5(body, tokenize=porter)")
-        times = [_microseconds(time.process_time, write) / len(texts)]
-        for ranks in RANKED.values():
-            times.append(_microseconds(time.process_time, partial(ask, " OR ".join(words[ranks])), _RANKED_REQUESTS))
-    return times
 
 
 def _send(node: Server, requests: Sequence[bytes]) -> None:

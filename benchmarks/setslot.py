@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Iterable
 from contextlib import ExitStack
-from pathlib import Path
 
 from benchmarks.figures import Progress, Row, Section, medians
+from benchmarks.turns import cpu_ns
 from tests.support.clusters import ClusterFixture
-from tests.support.servers import Kind, Server
+from tests.support.servers import Kind
 
 SLOTS = 2000
 REQUESTS_PER_SLOT = 5
@@ -25,8 +24,8 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     for _ in range(repetitions):
         for kind in _KINDS:
             with ClusterFixture(masters=3, kind=kind) as cluster:
-                cpu_ns, wait_ns = _move(cluster.prevent_failovers(), slots)
-            cpu_us[kind].append(cpu_ns / 1000 / slots / REQUESTS_PER_SLOT)
+                spent_ns, wait_ns = _move(cluster.prevent_failovers(), slots)
+            cpu_us[kind].append(spent_ns / 1000 / slots / REQUESTS_PER_SLOT)
             wait_us[kind].append(wait_ns / 1000 / slots / REQUESTS_PER_SLOT)
             progress(f"{kind} {cpu_us[kind][-1]:.0f} µs of CPU time, reply after {wait_us[kind][-1]:.0f} µs")
     notes = {"µs until the reply": medians(wait_us["ours"], wait_us["real"])}
@@ -46,15 +45,10 @@ def _move(cluster: ClusterFixture, slots: int) -> tuple[int, int]:
     source_id, target_id = map(cluster.node_id, cluster.nodes[:2])
     with ExitStack() as stack:
         source, target, other = (stack.enter_context(node.raw(timeout=60)) for node in cluster.nodes)
-        cpu_ns, began_ns = _cpu_ns(cluster.nodes), time.perf_counter_ns()
+        before_ns, began_ns = sum(map(cpu_ns, cluster.nodes)), time.perf_counter_ns()
         for slot in range(slots):
             target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source_id)
             source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", target_id)
             for master in (target, source, other):
                 master.call("CLUSTER", "SETSLOT", slot, "NODE", target_id)
-        return _cpu_ns(cluster.nodes) - cpu_ns, time.perf_counter_ns() - began_ns
-
-
-def _cpu_ns(servers: Iterable[Server]) -> int:
-    """Return the CPU time of the servers' main threads."""
-    return sum(int(Path(f"/proc/{server.pid}/schedstat").read_text().split()[0]) for server in servers)
+        return sum(map(cpu_ns, cluster.nodes)) - before_ns, time.perf_counter_ns() - began_ns

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import statistics
+from functools import partial
 
 import pytest
 
@@ -13,6 +14,7 @@ from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
 from benchmarks.figures import DIRECTORY, RESULTS, ratio, saved, saved_row
 from benchmarks.full_load import pause_and_loss
+from benchmarks.turns import alternate, paired_row
 from cluster.compat.table import REDIS_7_0
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
 from cluster.sessions.registry import load_command_table, module_commands
@@ -44,6 +46,28 @@ def test_each_named_peer_belongs_to_a_shown_row() -> None:
 
     assert report.PEER_OF_ROW.keys() <= shown
     assert report.PEER_OF_SECTION.keys() <= {name for name, _ in shown}
+
+
+def test_the_servers_take_turns_in_changing_order() -> None:
+    calls: list[tuple[int, str]] = []
+
+    def turn(name: str, number: int) -> str:
+        calls.append((number, name))
+        return f"{name}{number}"
+
+    results = alternate({name: partial(turn, name) for name in "abc"}, 30)
+
+    assert results == {name: [f"{name}{number}" for number in range(30)] for name in "abc"}
+    assert [number for number, _ in calls] == sorted(number for number, _ in calls)
+    assert {name for _, name in calls[::3]} == set("abc")
+
+
+def test_a_change_of_the_machines_speed_does_not_change_a_ratio() -> None:
+    """The machine slows down threefold in the third round, after the peer's turn. The medians have the ratio 6."""
+    row = paired_row("GET", ours=[2, 2, 6, 6, 6], peers=[1, 1, 1, 3, 3])
+
+    assert (row.ours, row.real, ratio(row)) == ([2], [1], 2)
+    assert row.notes == {"ratio of the sums": "2.44"}
 
 
 def test_increments_count_as_lost_if_the_counter_goes_back() -> None:

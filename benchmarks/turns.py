@@ -1,0 +1,77 @@
+"""CPU time of several servers, measured in short alternating turns.
+
+The speed of a virtual machine can change twofold within seconds, so two long measurements in a row are not comparable.
+Here all servers run at the same time, and get the same work one after the other, for some milliseconds each. The turns
+of one round see nearly the same machine, so the median of their ratios repeats even if the times themselves do not.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import random
+import statistics
+import time
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar
+
+from benchmarks.figures import Row, Samples
+from tests.support.processes import state_of
+from tests.support.servers import Server
+
+K = TypeVar("K")
+T = TypeVar("T")
+
+POLL_SECONDS: Final = 0.0001
+_LIBC: Final = ctypes.CDLL(None)
+
+
+def alternate(turns: Mapping[K, Callable[[int], T]], rounds: int) -> dict[K, list[T]]:
+    """Call each function once in every round, with the number of the round. Return the results of each.
+
+    The order changes from round to round, so that no server always follows the same other one.
+    """
+    results: dict[K, list[T]] = {key: [] for key in turns}
+    chance = random.Random(1)
+    for number in range(rounds):
+        for key in chance.sample(list(turns), len(turns)):
+            results[key].append(turns[key](number))
+    return results
+
+
+def median_ratio(ours: Samples, peers: Samples) -> float:
+    """Return the median of the ratios within the rounds."""
+    return statistics.median(one / other for one, other in zip(ours, peers, strict=True))
+
+
+def paired_row(name: str, ours: Samples, peers: Samples, **notes: str) -> Row:
+    """Return a row with the peer's median, and that median times the median ratio as our figure.
+
+    A median leaves out rare work such as an fsync, so a note has the ratio of the sums.
+    """
+    peer = statistics.median(peers)
+    notes["ratio of the sums"] = f"{sum(ours) / sum(peers):.2f}"
+    return Row(name, [round(peer * median_ratio(ours, peers), 3)], [round(peer, 3)], notes)
+
+
+def cpu_ns(server: Server) -> int:
+    """Return the CPU time of all threads. The ticks of /proc/<pid>/stat are too coarse for short samples."""
+    clock = ctypes.c_int()
+    if error := _LIBC.clock_getcpuclockid(server.pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return time.clock_gettime_ns(clock.value)
+
+
+def settled_us(server: Server) -> float:
+    """Return the CPU time once the server sleeps. It works on after a reply, and the clock of a running thread lags."""
+    pid = server.pid
+    while state_of(pid) == "R":
+        time.sleep(POLL_SECONDS)
+    return cpu_ns(server) / 1000
+
+
+def cost_us(server: Server, work: Callable[[], int]) -> float:
+    """Return the server's CPU time for one request. `work` makes some requests, and returns their number."""
+    before_us = settled_us(server)
+    requests = work()
+    return (settled_us(server) - before_us) / requests
