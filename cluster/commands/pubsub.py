@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from cluster import errors
 from cluster.acl.checks import ChannelArguments
 from cluster.errors import CommandError
+from cluster.keyspace.block_dict import GrowingDict
 from cluster.keyspace.effects import ReplicasOnly
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
 from cluster.sessions.channels import SUBSCRIBED, UNSUBSCRIBED, ChannelKind, Subscribers, channel_matcher, confirmation
@@ -161,8 +162,8 @@ def pubsub_shardnumsub(client: Session, argv: list[bytes]) -> bytes:
     return _counts(client.server.channels.subscribers[ChannelKind.SHARD], argv[2:])
 
 
-def _counts(table: dict[bytes, Subscribers], names: list[bytes]) -> bytes:
-    return array([part for name in names for part in (bulk(name), integer(len(table.get(name, ()))))])
+def _counts(table: GrowingDict[bytes, Subscribers], names: list[bytes]) -> bytes:
+    return array([part for name in names for part in (bulk(name), integer(len(table.get(name) or ())))])
 
 
 @command("pubsub|numpat")

@@ -3,6 +3,9 @@
 A dict that is full copies all its entries, which takes 100 ms for 700,000. This mapping spreads its entries over many
 small dicts, the blocks, and grows by splitting one block at a time (linear hashing). While it has a single block, it
 keeps the order of insertion.
+
+A mapping that is usually small begins as a dict, which is quicker and smaller. Its owner passes it through
+:func:`with_room` before adding a key.
 """
 
 from __future__ import annotations
@@ -13,34 +16,41 @@ from typing import Final, Generic, TypeVar
 
 from cluster.keyspace.reclaim import RECLAIMER
 
+K = TypeVar("K")
 V = TypeVar("V")
 
-BLOCK_ENTRIES: Final = 4096
+BLOCK_ENTRIES: Final = 2048
 """The most entries that the average block has."""
 _DICT_BITS: Final = 16
 """A dict places its entries by the lowest bits of their hashes, so the entries of a block must not share those."""
 
 
-class BlockDict(Generic[V]):
-    """A mapping from bytes to values other than None."""
+class BlockDict(Generic[K, V]):
+    """A part of the interface of a dict. The hashes of the keys must be random in all bits, as those of bytes are."""
 
-    def __init__(self) -> None:
-        self.blocks: list[dict[bytes, V]] = [{}]
+    def __init__(self, first_block: dict[K, V]) -> None:
+        self.blocks = [first_block]
         """A split moves entries only to a new last block. A reader who takes one block after the other therefore
         misses no entry, even if the mapping grows meanwhile."""
         self._mask = 0
-        self._count = 0
+        self._count = len(first_block)
+
+    def __del__(self) -> None:
+        self._free_in_steps()
 
     def __len__(self) -> int:
         return self._count
 
-    def __iter__(self) -> Iterator[bytes]:
+    def __iter__(self) -> Iterator[K]:
         return chain.from_iterable(self.blocks)
 
-    def get(self, key: bytes) -> V | None:
-        return self._block_of(key).get(key)
+    def __contains__(self, key: K) -> bool:
+        return key in self._block_of(key)
 
-    def set(self, key: bytes, value: V) -> None:
+    def __getitem__(self, key: K) -> V:
+        return self._block_of(key)[key]
+
+    def __setitem__(self, key: K, value: V) -> None:
         block = self._block_of(key)
         before = len(block)
         block[key] = value
@@ -48,20 +58,36 @@ class BlockDict(Generic[V]):
         if self._count > BLOCK_ENTRIES * len(self.blocks):
             self._split()
 
-    def pop(self, key: bytes) -> V | None:
+    def __delitem__(self, key: K) -> None:
+        del self._block_of(key)[key]
+        self._count -= 1
+
+    def get(self, key: K) -> V | None:
+        return self._block_of(key).get(key)
+
+    def pop(self, key: K, default: None) -> V | None:
         """Remove a key and return its value, or None if it is missing."""
-        value = self._block_of(key).pop(key, None)
-        if value is not None:
-            self._count -= 1
-        return value
+        block = self._block_of(key)
+        if key not in block:
+            return None
+        self._count -= 1
+        return block.pop(key)
+
+    def values(self) -> Iterator[V]:
+        return chain.from_iterable([block.values() for block in self.blocks])
+
+    def items(self) -> Iterator[tuple[K, V]]:
+        return chain.from_iterable([block.items() for block in self.blocks])
 
     def clear(self) -> None:
-        """Remove all entries. Those of a large mapping are freed in steps."""
-        if len(self.blocks) > 1:
-            RECLAIMER.free_later(self.blocks)
+        self._free_in_steps()
         self.blocks, self._mask, self._count = [{}], 0, 0
 
-    def _block_of(self, key: bytes) -> dict[bytes, V]:
+    def _free_in_steps(self) -> None:
+        if len(self.blocks) > 1:
+            RECLAIMER.free_later(self.blocks)
+
+    def _block_of(self, key: K) -> dict[K, V]:
         if not self._mask:
             return self.blocks[0]
         index = (hash(key) >> _DICT_BITS) & self._mask
@@ -72,9 +98,18 @@ class BlockDict(Generic[V]):
         new = len(self.blocks)
         mask = self._mask if new <= self._mask else 2 * self._mask + 1
         old = new & (mask >> 1)
-        staying: dict[bytes, V] = {}
-        moving: dict[bytes, V] = {}
+        staying: dict[K, V] = {}
+        moving: dict[K, V] = {}
         for key, value in self.blocks[old].items():
             (moving if (hash(key) >> _DICT_BITS) & mask == new else staying)[key] = value
         self.blocks.append(moving)  # A MemoryError up to here changes nothing.
         self.blocks[old], self._mask = staying, mask
+
+
+GrowingDict = dict[K, V] | BlockDict[K, V]
+"""A dict that :func:`with_room` replaces when it becomes large."""
+
+
+def with_room(mapping: GrowingDict[K, V]) -> GrowingDict[K, V]:
+    """Return the mapping, or a :class:`BlockDict` that takes its place if it is a full dict."""
+    return BlockDict(mapping) if isinstance(mapping, dict) and len(mapping) >= BLOCK_ENTRIES else mapping

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock
 from cluster.errors import INTERNAL, CommandError
+from cluster.keyspace.block_dict import GrowingDict, with_room
 from cluster.keyspace.database import Database
 from cluster.keyspace.long_double import milliseconds
 from cluster.keyspace.packed import class_of
@@ -108,17 +109,19 @@ class BlockingTable:
         self._server = server
         self._keyspace = server.keyspace
         self._end_unit = end_unit
-        self.waiters: dict[tuple[int, bytes], dict[KeyWaiter, None]] = {}
-        self._attached: dict[tuple[int, bytes], dict[bytes | None, int]] = {}
+        self._blocked: dict[KeyWaiter, None] = {}
+        self.waiters: GrowingDict[tuple[int, bytes], dict[KeyWaiter, None]] = {}
+        """The same waiters by database index and key."""
+        self._attached: GrowingDict[tuple[int, bytes], dict[bytes | None, int]] = {}
         """The number of waiters that have ``if_gone`` set, by ``shared_group``, for the keys that have some."""
-        self._streams: dict[tuple[int, bytes], tuple[StreamValue, int]] = {}
+        self._streams: GrowingDict[tuple[int, bytes], tuple[StreamValue, int]] = {}
         """The streams among the awaited keys, each with the number of entries that had been appended when last seen."""
         self._routing_version = -1
         self.ready: dict[tuple[int, bytes], None] = {}
         """Keys that :meth:`serve` must check, in the order of their first change. This object is never replaced."""
 
     def __bool__(self) -> bool:
-        return bool(self.waiters)
+        return bool(self._blocked)
 
     @property
     def attached_key_count(self) -> int:
@@ -130,15 +133,21 @@ class BlockingTable:
     def wait(self, waiter: KeyWaiter, deadline_ms: int | None) -> None:
         """Block the client until one of its keys has data or ``deadline_ms`` (None: never) has passed."""
         client = waiter.client
-        if not self.waiters:
+        if not self._blocked:
             self._keyspace.observe(self.key_changed)
+        self._blocked[waiter] = None
         for key in waiter.keys:
             db_key = (waiter.database.index, key)
-            self.waiters.setdefault(db_key, {})[waiter] = None
+            queue = self.waiters.get(db_key)
+            if queue is None:
+                self.waiters = with_room(self.waiters)
+                queue = self.waiters[db_key] = {}
+            queue[waiter] = None
             if waiter.value_type is StreamValue:
                 self._is_same_stream(waiter.database, db_key)
             if waiter.if_gone is not None:
-                counts = self._attached.setdefault(db_key, {})
+                self._attached = with_room(self._attached)
+                counts = self._attached[db_key] = self._attached.get(db_key) or {}
                 counts[waiter.shared_group] = counts.get(waiter.shared_group, 0) + 1
         client.asking = False  # ASKING applies to one command only.
         self._server.sessions.block(
@@ -193,7 +202,8 @@ class BlockingTable:
             if not queue:
                 del self.waiters[db_key]
                 self._streams.pop(db_key, None)
-        if not self.waiters:
+        self._blocked.pop(waiter, None)
+        if not self._blocked:
             self._keyspace.unobserve(self.key_changed)
 
     def _release(self, waiter: KeyWaiter, reply: bytes) -> None:
@@ -206,9 +216,9 @@ class BlockingTable:
             return slots  # Both keys have one slot.
         ways = {
             (key_slot(key), key_slot(waiter.destination))
-            for (_, key), queue in self.waiters.items()
-            for waiter in queue
+            for waiter in self._blocked
             if waiter.destination is not None
+            for key in waiter.keys
         }
         while sources := {source for source, destination in ways if destination in slots} - slots:
             slots = slots | sources
@@ -237,6 +247,7 @@ class BlockingTable:
         value, before = database.peek(db_key[1]), self._streams.pop(db_key, None)
         if not isinstance(value, StreamValue):
             return False
+        self._streams = with_room(self._streams)
         self._streams[db_key] = value, value.appended
         return before is not None and before[0] is value and before[1] == value.appended
 
@@ -253,10 +264,10 @@ class BlockingTable:
         self._keyspace.now_ms = clock.unix_ms()  # A key may have expired during the transaction that filled it.
         try:
             while ready:
-                db_key = next(iter(ready))
-                del ready[db_key]
-                if db_key in self.waiters:
-                    self._serve_key(*db_key)
+                for db_key in list(ready):  # Finding the first key of a dict is slow after many deletions.
+                    ready.pop(db_key, None)
+                    if db_key in self.waiters:
+                        self._serve_key(*db_key)
         except Exception:
             self._server.fail_stop()
 
@@ -360,10 +371,10 @@ class BlockingTable:
         """
         server = self._server
         cluster = server.cluster
-        if cluster is None or not self.waiters or (cluster.routing_version == self._routing_version and not at_once):
+        if cluster is None or not self._blocked or (cluster.routing_version == self._routing_version and not at_once):
             return
         self._routing_version = cluster.routing_version
-        for waiter in {waiter: None for queue in self.waiters.values() for waiter in queue}:
+        for waiter in list(self._blocked):
             attempt(server.report_exception, self._redirect_waiter, waiter, cluster)
 
     def _redirect_waiter(self, waiter: KeyWaiter, cluster: ClusterState) -> None:
@@ -383,7 +394,7 @@ class BlockingTable:
         """
         if cluster.owners[slot] is cluster.myself and slot not in cluster.migrating:
             return
-        for waiter in list(self.waiters.get((index, key), ())):
+        for waiter in list(self.waiters.get((index, key)) or ()):
             if waiter.kind == "stream" and (waiter.if_gone is not None or len(waiter.keys) == 1):
                 is_readonly = reads_from_replica(waiter.client, waiter.keys[0])
                 request = Request(waiter.keys, is_write=waiter.is_write, is_readonly_session=is_readonly)

@@ -14,6 +14,7 @@ import enum
 from collections.abc import Iterable
 from typing import Final
 
+from cluster.keyspace.block_dict import GrowingDict, with_room
 from cluster.keyspace.glob import Matcher, matcher, matches, may_begin_with, text_within
 from cluster.resp.encode import bulk, bulk_array, integer
 from cluster.sessions.session import Session
@@ -49,12 +50,12 @@ Subscribers = dict[Session, None]
 
 
 class Subscriptions:
-    """The subscriptions of one client, in the order in which it subscribed."""
+    """The subscriptions of one client, in the order in which it subscribed unless they are thousands."""
 
     __slots__ = ("is_anonymous", "names", "text_bytes")
 
     def __init__(self) -> None:
-        self.names: dict[ChannelKind, dict[bytes, None]] = {
+        self.names: dict[ChannelKind, GrowingDict[bytes, None]] = {
             ChannelKind.CHANNEL: {},
             ChannelKind.PATTERN: {},
             ChannelKind.SHARD: {},
@@ -109,14 +110,12 @@ class ChannelTable:
     """All subscriptions of one server."""
 
     def __init__(self) -> None:
-        self.subscribers: dict[ChannelKind, dict[bytes, Subscribers]] = {kind: {} for kind in ChannelKind}
-        self._channels = self.subscribers[ChannelKind.CHANNEL]
-        self._patterns = self.subscribers[ChannelKind.PATTERN]
-        self._shard_channels = self.subscribers[ChannelKind.SHARD]
+        self.subscribers: dict[ChannelKind, GrowingDict[bytes, Subscribers]] = {kind: {} for kind in ChannelKind}
+        self._channels, self._patterns, self._shard_channels = self.subscribers.values()
         self._texts: dict[bytes, str] = {}
         """For each pattern, a text that every matching channel contains. Python searches in ``str`` much faster than in
         ``bytes``."""
-        self._slots: dict[int, set[bytes]] = {}
+        self._slots: dict[int, GrowingDict[bytes, None]] = {}
         """Shard channels by hash slot, for slots that have any."""
         self.keyspace_names = 0
         """The number of subscribed channels and patterns that a ``__keyspace@`` message might reach."""
@@ -129,17 +128,21 @@ class ChannelTable:
 
     def add(self, client: Session, kind: ChannelKind, name: bytes, *, is_anonymous: bool = False) -> None:
         """Subscribe a client, unless it is subscribed already. An unauthenticated one gets no published messages."""
-        if client.subscriptions is None:
-            client.subscriptions = Subscriptions()
-            client.subscriptions.is_anonymous = is_anonymous
-        if name in client.subscriptions.names[kind]:
+        held = client.subscriptions
+        if held is None:
+            held = client.subscriptions = Subscriptions()
+            held.is_anonymous = is_anonymous
+        if name in held.names[kind]:
             return
-        client.subscriptions.names[kind][name] = None
-        client.subscriptions.text_bytes += _text_bytes(kind, name)
-        if client.subscriptions.is_anonymous:
+        names = held.names[kind] = with_room(held.names[kind])
+        names[name] = None
+        held.text_bytes += _text_bytes(kind, name)
+        if held.is_anonymous:
             return
         table = self.subscribers[kind]
         if name not in table:
+            table = self.subscribers[kind] = with_room(table)
+            self._channels, self._patterns, self._shard_channels = self.subscribers.values()
             table[name] = {}
             self.keyspace_names += _may_hear_keyspace(kind, name)
             self.unheard_events.clear()
@@ -147,7 +150,9 @@ class ChannelTable:
             if kind is ChannelKind.PATTERN:
                 self._texts[name] = text_within(name).decode("latin-1")
             elif kind is ChannelKind.SHARD:
-                self._slots.setdefault(key_slot(name), set()).add(name)
+                slot = key_slot(name)
+                names = self._slots[slot] = with_room(self._slots.get(slot, {}))
+                names[name] = None
         table[name][client] = None
 
     def remove(self, client: Session, kind: ChannelKind, name: bytes) -> None:
@@ -181,7 +186,7 @@ class ChannelTable:
             del self._texts[name]
         elif kind is ChannelKind.SHARD:
             slot = key_slot(name)
-            self._slots[slot].discard(name)
+            del self._slots[slot][name]
             if not self._slots[slot]:
                 del self._slots[slot]
 
@@ -200,7 +205,7 @@ class ChannelTable:
 
     def has_subscribers(self) -> bool:
         """Return whether any channel or pattern has a subscriber."""
-        return len(self._channels) > 0 or len(self._patterns) > 0
+        return len(self._channels) > 0 or len(self._texts) > 0
 
     def publish(self, channel: bytes, payload: bytes) -> int:
         """Deliver a message to the subscribers on this node; return the number of subscriptions it matched."""
@@ -208,7 +213,7 @@ class ChannelTable:
         subscribers = self._channels.get(channel)
         if subscribers is not None:
             receivers += _deliver(subscribers, [b"message", channel, payload])
-        if not self._patterns:
+        if not self._texts:
             return receivers
         name = channel.decode("latin-1")
         for pattern in [pattern for pattern, text in self._texts.items() if text in name]:

@@ -104,7 +104,7 @@ class TrackingTable:
         self._server = server
         self._keyspace = server.keyspace
         self.clients: dict[Session, None] = {}
-        self.keys: BlockDict[int | set[int]] = BlockDict()
+        self.keys: BlockDict[bytes, int | set[int]] = BlockDict({})
         """Remembered keys with the ids of the clients that may have cached them. A single id needs no set."""
         self.item_count = 0
         """Number of ids in ``keys``."""
@@ -225,14 +225,14 @@ class TrackingTable:
         for key in keys_of(command, argv):
             holders = table.get(key)
             if holders is None:
-                table.set(key, client_id)
+                table[key] = client_id
                 self._key_bytes += len(key)
             elif isinstance(holders, set):
                 if client_id in holders:
                     continue
                 holders.add(client_id)
             elif holders != client_id:
-                table.set(key, {holders, client_id})
+                table[key] = {holders, client_id}
             else:
                 continue
             self.item_count += 1
@@ -250,14 +250,14 @@ class TrackingTable:
                     self._changed_prefixes.add(prefix)
                     broadcast.keys[key] = changer
                     broadcast.locations.add((database.index, key))
-        holders = self.keys.pop(key)
+        holders = self.keys.pop(key, None)
         if holders is not None:
             self._invalidate(key, holders)
             self._stop_if_idle()
 
     def forget(self, key: bytes) -> None:
         """Invalidate a key that has not changed here, if it is remembered: it is evicted, or its slot has moved."""
-        holders = self.keys.pop(key)
+        holders = self.keys.pop(key, None)
         if holders is not None:
             self._invalidate(key, holders, at_once=True)
             self._stop_if_idle()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster.keyspace.block_dict import GrowingDict, with_room
 from cluster.keyspace.database import Database
 from cluster.sessions.session import Session, Watch
 
@@ -19,7 +20,7 @@ class WatchTable:
 
     def __init__(self, server: Server) -> None:
         self._keyspace = server.keyspace
-        self._watches: dict[int, dict[bytes, dict[Session, Watch]]] = {}
+        self._watches: dict[int, GrowingDict[bytes, dict[Session, Watch]]] = {}
         """The watches by the index of their database, by key, and by client."""
         self.key_count = 0
         """The number of watched keys."""
@@ -28,8 +29,7 @@ class WatchTable:
     def add(self, client: Session, database: Database, key: bytes) -> None:
         """Watch a key: ``client.watch_broken`` is set when it changes."""
         by_key = self._watches.get(database.index)
-        if by_key is None:
-            by_key = self._watches[database.index] = {}
+        by_key = self._watches[database.index] = {} if by_key is None else with_room(by_key)
         watches = by_key.get(key)
         if watches is None:
             watches = by_key[key] = {}

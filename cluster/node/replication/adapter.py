@@ -293,7 +293,7 @@ class ReplicationAdapter:
 
     def sentinel_count(self) -> int:
         # A Sentinel can briefly have two connections, which have the same name.
-        clients = self._server.channels.subscribers[ChannelKind.CHANNEL].get(_SENTINELS_CHANNEL, ())
+        clients = self._server.channels.subscribers[ChannelKind.CHANNEL].get(_SENTINELS_CHANNEL) or ()
         return len({client.name for client in clients})
 
     def have_sentinels_noticed_yield(self) -> bool:
