@@ -120,7 +120,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"BUSYGROUP Consumer Group name already exists")
     else:
         db.count_changes()
-    group = stream.groups[name] = Group(last_id, options.entries_read)
+    group = stream.add_group(name, Group(last_id, options.entries_read))
     notify_of_group(db, b"xgroup-create", key, name, group)
     return OK
 

@@ -75,7 +75,7 @@ def record_effect(key: bytes, name: bytes) -> list[bytes]:
 
 
 def _create_group(key: bytes, stream: StreamValue, effects: list[list[bytes]]) -> Group:
-    group = stream.groups[PRODUCERS_GROUP] = new_producers_group()
+    group = stream.add_group(PRODUCERS_GROUP, new_producers_group())
     effects.append([b"XGROUP", b"CREATE", key, PRODUCERS_GROUP, id_text(group.last_id)])
     return group
 

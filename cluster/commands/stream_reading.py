@@ -295,7 +295,7 @@ def _claim_and_deliver(
     consumer = _consumer(client.db, key, request, group)
     encoded: list[bytes] = []
     latest_ms = now_ms - request.least_idle_ms if request.least_idle_ms else INT64_MAX
-    for pending in group.take_idle(stream.contains, latest_ms, request.count):
+    for pending in group.pending.oldest(stream.contains, latest_ms, request.count):
         entry = encode_entry(stream, pending.entry_id)
         assert entry is not None
         idle_ms = now_ms if pending.is_released() else max(as_int64(now_ms - pending.delivered_ms), 0)
@@ -434,10 +434,10 @@ def _time_until_idle(db: Database, key: bytes, request: ReadRequest) -> int:
     stream = db.unpacked_value(key)
     if not isinstance(stream, StreamValue) or request.group not in stream.groups:
         return 0
-    oldest = stream.groups[request.group].oldest(stream.contains)
-    if oldest is None:
+    oldest = stream.groups[request.group].pending.oldest(stream.contains, INT64_MAX, 1)
+    if not oldest:
         return max(request.least_idle_ms, _RETRY_MS)
-    return oldest.delivered_ms + request.least_idle_ms - clock.unix_ms()
+    return oldest[0].delivered_ms + request.least_idle_ms - clock.unix_ms()
 
 
 def _read_again(client: Session, request: ReadRequest) -> bytes | None:

@@ -16,12 +16,12 @@ Source: stream.h and t_stream.c of Redis 7.0.15. Units: ``*_ms``: Unix milliseco
 
 from __future__ import annotations
 
-import heapq
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final
 
+from cluster.keyspace.block_dict import GrowingDict, with_room
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
 from cluster.keyspace.stream_ids import MAX_ID, StreamId
 from cluster.keyspace.strings import INT64_MAX
@@ -36,10 +36,10 @@ _RANKS_END: Final = 500_000_000_000
 
 BLOCK_ENTRIES: Final = 1024
 _entry_id: Final = attrgetter("entry_id")
-_OUTDATED_AGES_ALLOWED: Final = 64
+_delivered_ms: Final = attrgetter("delivered_ms")
+_age: Final = attrgetter("delivered_ms", "entry_id")
 _GROUP_BYTES: Final = 450
 _CONSUMER_BYTES: Final = 350
-_AGE_BYTES: Final = 64
 _PENDING_BYTES: Final = 165
 """The average memory of each object, including its entries in dicts and lists."""
 
@@ -76,13 +76,16 @@ class PendingList:
     The entries are kept in blocks, none of which is empty, so that no change moves more than one block's entries.
     """
 
-    __slots__ = ("_count", "_entries", "_ids", "_last_ids")
+    __slots__ = ("_count", "_earliest_ms", "_entries", "_ids", "_last_ids")
 
     def __init__(self) -> None:
         self._entries: list[list[Pending]] = []
         self._ids: list[list[StreamId]] = []
         self._last_ids: list[StreamId] = []
         """The greatest id of each block."""
+        self._earliest_ms: list[int] = []
+        """For each block, a time before which none of its entries was delivered, except those deleted from the stream.
+        It is valid only in the list of a group."""
         self._count = 0
 
     @classmethod
@@ -114,6 +117,7 @@ class PendingList:
         if not last_ids:
             self._entries.append([])
             self._ids.append([])
+            self._earliest_ms.append(pending.delivered_ms)
             last_ids.append(-1)
         if entry_id > last_ids[-1]:
             block = len(last_ids) - 1
@@ -122,6 +126,7 @@ class PendingList:
             block = bisect_left(last_ids, entry_id)
             position = bisect_left(self._ids[block], entry_id)
         entries, ids = self._entries[block], self._ids[block]
+        self._earliest_ms[block] = min(self._earliest_ms[block], pending.delivered_ms)
         if position < len(ids) and ids[position] == entry_id:
             entries[position] = pending
             return
@@ -133,6 +138,9 @@ class PendingList:
             self._entries[block : block + 1] = [entries[:half], entries[half:]]
             self._ids[block : block + 1] = [ids[:half], ids[half:]]
             last_ids.insert(block, ids[half - 1])
+            self._earliest_ms[block : block + 1] = [
+                min(map(_delivered_ms, part)) for part in self._entries[block : block + 2]
+            ]
 
     def remove(self, entry_id: StreamId) -> Pending | None:
         """Remove and return an entry; return None if it is not in the list."""
@@ -150,7 +158,7 @@ class PendingList:
         if ids:
             last_ids[block] = ids[-1]
         else:
-            del self._entries[block], self._ids[block], last_ids[block]
+            del self._entries[block], self._ids[block], self._earliest_ms[block], last_ids[block]
         return pending
 
     def first(self) -> StreamId:
@@ -174,6 +182,48 @@ class PendingList:
                 if self._count != count:  # The positions have changed.
                     break
             start = pending.entry_id + 1
+
+    def set_time(self, pending: Pending, delivered_ms: int) -> None:
+        """Set the delivery time of an entry of this list."""
+        if delivered_ms < pending.delivered_ms:
+            block = bisect_left(self._last_ids, pending.entry_id)
+            self._earliest_ms[block] = min(self._earliest_ms[block], delivered_ms)
+        pending.delivered_ms = delivered_ms
+
+    def oldest(self, exists: Callable[[StreamId], bool], latest_ms: int, most: int) -> list[Pending]:
+        """Return at most ``most`` (0: all) entries that exist in the stream and were delivered until ``latest_ms``.
+
+        They are in the order of their delivery times, and of their ids where these are equal. Only the blocks that may
+        have such an entry are read.
+        """
+        earliest_ms = self._earliest_ms
+        found: list[Pending] = []
+        if min(earliest_ms, default=latest_ms) > latest_ms:
+            return found
+        end = (latest_ms, MAX_ID)
+        for block in sorted(range(len(earliest_ms)), key=earliest_ms.__getitem__):
+            if (earliest_ms[block], self._ids[block][0]) > end:
+                break
+            found += self._oldest_of_block(block, exists, end, most)
+            if 0 < most <= len(found):
+                found = sorted(found, key=_age)[:most]
+                end = _age(found[-1])
+        return sorted(found, key=_age)
+
+    def _oldest_of_block(
+        self, block: int, exists: Callable[[StreamId], bool], end: tuple[int, StreamId], most: int
+    ) -> list[Pending]:
+        """Return a block's entries up to a delivery time and id, as :meth:`oldest` does. Update its earliest time."""
+        found: list[Pending] = []
+        earliest_ms = INT64_MAX
+        for pending in sorted(self._entries[block], key=_delivered_ms):
+            if (pending.delivered_ms, pending.entry_id) > end or 0 < most == len(found):
+                earliest_ms = pending.delivered_ms
+                break
+            if exists(pending.entry_id):
+                found.append(pending)
+        self._earliest_ms[block] = found[0].delivered_ms if found else earliest_ms
+        return found
 
 
 class Consumer:
@@ -204,17 +254,16 @@ class Group:
         self.entries_read = entries_read
         """Number of all entries ever added up to ``last_id``."""
         self.pending = PendingList()
-        self.consumers: dict[bytes, Consumer] = {}
+        self.consumers: GrowingDict[bytes, Consumer] = {}
         self.consumer_changes = 0
         """Number of consumers that were added or removed."""
         self._name_bytes = 0
-        self._by_age: list[tuple[int, StreamId]] | None = None
-        """A heap of delivery times and ids, which may be outdated. None until :meth:`oldest` needs it."""
         self._next_rank = -1
         """The rank of the next released entry; -1 if it is unknown."""
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
         """Create a consumer and return it."""
+        self.consumers = with_room(self.consumers)
         consumer = self.consumers[name] = Consumer(name, now_ms)
         self._name_bytes += len(name)
         self.consumer_changes += 1
@@ -237,58 +286,21 @@ class Group:
             self.pending.add(pending)
             consumer.pending.add(pending)
         else:
-            pending.delivered_ms = now_ms
             pending.delivery_count = 1
             self.hand_over(pending, consumer)
-        if self._by_age is not None:
             self.set_time(pending, now_ms)
         return pending
 
     def set_time(self, pending: Pending, delivered_ms: int) -> None:
         """Set the delivery time of a pending entry."""
-        pending.delivered_ms = delivered_ms
+        self.pending.set_time(pending, delivered_ms)
         if self._next_rank >= 0 and pending.is_released():
             self._next_rank = max(self._next_rank, delivered_ms + 1)
-        by_age = self._by_age
-        if by_age is not None:
-            heapq.heappush(by_age, (delivered_ms, pending.entry_id))
-            if len(by_age) > 2 * len(self.pending) + _OUTDATED_AGES_ALLOWED:
-                self._by_age = None
 
     def count_delivery(self, pending: Pending) -> None:
         """Increment the delivery count. It stops at the greatest count that XCLAIM can carry to a replica."""
         if pending.delivery_count < INT64_MAX:
             pending.delivery_count += 1
-
-    def oldest(self, exists: Callable[[StreamId], bool]) -> Pending | None:
-        """Return the pending entry with the earliest delivery, among those that exist in the stream."""
-        by_age = self._by_age
-        if by_age is None:
-            by_age = self._by_age = [(each.delivered_ms, each.entry_id) for each in self.pending.ascending()]
-            heapq.heapify(by_age)
-        while by_age:
-            delivered_ms, entry_id = by_age[0]
-            pending = self.pending.get(entry_id)
-            if pending is not None and pending.delivered_ms == delivered_ms and exists(entry_id):
-                return pending
-            heapq.heappop(by_age)
-        return None
-
-    def take_idle(self, exists: Callable[[StreamId], bool], latest_ms: int, most: int) -> list[Pending]:
-        """Return at most ``most`` (0: all) entries that were delivered until ``latest_ms``, the oldest first.
-
-        The caller must then call :meth:`set_time` for each of them.
-        """
-        found: list[Pending] = []
-        while not most or len(found) < most:
-            pending = self.oldest(exists)
-            if pending is None or pending.delivered_ms > latest_ms:
-                break
-            assert self._by_age is not None
-            heapq.heappop(self._by_age)
-            if not found or found[-1] is not pending:  # Two deliveries in one millisecond leave equal items.
-                found.append(pending)
-        return found
 
     def release(self, entry_id: StreamId, delivery_count: int) -> Pending:
         """Make an entry the last of the released ones, whether it was pending or not."""
@@ -334,5 +346,4 @@ class Group:
     def memory_bytes(self) -> int:
         """Return the memory that the group needs."""
         consumers = _CONSUMER_BYTES * len(self.consumers) + self._name_bytes
-        ages = 0 if self._by_age is None else _AGE_BYTES * len(self._by_age)
-        return _GROUP_BYTES + consumers + ages + _PENDING_BYTES * len(self.pending)
+        return _GROUP_BYTES + consumers + _PENDING_BYTES * len(self.pending)

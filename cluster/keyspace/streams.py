@@ -7,7 +7,7 @@ nodes (cluster/native/stream_nodes.py). Bisection finds the node of an id.
 Redis 8.8 refuses to load. Ids of live entries are not greater than ``last_id``, unless XSETID was replicated from
 another server. A stream may be empty; its key stays.
 
-Source: t_stream.c, stream.h; rax.c for the number of nodes of the tree; debug.c (xorObjectDigest).
+Source: t_stream.c, stream.h; debug.c (xorObjectDigest).
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from __future__ import annotations
 import sys
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise
 from operator import attrgetter
 from typing import ClassVar, Final
 
 from cluster.errors import WRONGTYPE, CommandError
+from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import mix
 from cluster.keyspace.producers import PRODUCERS_GROUP, Producers, holds_records
@@ -29,7 +29,6 @@ from cluster.keyspace.strings import INT64_MAX, as_int64
 from cluster.native.stream_nodes import STREAM_NODE, StreamNode
 
 _STREAM_TYPE: Final = (6).to_bytes(4, "big")
-_ID_BYTES: Final = 16
 _EMPTY_BYTES: Final = 400
 _PLACE_BYTES: Final = 72
 """The memory of a node's id and of its place in the list."""
@@ -61,6 +60,7 @@ class StreamValue:
     """A stream: its entries, its counters and its consumer groups."""
 
     __slots__ = (
+        "_block_bytes",
         "_counted",
         "_counted_bytes",
         "_counted_groups",
@@ -92,13 +92,15 @@ class StreamValue:
         self.entries_added = 0
         self.appended = 0
         """Number of calls of :meth:`append`. It shows whether there are new entries, even if XSETID changed the ids."""
-        self.groups: dict[bytes, Group] = {}
+        self.groups: GrowingDict[bytes, Group] = {}
         self._producers: Producers | None = None
         self._counted_groups = 0
         self._groups_bytes = 0
         """The memory of the groups at their last count."""
         self._group_samples = 0
         """The samples that callers of ``memory_bytes`` have allowed since that count."""
+        self._block_bytes: list[int] | None = None
+        """The memory of the first blocks of groups, while a count of several blocks is under way."""
         self._counted = 0
         self._counted_bytes = 0
         """The memory of the first ``_counted`` nodes. The last node is not among them, because it grows."""
@@ -146,6 +148,12 @@ class StreamValue:
         else:
             nodes.insert(node_index, node)
         return node
+
+    def add_group(self, name: bytes, group: Group) -> Group:
+        """Add a consumer group and return it."""
+        self.groups = with_room(self.groups)
+        self.groups[name] = group
+        return group
 
     # Finding --------------------------------------------------------------------------------------------------
 
@@ -318,14 +326,14 @@ class StreamValue:
     def free_effort(self) -> int:
         # For many nodes, skip counting the tree: it takes longer than freeing the stream.
         nodes = self.tree_nodes() if len(self.nodes) <= LAZY_EFFORT else len(self.nodes)
-        if not self.groups:
-            return nodes
+        if not 0 < len(self.groups) <= LARGE:
+            return nodes + len(self.groups)
         return nodes + len(self.groups) * (1 + len(self.groups[min(self.groups)].pending))
 
     def tree_nodes(self) -> int:
         """Return the number of nodes in Redis's radix tree: one for each key, each fork and each run without a fork."""
         if not self._tree_nodes:
-            self._tree_nodes = _radix_nodes([node.master_id for node in self.nodes])
+            self._tree_nodes = STREAM_NODE.radix_nodes(self.nodes)
         return self._tree_nodes
 
     def encoding(self) -> bytes:
@@ -336,7 +344,8 @@ class StreamValue:
         for name in ("length", "last_id", "first_id", "max_deleted_id", "entries_added"):
             setattr(other, name, getattr(self, name))
         other.nodes = [node.copy() for node in self.nodes]
-        other.groups = {name: group.copy() for name, group in self.groups.items()}
+        for name, group in self.groups.items():
+            other.add_group(name, group.copy())
         return other
 
     def mix_into_digest(self, digest: bytes) -> bytes:
@@ -355,11 +364,22 @@ class StreamValue:
             return self._nodes_bytes()
         self._group_samples += (samples or len(groups)) * max(abs(len(groups) - self._counted_groups), 1)
         if self._group_samples >= len(groups):
-            self._group_samples, self._counted_groups = 0, len(groups)
-            self._groups_bytes = sum([len(name) + group.memory_bytes() for name, group in groups.items()])
-            if self._producers is not None:
-                self._groups_bytes += self._producers.memory_bytes()
+            is_urgent = not samples or not self._counted_groups
+            if isinstance(groups, BlockDict) and not is_urgent:
+                self._count_next_block(groups.blocks)
+            else:
+                self._finish_count(_groups_bytes(groups))
         return self._nodes_bytes() + self._groups_bytes
+
+    def _count_next_block(self, blocks: list[dict[bytes, Group]]) -> None:
+        counted = self._block_bytes = self._block_bytes or []
+        counted.append(_groups_bytes(blocks[len(counted)]))
+        if len(counted) == len(blocks):
+            self._finish_count(sum(counted))
+
+    def _finish_count(self, groups_bytes: int) -> None:
+        self._group_samples, self._counted_groups, self._block_bytes = 0, len(self.groups), None
+        self._groups_bytes = groups_bytes + (0 if self._producers is None else self._producers.memory_bytes())
 
     def _nodes_bytes(self) -> int:
         nodes = self.nodes
@@ -370,40 +390,12 @@ class StreamValue:
         return size + (sys.getsizeof(nodes[-1]) if nodes else 0)
 
 
+def _groups_bytes(groups: GrowingDict[bytes, Group]) -> int:
+    return sum([len(name) + group.memory_bytes() for name, group in groups.items()])
+
+
 def checked_stream(value: object) -> StreamValue | None:
     """Return the value if it is a stream or missing. Raises CommandError (WRONGTYPE)."""
     if value is None or type(value) is StreamValue:
         return value
     raise CommandError(WRONGTYPE)
-
-
-def _radix_nodes(ids: list[StreamId]) -> int:
-    """Return the number of nodes in a compressed radix tree of ids, given in ascending order as keys of 16 bytes.
-
-    The tree forks after the common prefix of two neighbours. A fork contains the first byte of each branch. The
-    remaining bytes of a branch, up to the next fork or the end of the key, form one node if there are any.
-    """
-    if not ids:
-        return 1
-    count = len(ids)  # One node for each key.
-    open_forks = [-1]  # Positions of the forks above the current key; -1 is the root.
-    for one, other in pairwise(ids):
-        fork = _ID_BYTES - ((one ^ other).bit_length() + 7) // 8
-        below = _ID_BYTES
-        while open_forks[-1] > fork:
-            count += _branch_nodes(open_forks[-1], below)
-            below = open_forks.pop()
-        count += _branch_nodes(fork, below)
-        if open_forks[-1] != fork:
-            count += 1
-            open_forks.append(fork)
-    below = _ID_BYTES
-    while len(open_forks) > 1:
-        count += _branch_nodes(open_forks[-1], below)
-        below = open_forks.pop()
-    return count + _branch_nodes(-1, below)
-
-
-def _branch_nodes(fork: int, below: int) -> int:
-    """Return 1 if a branch has bytes between a fork and the next fork or end below it, else 0."""
-    return 1 if below - fork > 1 else 0

@@ -589,6 +589,40 @@ static PyObject *unpack(PyObject *Py_UNUSED(type), PyObject *arguments)
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
+#define ID_BYTES 16
+
+/* Return the position of the first byte in which two ids differ, or ID_BYTES. */
+static int fork_of(Id one, Id other)
+{
+    uint64_t upper = one.milliseconds ^ other.milliseconds, bits = upper ? upper : one.sequence ^ other.sequence;
+    int position = upper ? ID_BYTES / 2 : ID_BYTES;
+    for (; bits; bits >>= 8)
+        position--;
+    return position;
+}
+
+static PyObject *radix_nodes(PyObject *Py_UNUSED(type), PyObject *nodes)
+{
+    Py_ssize_t length = PyList_Size(nodes), count = length ? length : 1;
+    int open_forks[ID_BYTES + 2] = {-1}, top = 0; /* They ascend. */
+    for (Py_ssize_t index = 0; index < length; index++) {
+        PyObject *node = PyList_GET_ITEM(nodes, index), *next = index + 1 < length ? PyList_GET_ITEM(nodes, index + 1) : NULL;
+        if (!Py_IS_TYPE(node, &NodeType) || (next && !Py_IS_TYPE(next, &NodeType))) {
+            PyErr_SetString(PyExc_TypeError, "radix_nodes(nodes: list[StreamNode])");
+            return NULL;
+        }
+        int fork = next ? fork_of(((Node *)node)->master, ((Node *)next)->master) : -1, below = ID_BYTES;
+        for (; open_forks[top] > fork; below = open_forks[top--])
+            count += below - open_forks[top] > 1;
+        count += below - fork > 1;
+        if (open_forks[top] != fork) {
+            count++;
+            open_forks[++top] = fork;
+        }
+    }
+    return length < 0 ? NULL : PyLong_FromSsize_t(count);
+}
+
 static PyObject *size_bytes(Node *node, PyObject *Py_UNUSED(unused))
 {
     return PyLong_FromSize_t(listpack_bytes(node));
@@ -635,6 +669,7 @@ static PyMethodDef methods[] = {
     {"copy", METHOD(copy, METH_NOARGS)},
     {"pack", METHOD(pack, METH_NOARGS)},
     {"unpack", METHOD(unpack, METH_VARARGS | METH_STATIC)},
+    {"radix_nodes", METHOD(radix_nodes, METH_O | METH_STATIC)},
     {"size_bytes", METHOD(size_bytes, METH_NOARGS)},
     {"__sizeof__", METHOD(size_of, METH_NOARGS)},
     {NULL, NULL, 0, NULL},

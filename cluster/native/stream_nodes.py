@@ -8,12 +8,13 @@ This module is the reference: the C does the same. Positions of entries ascend, 
 is stored as in a file. The ids of live entries ascend. The ids of all entries ascend only while ``is_sorted``: XSETID
 may set the last id below that of a deleted entry.
 
-Source: streamAppendItem in t_stream.c, lpEncode* in listpack.c of Redis 7.0.15. Units: bytes of a listpack. An id is an
-integer of 128 bits: see cluster/keyspace/stream_ids.py.
+Source: streamAppendItem in t_stream.c, lpEncode* in listpack.c and rax.c of Redis 7.0.15. Units: bytes of a listpack.
+An id is an integer of 128 bits: see cluster/keyspace/stream_ids.py.
 """
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Final
 
 from cluster.native import kernel
@@ -21,6 +22,7 @@ from cluster.native.kernel import bulk, bulk_array, id_text
 
 _PART_MASK: Final = (1 << 64) - 1
 _INT64_MAX: Final = (1 << 63) - 1
+_ID_BYTES: Final = 16
 _FRAME_BYTES: Final = 7  # Total size, number of elements, end mark.
 _NODE_BYTES: Final = 600
 _ENTRY_BYTES: Final = 170
@@ -48,6 +50,38 @@ def _text_bytes(text: bytes) -> int:
             return _integer_bytes(number)
     encoded = size + (1 if size < 64 else 2 if size < 4096 else 5)
     return encoded + (1 if encoded < 128 else 2 if encoded < 16383 else 3 if encoded < 2097151 else 4)
+
+
+def _radix_nodes(ids: list[int]) -> int:
+    """Return the number of nodes in a compressed radix tree of ids, given in ascending order as keys of 16 bytes.
+
+    The tree forks after the common prefix of two neighbours. A fork contains the first byte of each branch. The
+    remaining bytes of a branch, up to the next fork or the end of the key, form one node if there are any.
+    """
+    if not ids:
+        return 1
+    count = len(ids)  # One node for each key.
+    open_forks = [-1]  # Positions of the forks above the current key; -1 is the root.
+    for one, other in pairwise(ids):
+        fork = _ID_BYTES - ((one ^ other).bit_length() + 7) // 8
+        below = _ID_BYTES
+        while open_forks[-1] > fork:
+            count += _branch_nodes(open_forks[-1], below)
+            below = open_forks.pop()
+        count += _branch_nodes(fork, below)
+        if open_forks[-1] != fork:
+            count += 1
+            open_forks.append(fork)
+    below = _ID_BYTES
+    while len(open_forks) > 1:
+        count += _branch_nodes(open_forks[-1], below)
+        below = open_forks.pop()
+    return count + _branch_nodes(-1, below)
+
+
+def _branch_nodes(fork: int, below: int) -> int:
+    """Return 1 if a branch has bytes between a fork and the next fork or end below it, else 0."""
+    return 1 if below - fork > 1 else 0
 
 
 class StreamNode:
@@ -167,6 +201,11 @@ class StreamNode:
         ``least_id``.
         """
         return None
+
+    @staticmethod
+    def radix_nodes(nodes: list[StreamNode]) -> int:
+        """Return the number of nodes in the radix tree in which Redis keeps these nodes, whose master ids ascend."""
+        return _radix_nodes([node.master_id for node in nodes])
 
 
 STREAM_NODE: Final[type[StreamNode]] = getattr(kernel, "StreamNode", StreamNode)

@@ -112,7 +112,7 @@ def read_stream(cursor: Cursor, version: int, read_nodes: NodeReader) -> StreamV
         name = cursor.string()
         if name in stream.groups:
             raise cursor.error(f"Duplicated consumer group name {name.decode('utf-8', 'backslashreplace')}")
-        stream.groups[name] = _read_group(cursor, version, stream)
+        stream.add_group(name, _read_group(cursor, version, stream))
     if version >= 4:
         _read_producers(cursor, stream)
     return stream
@@ -131,7 +131,7 @@ def _read_producers(cursor: Cursor, stream: StreamValue) -> None:
     cursor.length()  # The number of records ever added.
     cursor.length()  # The number of duplicates.
     if names and stream.can_hold_records():
-        group = stream.groups[PRODUCERS_GROUP] = new_producers_group()
+        group = stream.add_group(PRODUCERS_GROUP, new_producers_group())
         for name in dict.fromkeys(names):
             group.add_consumer(name, 0)
 
@@ -281,7 +281,8 @@ def _read_released(cursor: Cursor, group: Group, unowned: dict[bytes, Pending]) 
         pending = unowned.pop(cursor.take(16), None)
         if pending is None:
             raise cursor.error("Released stream entry is not pending, or has a consumer")
-        pending.owner, pending.delivered_ms = RELEASED, rank
+        pending.owner = RELEASED
+        group.set_time(pending, rank)
         entries.append(pending)
     if entries:
         consumer = group.consumers.get(RELEASED) or group.add_consumer(RELEASED, 0)

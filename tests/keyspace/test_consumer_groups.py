@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.keyspace import consumer_groups
 from cluster.keyspace.consumer_groups import BLOCK_ENTRIES, Group, Pending, PendingList
 
 _ids = st.integers(0, 50)
@@ -134,3 +135,30 @@ def test_nothing_of_a_group_outlives_it() -> None:
         assert gone() is None
     finally:
         gc.enable()
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_oldest_entries_are_those_that_sorting_finds(seed, monkeypatch):
+    monkeypatch.setattr(consumer_groups, "BLOCK_ENTRIES", 4)
+    rng, group, deleted = random.Random(seed), Group(0), set()
+    consumer = group.add_consumer(b"c", 0)
+    for _ in range(400):
+        group.deliver(rng.randrange(60), consumer, rng.randrange(20))
+        group.forget(rng.randrange(120))
+        deleted.add(rng.randrange(1000))
+        latest_ms, most = rng.randrange(-1, 21), rng.randrange(6)
+        idle = [each for each in group.pending.ascending() if each.delivered_ms <= latest_ms]
+        idle = sorted((each for each in idle if each.entry_id not in deleted), key=lambda each: each.delivered_ms)
+        assert group.pending.oldest(lambda each: each not in deleted, latest_ms, most) == idle[: most or None]
+
+
+@pytest.mark.parametrize("entries_per_ms", [1, 10 * BLOCK_ENTRIES])
+def test_finding_the_oldest_entries_reads_one_block(entries_per_ms):
+    class Unreadable(list):
+        __iter__ = None
+
+    pending = PendingList()
+    for entry_id in range(4 * BLOCK_ENTRIES):
+        pending.add(Pending(entry_id, b"", entry_id // entries_per_ms))
+    pending._entries[1:] = map(Unreadable, pending._entries[1:])
+    assert [each.entry_id for each in pending.oldest(bool, 10**6, 2)] == [1, 2]

@@ -64,3 +64,14 @@ def test_a_damaged_node_is_refused_or_can_be_read() -> None:
             found = kind.unpack(1, whole[:place] + bytes((byte,)) + whole[place + 1 :], 0)
             if found is not None:
                 assert len(found.encode(found.span(0, MAX_ID, 0, False))) == found.live_count
+
+
+def test_both_count_the_same_radix_tree() -> None:
+    rng, kind = random.Random(1), compiled_kernel().StreamNode
+    for count in range(60):
+        ids = sorted({int.from_bytes(bytes(rng.choices((0, 1, 255), (12, 1, 1), k=16))) for _ in range(count)})
+        expected = StreamNode.radix_nodes([StreamNode(each, []) for each in ids])
+        assert kind.radix_nodes([kind(each, [b"f"]) for each in ids]) == expected
+    for wrong in ([None], [kind(1, [b"f"]), None]):
+        with pytest.raises(TypeError):
+            kind.radix_nodes(wrong)

@@ -1,0 +1,87 @@
+"""Tests that the tables which clients fill grow in blocks, and behave the same after that."""
+
+import pytest
+
+from cluster.keyspace import block_dict
+from cluster.keyspace.block_dict import BlockDict
+from cluster.sessions.channels import ChannelKind
+from cluster.slots.hashing import key_slot
+from tests.support.sessions import ServerHarness
+
+NAMES = [b"{a}%d" % number for number in range(40)]
+
+
+@pytest.fixture
+def bench(monkeypatch):
+    monkeypatch.setattr(block_dict, "BLOCK_ENTRIES", 4)
+    with ServerHarness() as harness:
+        yield harness
+
+
+def has_blocks(*tables):
+    return all(isinstance(table, BlockDict) and len(table.blocks) > 1 for table in tables)
+
+
+@pytest.mark.parametrize(
+    ("channel_kind", "subscribe", "publish"),
+    [
+        (ChannelKind.CHANNEL, "SUBSCRIBE", "PUBLISH"),
+        (ChannelKind.PATTERN, "PSUBSCRIBE", "PUBLISH"),
+        (ChannelKind.SHARD, "SSUBSCRIBE", "SPUBLISH"),
+    ],
+)
+def test_subscriptions(bench, channel_kind, subscribe, publish):
+    listener, other, channels = bench.connect(), bench.connect(), bench.server.channels
+    listener.ask(subscribe, *NAMES)
+    assert has_blocks(channels.subscribers[channel_kind], listener.session.subscriptions.names[channel_kind])
+    assert channel_kind is not ChannelKind.SHARD or has_blocks(channels._slots[key_slot(b"a")])
+    assert {other.ask(publish, name, "x") for name in NAMES} == {b":1\r\n"}
+    listener.ask("RESET")
+    assert {other.ask(publish, name, "x") for name in NAMES} == {b":0\r\n"}
+    assert not channels.subscribers[channel_kind] and not channels._slots and not channels.has_subscribers()
+
+
+@pytest.mark.parametrize("change", [("SET", NAMES[-1], "y"), ("FLUSHALL",)])
+def test_watched_keys(bench, change):
+    client, other = bench.connect(), bench.connect()
+    other.ask("SET", NAMES[-1], "x")
+    client.ask("WATCH", *NAMES)
+    assert has_blocks(bench.server.watches._watches[0])
+    other.ask(*change)
+    assert client.pipeline(("MULTI",), ("EXEC",)) == b"+OK\r\n*-1\r\n"
+    assert bench.server.watches.key_count == 0
+
+
+def test_awaited_keys(bench):
+    reader, other, blocking = bench.connect(), bench.connect(), bench.server.blocking
+    other.pipeline(*[("XGROUP", "CREATE", name, "g", 0, "MKSTREAM") for name in NAMES])
+    assert reader.ask("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", *NAMES, *[">"] * len(NAMES)) == b""
+    assert has_blocks(blocking.waiters, blocking._attached, blocking._streams)
+    other.ask("XADD", NAMES[-1], "1-1", "f", "v")
+    assert NAMES[-1] in reader.read()
+    assert not (blocking or blocking.waiters or blocking._attached or blocking._streams)
+
+
+def test_groups_and_consumers(bench):
+    client = bench.connect()
+    client.pipeline(*[("XGROUP", "CREATE", "s", name, 0, "MKSTREAM") for name in NAMES])
+    client.pipeline(*[("XGROUP", "CREATECONSUMER", "s", NAMES[0], name) for name in NAMES])
+    client.ask("COPY", "s", "copy")
+    dump = client.ask("DUMP", "s")
+    client.ask("RESTORE", "restored", 0, dump.split(b"\r\n", 1)[1][:-2])
+    for key in (b"s", b"copy", b"restored"):
+        groups = client.session.db.peek(key).groups
+        assert has_blocks(groups, groups[NAMES[0]].consumers)
+        assert client.ask("DUMP", key) == dump
+        assert client.ask("XGROUP", "DESTROY", key, NAMES[0]) == b":1\r\n"
+
+
+def test_the_memory_of_many_groups_is_counted_one_block_at_a_time(bench):
+    client = bench.connect()
+    client.pipeline(*[("XGROUP", "CREATE", "s", name, 0, "MKSTREAM") for name in NAMES])
+    stream = client.session.db.peek(b"s")
+    before = stream.memory_bytes(0)
+    stream.groups[NAMES[0]].add_consumer(b"c", 0)
+    sizes = [stream.memory_bytes(len(NAMES)) for _ in stream.groups.blocks]
+    assert set(sizes[:-1]) == {before}
+    assert before < sizes[-1] == stream.memory_bytes(0)
