@@ -45,10 +45,9 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
 
     On a replica, delete only keys whose expiry its own clients have set. The master propagates all other deletions.
     """
-    if keyspace.expiry_policy is not ExpiryPolicy.DELETE:
-        _expire_own(keyspace)
-        return Left.NOTHING
     deadline_us = monotonic_us() + budget_us
+    if keyspace.expiry_policy is not ExpiryPolicy.DELETE:
+        return _expire_own(keyspace, deadline_us)
     while keyspace.hidden.must_unpark:
         unpark_some(keyspace)
         if monotonic_us() > deadline_us:
@@ -98,11 +97,15 @@ def is_due_before(keyspace: Keyspace, unix_ms: int) -> bool:
     return any(at_ms is not None and at_ms < unix_ms for at_ms in earliest)
 
 
-def _expire_own(keyspace: Keyspace) -> None:
+def _expire_own(keyspace: Keyspace, deadline_us: int) -> Left:
     """Delete the expired keys whose expiry the replica's own clients have set (expireSlaveKeys in expire.c)."""
-    heap = keyspace.own_expiries
+    heap, taken = keyspace.own_expiries, 0
     while heap and heap[0][0] < keyspace.now_ms:
         at_ms, index, key = heapq.heappop(heap)
         database = keyspace.databases[index]
         if database.expire_at(key) == at_ms:
             database.expire_now(key)
+        taken += 1
+        if taken % BATCH == 0 and monotonic_us() > deadline_us:
+            return Left.KEYS
+    return Left.NOTHING

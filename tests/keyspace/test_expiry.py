@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.keyspace.database import Database
-from cluster.keyspace.expiry import Left, expire_due
+from cluster.keyspace.expiry import BATCH, Left, expire_due
+from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.keyspace import Keyspace
 
 _BUDGET_US = 60_000_000
@@ -33,3 +34,11 @@ def test_a_key_given_the_same_time_repeatedly_expires_once(database: Database, t
         _store(database, b"k%d" % number, _DUE_MS + 1)
     assert expire_due(database.keyspace, _BUDGET_US) is Left.NOTHING
     assert len(database) == 0 and database.keyspace.expired_keys == 41
+
+
+def test_a_writable_replica_expires_its_own_keys_in_steps(database: Database) -> None:
+    database.keyspace.expiry_policy = ExpiryPolicy.DELETE_ON_WRITE
+    for number in range(BATCH + 1):
+        _store(database, b"%d" % number, _DUE_MS)
+    assert (expire_due(database.keyspace, -1), len(database)) == (Left.KEYS, 1)
+    assert (expire_due(database.keyspace, -1), len(database)) == (Left.NOTHING, 0)
