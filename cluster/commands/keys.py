@@ -266,7 +266,7 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
     if options.matches is not None:
         found = list(filter(options.matches, found))
     if wanted_type is not None and client.server.settings.compat_mode.scan_peeks_at_type:
-        found = [key for key in found if values.type_name(db.peek(key)).lower() == wanted_type]
+        found = db.of_type(found, wanted_type)
         wanted_type = None
     return scan_reply(cursor, visible_keys(db, found, wanted_type))
 

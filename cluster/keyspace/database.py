@@ -24,7 +24,7 @@ from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
-from cluster.keyspace.packed import class_of, pack, unpack
+from cluster.keyspace.packed import class_of, codes_of_type, pack, unpack
 from cluster.keyspace.reclaim import LAZY_EFFORT, RECLAIMER
 from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.keyspace.strings import StringValue, is_string, to_bytes
@@ -542,6 +542,18 @@ class Database:
         """Return the next cursor and about ``count`` keys outside the hidden slots, expired ones included."""
         cursor, keys = self.table.scan(cursor, count)
         return cursor, self.keyspace.hidden.visible(keys) if self.keyspace.hides_slots else keys
+
+    def of_type(self, keys: list[bytes], name: bytes) -> list[bytes]:
+        """Return those keys whose type TYPE calls ``name``. Counts nothing, ignores expiry."""
+        return self.table.of_type(keys, name, codes_of_type(name))
+
+    def unexpired(self, keys: list[bytes], *, is_read: bool) -> list[bytes]:
+        """Filter stored keys as :meth:`exists` does, or as :meth:`lookup_without_touch` does if ``is_read``."""
+        expired = self.table.expired_among(keys) if self.table.expiring else []
+        if is_read:
+            self.keyspace.hits += len(keys) - len(expired)
+        gone = {key for key in expired if (self.lookup_without_touch(key) is None if is_read else not self.exists(key))}
+        return [key for key in keys if key not in gone] if gone else keys
 
     def slot_keys(self, slot: int) -> list[bytes]:
         """Return all keys of a slot, hidden or not."""

@@ -47,6 +47,12 @@ _CLASSES: Final[dict[int, type]] = {
     COMPACT_HASH: HashValue,
     SORTED_SET: SortedSetValue,
 }
+_CODES_BY_TYPE: Final[dict[bytes, int]] = {
+    b"list": 1 << LIST,
+    b"set": 1 << SET | 1 << INTSET,
+    b"hash": 1 << HASH | 1 << COMPACT_HASH,
+    b"zset": 1 << SORTED_SET,
+}
 _ENCODINGS: Final = {LIST: b"quicklist", SET: b"hashtable", INTSET: b"intset", HASH: b"hashtable"}
 
 
@@ -76,6 +82,11 @@ def pack(value: Any) -> PackedValue | None:
 def class_of(value: object) -> type:
     """Return the class of a value, or the class that a packed value has when it is unpacked."""
     return _CLASSES[value[0] & CODE_MASK] if isinstance(value, PackedValue) else type(value)
+
+
+def codes_of_type(name: bytes) -> int:
+    """Return a bit for each type code of packed values that TYPE calls ``name``."""
+    return _CODES_BY_TYPE.get(name, 0)
 
 
 def encoding_of(packed: PackedValue) -> bytes:

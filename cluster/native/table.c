@@ -103,7 +103,7 @@ typedef struct {
     Held held;
 } Value;
 
-static PyObject *expired, *memory_name, *size_name, *size_samples;
+static PyObject *expired, *memory_name, *size_name, *size_samples, *type_attribute;
 
 #define EXPIRIES(table) ((Expiry *)(table)->expiries.items)
 
@@ -1222,6 +1222,52 @@ static PyObject *encode_part(Table *table, PyObject *args)
     return result;
 }
 
+/* Return whether an entry has a value of a type, or -1 with an exception set. */
+static int has_type(const Item *entry, PyObject *name, unsigned packed_codes)
+{
+    PyObject *object = held_by(entry).object;
+    if ((entry->flags & KIND) == PACKED || (object && (PyObject *)Py_TYPE(object) == PackedValue))
+        return packed_codes >> (*(object ? PyBytes_AS_STRING(object) : entry->bytes + entry->key_size) & 31) & 1;
+    if (!object || PyBytes_Check(object) || PyLong_Check(object) || PyByteArray_Check(object))
+        return PyBytes_GET_SIZE(name) == 6 && !memcmp(PyBytes_AS_STRING(name), "string", 6);
+    PyObject *own = PyObject_GetAttr((PyObject *)Py_TYPE(object), type_attribute);
+    int is_equal = own ? PyObject_RichCompareBool(own, name, Py_EQ) : -1;
+    Py_XDECREF(own);
+    return is_equal;
+}
+
+/* Return the keys of a list that have a type, or those that have expired if `name` is NULL. */
+static PyObject *select_keys(Table *table, PyObject *keys, PyObject *name, unsigned packed_codes)
+{
+    PyObject *found = PyList_New(0);
+    for (Py_ssize_t index = 0; found && index < PyList_GET_SIZE(keys); index++) {
+        PyObject *key = Py_NewRef(PyList_GET_ITEM(keys, index));
+        int is_selected = is_key(key) ? 0 : -1;
+        Item **at = is_selected ? NULL : find(table, key);
+        if (at)
+            is_selected = name ? has_type(*at, name, packed_codes) : is_due(table, *at);
+        if (is_selected < 0 || (is_selected && PyList_Append(found, key) < 0))
+            Py_CLEAR(found);
+        Py_DECREF(key);
+    }
+    return found;
+}
+
+static PyObject *of_type(Table *table, PyObject *args)
+{
+    PyObject *keys, *name;
+    unsigned packed_codes;
+    return PyArg_ParseTuple(args, "O!SI", &PyList_Type, &keys, &name, &packed_codes) ? select_keys(table, keys, name, packed_codes) : NULL;
+}
+
+static PyObject *expired_among(Table *table, PyObject *keys)
+{
+    if (PyList_Check(keys))
+        return select_keys(table, keys, NULL, 0);
+    PyErr_SetString(PyExc_TypeError, "expired_among(keys: list[bytes])");
+    return NULL;
+}
+
 static PyObject *keys_with(Table *table, PyObject *args)
 {
     PyObject *text;
@@ -1450,6 +1496,8 @@ static PyMethodDef table_methods[] = {
     METHOD("encode_part", encode_part, METH_VARARGS),
     METHOD("slot_size", slot_size, METH_O),
     METHOD("slot_sizes", slot_sizes, METH_O),
+    METHOD("of_type", of_type, METH_VARARGS),
+    METHOD("expired_among", expired_among, METH_O),
     METHOD("keys_with", keys_with, METH_VARARGS),
     METHOD("slots_part", slots_part, METH_O),
     METHOD("slot_keys", slot_keys, METH_FASTCALL),
@@ -1633,6 +1681,7 @@ int add_table_types(PyObject *module)
 {
     expired = PyObject_CallNoArgs((PyObject *)&PyBaseObject_Type);
     if (!(memory_name = PyUnicode_InternFromString("memory_bytes")) ||
+        !(type_attribute = PyUnicode_InternFromString("type_name")) ||
         !(size_name = PyUnicode_InternFromString("__sizeof__")) || !(size_samples = PyLong_FromLong(SIZE_SAMPLES)))
         return 0;
     return expired && !PyModule_AddObjectRef(module, "EXPIRED", expired) && !PyModule_AddType(module, &table_type) &&

@@ -570,6 +570,21 @@ class Table:
         """
         return b"", 0, *self.part(first, count)
 
+    def of_type(self, keys: list[bytes], name: bytes, packed_codes: int) -> list[bytes]:
+        """Return those keys whose values, even if they have expired, have the type that TYPE calls ``name``.
+
+        ``packed_codes`` has a bit for each type code of packed values that stands for this type.
+        """
+        values = self._values
+        if name == b"string":
+            return [key for key in keys if isinstance(values.get(key), (bytes, int, bytearray))]
+        return [key for key in keys if getattr(values.get(key), "type_name", None) == name]
+
+    def expired_among(self, keys: list[bytes]) -> list[bytes]:
+        """Return those keys that have expired but are still stored."""
+        now_ms = self._clock.now_ms
+        return [key for key in keys if self._expiries.get(key, now_ms) < now_ms]
+
     def keys_with(self, text: bytes, first: int, count: int) -> list[bytes]:
         """Return those of ``count`` keys from a position on that contain ``text``."""
         return [key for key in self._all_keys()[first : first + count] if text in key]

@@ -16,7 +16,6 @@ from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.database import Database
 from cluster.keyspace.glob import Matcher, matcher, text_within
 from cluster.keyspace.strings import INT64_MIN, parse_int64
-from cluster.keyspace.values import type_name
 from cluster.native.scan_order import POSITIONS, position_of
 from cluster.persistence.added_types import ADDED_TYPES
 from cluster.resp.encode import EMPTY_ARRAY, EMPTY_BULK, array, bulk, bulk_array
@@ -39,7 +38,11 @@ _RANGE: Final = b"ERR value is out of range, value must between -922337203685477
 _NAMES_ONLY: Final = {b"NOVALUES": b"HSCAN"}
 _NAMES_ONLY_IN_VALKEY: Final = {**_NAMES_ONLY, b"NOSCORES": b"ZSCAN"}
 """The options that leave the values out, each with its command."""
-_TYPES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream", *[kind.name.lower() for kind in ADDED_TYPES])
+_TYPES: Final = {
+    name.lower(): name
+    for name in [b"string", b"list", b"set", b"zset", b"hash", b"stream", *[kind.name for kind in ADDED_TYPES]]
+}
+"""The names that TYPE returns, by their lower case."""
 
 
 class ScanOptions:
@@ -79,8 +82,8 @@ def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> Scan
         elif option == b"MATCH":
             pattern = argument
         elif option == b"TYPE" and name == b"SCAN":
-            options.wanted_type = argument.lower()
-            if options.wanted_type not in _TYPES and compat_mode.scan_refuses_unknown_type:
+            options.wanted_type = _TYPES.get(argument.lower(), argument)
+            if argument.lower() not in _TYPES and compat_mode.scan_refuses_unknown_type:
                 raise CommandError(b"ERR unknown type name '%b'" % errors.quoted(argument))
         else:
             raise CommandError(errors.SYNTAX)
@@ -148,10 +151,8 @@ def _split_cursor(cursor: int) -> tuple[int, int]:
 
 def visible_keys(db: Database, keys: list[bytes], wanted_type: bytes | None) -> list[bytes]:
     """Return the keys that have not expired and have the wanted type. As in Redis, checking the type is a read."""
-    if wanted_type is None:
-        return [key for key in keys if db.exists(key)] if db.count_expiring() else keys
-    found = [(key, db.lookup_without_touch(key)) for key in keys]
-    return [key for key, value in found if value is not None and type_name(value).lower() == wanted_type]
+    keys = db.unexpired(keys, is_read=wanted_type is not None)
+    return keys if wanted_type is None else db.of_type(keys, wanted_type)
 
 
 def matching_keys(db: Database, pattern: bytes) -> list[bytes]:

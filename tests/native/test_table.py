@@ -14,6 +14,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from cluster.errors import DeepDamage, RdbError
+from cluster.keyspace import packed
 from cluster.keyspace.lists import ListValue
 from cluster.native import table as reference
 from cluster.slots.hashing import key_slot
@@ -50,6 +52,8 @@ calls = st.one_of(
     st.just(("scan", (2**64 - 1, 2**63 - 1))),
     st.tuples(st.just("scan"), st.tuples(st.integers(0, 16).map(lambda part: part << 26), st.integers(1, 20))),
     st.tuples(st.just("part"), places),
+    st.tuples(st.just("of_type"), st.tuples(st.just(KEYS), st.sampled_from([b"string", b"list", b"set"]), st.just(0))),
+    st.just(("expired_among", (KEYS,))),
     st.tuples(
         st.just("keys_with"), st.tuples(st.sampled_from([b"", b"\0", b"1", b"}3", b"xx"]), *[st.integers(0, 9)] * 2)
     ),
@@ -437,3 +441,19 @@ def test_keys_can_be_removed_after_a_random_choice_has_run_out_of_memory(monkeyp
             table.random_key(False)
     assert table.remove(b"a")
     assert table.random_key(False) is None
+
+
+def test_the_type_of_a_packed_value_is_that_of_its_class(compiled: ModuleType) -> None:
+    compiled.use_classes(RdbError, DeepDamage, reference.PackedValue)
+    _clock, table = new(compiled)
+    codes = packed.LIST, packed.SET, packed.INTSET, packed.HASH, packed.COMPACT_HASH, packed.SORTED_SET
+    values = {
+        b"%d %d" % (code, size): reference.PackedValue(bytes([code | packed.IS_COMPACT]) + bytes(size))
+        for code in codes
+        for size in (1, 70_000)
+    }
+    for key, value in values.items():
+        table.put(key, value)
+    for name in (b"string", b"list", b"set", b"hash", b"zset"):
+        expected = [key for key, value in values.items() if packed.class_of(value).type_name == name]
+        assert table.of_type(list(values), name, packed.codes_of_type(name)) == expected
