@@ -6,5 +6,5 @@
 * Expiry: expiry.py, expiry_policy.py; for hash fields, expiring_hashes.py, field_expiry.py, field_schedule.py.
 * Eviction and lazy freeing: eviction.py, reclaim.py.
 * Slot migration: hidden_slots.py, slot_sizes.py.
-* Algorithms: bits.py, hyperloglog.py, geohash.py, glob.py, block_dict.py, long_double.py, digest.py.
+* Algorithms: bits.py, hyperloglog.py, geohash.py, glob.py, block_dict.py, linked_dict.py, long_double.py, digest.py.
 """

@@ -44,7 +44,7 @@ class BlockDict(Generic[K, V]):
     def __iter__(self) -> Iterator[K]:
         return chain.from_iterable(self.blocks)
 
-    def __contains__(self, key: K) -> bool:
+    def __contains__(self, key: object) -> bool:
         return key in self._block_of(key)
 
     def __getitem__(self, key: K) -> V:
@@ -87,7 +87,7 @@ class BlockDict(Generic[K, V]):
         if len(self.blocks) > 1:
             RECLAIMER.free_later(self.blocks)
 
-    def _block_of(self, key: K) -> dict[K, V]:
+    def _block_of(self, key: object) -> dict[K, V]:
         if not self._mask:
             return self.blocks[0]
         index = (hash(key) >> _DICT_BITS) & self._mask

@@ -17,7 +17,9 @@ import re
 from collections import OrderedDict
 from typing import Final
 
+from cluster.keyspace.block_dict import GrowingDict, with_room
 from cluster.keyspace.consumer_groups import Group
+from cluster.keyspace.linked_dict import LinkedDict
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 
 PRODUCERS_GROUP: Final = b"hashslot:producers"
@@ -94,9 +96,9 @@ class Producers:
         self._seen_changes = group.consumer_changes
         self.limits: Limits | None = None
         """The stream's own limits. None: the settings apply."""
-        self._records: OrderedDict[bytes, ProducedEntry] = OrderedDict()
+        self._records: LinkedDict[ProducedEntry] = LinkedDict()
         """All records by name, the oldest first."""
-        self._by_producer: dict[bytes, OrderedDict[bytes, ProducedEntry]] = {}
+        self._by_producer: GrowingDict[bytes, OrderedDict[bytes, ProducedEntry]] = {}
         """The records of each producer by message, the oldest first."""
         records: list[ProducedEntry] = []
         for name in group.consumers:
@@ -124,10 +126,10 @@ class Producers:
         replaced = self.find(producer, message)
         if replaced is not None:
             removed.append(self._remove(replaced))
-        while len(self._by_producer.get(producer, ())) >= limits[1]:
+        while len(self._by_producer.get(producer) or ()) >= limits[1]:
             removed.append(self._remove(next(iter(self._by_producer[producer].values()))))
         while self._records and len(removed) < _EXPIRED_AT_ONCE:
-            oldest = next(iter(self._records.values()))
+            oldest = self._records.first()
             if not oldest.has_expired(limits, now_ms):
                 break
             removed.append(self._remove(oldest))
@@ -142,13 +144,14 @@ class Producers:
         return _RECORD_BYTES * len(self._records)
 
     def _index(self, record: ProducedEntry) -> None:
-        self._records[record.name] = record
+        self._records.append(record.name, record)
         if record.producer not in self._by_producer:
+            self._by_producer = with_room(self._by_producer)
             self._by_producer[record.producer] = OrderedDict()
         self._by_producer[record.producer][record.message] = record
 
     def _remove(self, record: ProducedEntry) -> bytes:
-        del self._records[record.name]
+        self._records.remove(record.name)
         messages = self._by_producer[record.producer]
         del messages[record.message]
         if not messages:

@@ -344,8 +344,8 @@ class StreamValue:
         for name in ("length", "last_id", "first_id", "max_deleted_id", "entries_added"):
             setattr(other, name, getattr(self, name))
         other.nodes = [node.copy() for node in self.nodes]
-        for name, group in self.groups.items():
-            other.add_group(name, group.copy())
+        for group_name, group in self.groups.items():
+            other.add_group(group_name, group.copy())
         return other
 
     def mix_into_digest(self, digest: bytes) -> bytes:

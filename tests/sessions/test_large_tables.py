@@ -85,3 +85,16 @@ def test_the_memory_of_many_groups_is_counted_one_block_at_a_time(bench):
     sizes = [stream.memory_bytes(len(NAMES)) for _ in stream.groups.blocks]
     assert set(sizes[:-1]) == {before}
     assert before < sizes[-1] == stream.memory_bytes(0)
+
+
+def test_cached_scripts(bench):
+    client, scripting = bench.connect(), bench.server.scripting
+    for number in range(len(NAMES)):
+        client.ask("EVAL", f"return {number}", 0)
+    assert has_blocks(scripting.cache, scripting._scripts, scripting._evictable._links)
+    assert client.ask("EVAL", "return 0", 0) == b":0\r\n"
+    scripting.evict_script()
+    assert (b"return 0" in scripting._scripts, b"return 1" in scripting._scripts) == (True, False)
+    blocks = scripting.cache.blocks + scripting._scripts.blocks
+    client.ask("SCRIPT", "FLUSH")
+    assert not any(blocks) and not scripting.cache

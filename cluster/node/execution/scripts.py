@@ -16,11 +16,12 @@ Source: script.c, eval.c; networking.c (processEventsWhileBlocked).
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
+from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
+from cluster.keyspace.linked_dict import LinkedDict
 from cluster.keyspace.strings import INT64_MIN
 from cluster.late_imports import POLL_S
 from cluster.node.execution.busy_request import BusyRequest
@@ -80,10 +81,10 @@ class Scripting:
         self._session: Session | None = None
         self.debugging = ScriptDebugging(server, self)
         self._cached_bytes = 0
-        self.cache: dict[bytes, CachedScript] = {}
-        self._scripts: dict[bytes, CachedScript] = {}
+        self.cache: GrowingDict[bytes, CachedScript] = {}
+        self._scripts: GrowingDict[bytes, CachedScript] = {}
         """The cached scripts by their source: this lookup is faster than computing the SHA1."""
-        self._evictable: OrderedDict[bytes, None] = OrderedDict()
+        self._evictable: LinkedDict[bytes] = LinkedDict()
         """The SHA1s of the scripts that may leave the cache, the least recently used first."""
         self._evictable_bytes = 0
         self._encoders = encoders_of(server.settings.compat_mode)
@@ -111,10 +112,11 @@ class Scripting:
 
     def flush(self) -> None:
         """Empty the cache, and free the memory of its scripts. Scripts leave nothing else behind."""
-        self.cache.clear()
+        for mapping in (self.cache, self._scripts):
+            for block in mapping.blocks if isinstance(mapping, BlockDict) else [mapping]:
+                block.clear()  # At once, so that Lua can free the functions.
+        self.cache, self._scripts, self._evictable = {}, {}, LinkedDict()
         self._cached_bytes = self._evictable_bytes = 0
-        self._scripts.clear()
-        self._evictable.clear()
         if self._engine is not None:
             self._engine.free_unused()
 
@@ -122,8 +124,7 @@ class Scripting:
         """Return the cached script with this source; compile and cache it if it is new. Raises CommandError."""
         script = self._scripts.get(body)
         if script is not None:
-            if not for_eval and script.sha in self._evictable:
-                del self._evictable[script.sha]
+            if not for_eval and self._evictable.remove(script.sha):
                 self._evictable_bytes -= len(body) + _ENTRY_BYTES
             return script
         try:
@@ -137,10 +138,11 @@ class Scripting:
         except CompileError as failure:
             raise CommandError(b"ERR Error compiling script (new function): " + failure.message) from None
         sha = sha1_hex(body)
+        self.cache, self._scripts = with_room(self.cache), with_room(self._scripts)
         script = self.cache[sha] = self._scripts[body] = CachedScript(sha, body, flags, function)
         self._cached_bytes += len(body) + _ENTRY_BYTES
         if for_eval:
-            self._evictable[sha] = None
+            self._evictable.append(sha, sha)
             self._evictable_bytes += len(body) + _ENTRY_BYTES
             if 0 < self._server.settings.compat_mode.eval_scripts_max < len(self._evictable):
                 self.evict_script()
@@ -160,8 +162,11 @@ class Scripting:
 
     def evict_script(self) -> int:
         """Evict the least recently used EVAL script, and return the bytes freed."""
-        sha, _ = self._evictable.popitem(last=False)
-        size = len(self._scripts.pop(self.cache.pop(sha).body).body) + _ENTRY_BYTES
+        script = self.cache[self._evictable.first()]
+        self._evictable.remove(script.sha)
+        del self.cache[script.sha]
+        del self._scripts[script.body]
+        size = len(script.body) + _ENTRY_BYTES
         self._cached_bytes -= size
         self._evictable_bytes -= size
         self._server.statistics.evicted_scripts += 1
@@ -229,7 +234,7 @@ class Scripting:
         self, client: Session, argv: list[bytes], key_count: int, script: CachedScript, *, is_read_only: bool
     ) -> bytes:
         """Run a script for EVAL, EVALSHA or their read-only variants; return the encoded reply."""
-        if script.sha in self._evictable:
+        if self._evictable_bytes:
             self._evictable.move_to_end(script.sha)
         run = ScriptRun(client, script.sha, argv, is_eval=True, is_read_only=is_read_only)
         self._prepare(run, key_count, script.flags)
