@@ -15,14 +15,16 @@ from hashslot.connection import as_bytes
 from hashslot.directives import values_of, word_of
 from hashslot.errors import FaultError, ReplyError, StartError
 from hashslot.faults import Fault
+from hashslot.injection import answering, exclusive, setting_of
 from hashslot.lifecycle import Options
 from hashslot.listening import LOOPBACK
 from hashslot.migrations import Migrations, SlotTraffic
 from hashslot.server import Server, ask_all, fields
-from hashslot.server_set import AnyServer, ServerSet, answering, exclusive, setting_of
+from hashslot.server_set import ServerSet
 from hashslot.slot_moves import SlotMove
 from hashslot.slots import SLOT_COUNT, key_slot
 from hashslot.snapshots import empty_snapshot
+from hashslot.topology import AnyServer
 
 if TYPE_CHECKING:
     from redis.cluster import RedisCluster

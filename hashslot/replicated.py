@@ -15,8 +15,9 @@ from hashslot.faults import Fault
 from hashslot.libraries import Endpoint, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server, ask_all, fields, successors_among
-from hashslot.server_set import AnyServer, ServerSet
+from hashslot.server_set import ServerSet
 from hashslot.snapshots import empty_snapshot
+from hashslot.topology import AnyServer
 
 if TYPE_CHECKING:
     import redis

@@ -11,7 +11,7 @@ from hashslot.errors import StartError
 from hashslot.libraries import Endpoint, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server
-from hashslot.server_set import AnyServer
+from hashslot.topology import AnyServer
 
 if TYPE_CHECKING:
     import redis

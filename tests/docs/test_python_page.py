@@ -9,9 +9,11 @@ import re
 from pathlib import Path
 
 import hashslot
+from hashslot.injection import FaultInjection
 from hashslot.lifecycle import Lifecycle
 from hashslot.record import Command
 from hashslot.resets import Resettable
+from hashslot.topology import Topology
 from tests.support.pages import REPOSITORY, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "python.md"
@@ -22,7 +24,7 @@ CLASSES = [
     Command,
     *(getattr(hashslot, name) for name in hashslot.__all__ if name not in (*_FIRST, "simulate")),
 ]
-_PARTS = {hashslot.ServerSet: (Lifecycle, Resettable)}
+_PARTS = {hashslot.ServerSet: (Lifecycle, Resettable, Topology, FaultInjection)}
 """Base classes that the package does not export. Their methods stand under the exported class."""
 
 

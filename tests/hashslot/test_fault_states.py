@@ -199,7 +199,7 @@ def test_a_restart_fails_if_the_server_does_not_get_its_data(monkeypatch):
         servers.read_only(master)  # This fault does not excuse the failure.
         servers.kill(replica)
         master.call("ACL", "SETUSER", "default", "-psync", "-sync")
-        monkeypatch.setattr("hashslot.server_set._REJOIN_S", 0.5)
+        monkeypatch.setattr("hashslot.injection._REJOIN_S", 0.5)
         with pytest.raises(TimeoutError, match=r"to take its role \(active faults: read_only on master"):
             servers.restart(replica)
         assert states(servers)[-1] == ("restart", "replica-1", "failed")
