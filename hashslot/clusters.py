@@ -518,6 +518,7 @@ class Cluster(ServerSet):
 
     def _rejoin(self) -> None:
         """Clear the marks of the nodes that are back, and tell these nodes of the losses that the others know."""
+        self._migrations.renew_patience()
         for side in self._sides or [self.nodes]:
             nodes = [node for node in side if node.is_reachable]
             self._debug_fault(nodes, "FORGIVE", *(self._ids[node.name] for node in nodes))

@@ -43,7 +43,7 @@ class Migrations:
         self.traffic: list[SlotTraffic] = []
         self._redirections = Redirections()
         self._imported_at: dict[int, dict[str, float]] = {}
-        """When each master last finished an import, by slot and name."""
+        """Since when clients have been able to follow the ASKs of each master's last import, by slot and name."""
 
     def plan(self, slot: int, target: Server | None) -> SlotMove:
         """Return a move from the slot's master to ``target``, or to any other master."""
@@ -114,6 +114,11 @@ class Migrations:
             return None
         self._redirections.give_up()
         return 0
+
+    def renew_patience(self) -> None:
+        """Give clients their full time for an ASK again, because a fault may have kept them from its target."""
+        for imports in self._imported_at.values():
+            imports.update(dict.fromkeys(imports, real_time.monotonic()))
 
     def wait_for_clients(self, move: SlotMove) -> None:
         """Wait until the target may import the slot."""

@@ -63,6 +63,22 @@ def test_a_slot_does_not_come_round_again_before_a_slow_client_has_followed_its_
     assert cluster.master_of(KEYS[0]).call("MGET", *KEYS) == [b"1"] * 4
 
 
+def test_a_client_has_its_full_time_for_an_ask_after_a_fault_of_the_target(cluster, monkeypatch):
+    source, target = cluster.nodes[:2]
+    cluster.half_migrate(KEYS[0])
+    with RawConnection(source.port) as connection, pytest.raises(ReplyError, match=r"^ASK"):
+        connection.call("INCR", KEYS[0])
+    cluster.move_slot(KEYS[0])
+    cluster.move_slot(KEYS[0], to=source)
+    cluster.pause(target)
+    monkeypatch.setattr("hashslot.migrations.ASK_PATIENCE_S", 3600)
+    monkeypatch.setattr("hashslot.real_time.monotonic", lambda: time.monotonic() + 7200)
+    cluster.resume(target)
+
+    migrations = cluster._migrations
+    assert migrations.time_to_wait(migrations.plan(3300, target), cluster.nodes) is None
+
+
 @pytest.mark.parametrize("end", ["master-1", "master-2"])
 @pytest.mark.parametrize("fault", ["kill", "fail_over"])
 def test_an_open_slot_outlasts_a_failover_until_heal(cluster, fault, end):
