@@ -109,6 +109,7 @@ COMPILED = {
         "cluster/gossip/nodes.py",
         "cluster/gossip/outgoing.py",
         "cluster/gossip/failure_detection/quorum_check.py",
+        "cluster/gossip/wire/header.py",
         "cluster/gossip/wire/pong_table.py",
         "cluster/gossip/wire/publish.py",
         "cluster/gossip/state.py",

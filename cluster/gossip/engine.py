@@ -18,7 +18,7 @@ from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.failure_detection import crashes, failure_detector, health, unresponsive_hosts
 from cluster.gossip.failure_detection.heartbeats import Heartbeats
 from cluster.gossip.failure_detection.quorum_check import LATE_TICK_MS_MIN, QuorumCheck
-from cluster.gossip.nodes import ClusterHealth, Extensions, Link, Node, NodeFlags, has_flag
+from cluster.gossip.nodes import ClusterHealth, Extensions, Link, Node, NodeFlags
 from cluster.gossip.ownership import open_slots, slot_config, successor_by_shard_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.gossip.wire.messages import (
@@ -43,8 +43,12 @@ MIGRATION_SAVE_MS: Final = 5000
 EPOCH_LIMIT: Final = 1 << 63
 
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
-# A bare number, because an operation of NodeFlags calls Python code.
+# Bare numbers, because an operation of flags calls Python code.
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
+_NO_DATA: Final = int(MessageFlags.NO_DATA)
+_STOPPING: Final = int(MessageFlags.STOPPING)
+_WAITS_TO_STOP: Final = int(MessageFlags.WAITS_TO_STOP)
+_CLAIMS_ROLE: Final = int(MessageFlags.CLAIMS_ROLE)
 
 
 @final
@@ -133,10 +137,11 @@ class GossipEngine:
                 slot_config.save_change_of(ctx, sender, SAVE_FSYNC)  # A failover.
         sender.members = header.members
         sender.health = header.state
-        sender.has_no_data = has_flag(header.mflags, MessageFlags.NO_DATA) != 0
-        sender.is_stopping = has_flag(header.mflags, MessageFlags.STOPPING) != 0
-        sender.waits_to_stop = has_flag(header.mflags, MessageFlags.WAITS_TO_STOP) != 0
-        sender.claims_role = has_flag(header.mflags, MessageFlags.CLAIMS_ROLE) != 0
+        mflags = int(header.mflags)
+        sender.has_no_data = mflags & _NO_DATA != 0
+        sender.is_stopping = mflags & _STOPPING != 0
+        sender.waits_to_stop = mflags & _WAITS_TO_STOP != 0
+        sender.claims_role = mflags & _CLAIMS_ROLE != 0
         if sender.is_stopping:
             crashes.withdraw_report(ctx, sender)  # A refused connection can precede the shutdown notice.
         sender.persistence_level, sender.condition, sender.failback_master = (

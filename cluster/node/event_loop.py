@@ -28,7 +28,8 @@ class EventLoop:
         self._keyspace = server.keyspace
         self._aof = server.aof
         self._aof_waits = server.aof_waits
-        self._feed = server.replication.feed
+        self.feed: Final = server.replication.feed
+        self._replication: Final = server.replication.engine
         self.now_ms: int = server.started_ms
         """The monotonic time at which the event-loop iteration began."""
         self.has_changes = True
@@ -107,7 +108,7 @@ class EventLoop:
                 return
         elif self._aof.wants_effects:
             self._aof.flush()
-        effects = server.replication.engine.before_sleep(clock.monotonic_ms())
+        effects = self._replication.before_sleep(clock.monotonic_ms())
         if effects:
             server.replication.perform(effects)
 
@@ -119,10 +120,10 @@ class EventLoop:
             encoded = _encode_writes(effects, True)
             if self._aof.wants_effects:
                 self._aof.feed(effects, encoded)
-            if self._feed.active:
+            if self.feed.active:
                 if encoded is None and self._keyspace.has_file_only_effects:
                     effects = [effect for effect in effects if type(effect[1]) is not FileOnly]
-                self._feed.feed(effects, encoded)
+                self.feed.feed(effects, encoded)
         except Exception:
             self._server.fail_stop()
 
@@ -138,7 +139,7 @@ class EventLoop:
                 encoded = _encode_writes(requests, False)
             if self._aof.wants_effects:
                 self._aof.feed_requests(requests, encoded)
-            if self._feed.active:
-                self._feed.feed_requests(requests, encoded)
+            if self.feed.active:
+                self.feed.feed_requests(requests, encoded)
         except Exception:
             self._server.fail_stop()

@@ -1,5 +1,5 @@
 """The wire format of the cluster bus: the message types, and the codec that converts them to and from bytes.
 
-messages.py and publish.py define the messages, and codec.py their encoding. profiles.py and pong_table.py define the
-contents of two kinds of PING extensions.
+messages.py, header.py and publish.py define the messages, and codec.py their encoding. profiles.py and pong_table.py
+define the contents of two kinds of PING extensions.
 """

@@ -73,7 +73,7 @@ class Output:
         self._server.event_loop.before_sleep()
         sent_total = writes = 0
         statistics = self._server.statistics
-        has_replicas = bool(self._server.replication.feed.replicas)
+        has_replicas = bool(self._server.event_loop.feed.replicas)
         unlimited_bytes = self._server.conditions.unlimited_output_bytes
         # Repeat until nothing is left: closing a client may add output for other clients.
         durable = self._server.durable
@@ -136,7 +136,7 @@ class Output:
             while parts:
                 for replica, data in parts:
                     self.send_at_once(cast(Client, replica.session), data)
-                parts = self._server.replication.feed.next_parts()
+                parts = self._server.event_loop.feed.next_parts()
         except Exception:
             self._server.fail_stop()  # A replica would miss a part of the stream, and not notice.
 

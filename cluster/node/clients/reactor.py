@@ -331,7 +331,7 @@ class Reactor:
             events.reverse()
         left = self._input.serve(events, ends_ns)
         self._served_fd = events[-1][0] if events else -1
-        if not left and (server.aof.buffer_bytes or server.replication.feed.has_news_for_replicas()):
+        if not left and (server.aof.buffer_bytes or server.event_loop.feed.has_news_for_replicas()):
             if began_ns and GROUP_AFTER_NS < clock.monotonic_ns() - began_ns < ITERATION_NS // 2:
                 left = self._serve_latecomers(ends_ns)
         if left:
