@@ -19,7 +19,7 @@ from cluster.keyspace.reclaim import RECLAIMER
 K = TypeVar("K")
 V = TypeVar("V")
 
-BLOCK_ENTRIES: Final = 2048
+BLOCK_ENTRIES: Final = 1024
 """The most entries that the average block has."""
 _DICT_BITS: Final = 16
 """A dict places its entries by the lowest bits of their hashes, so the entries of a block must not share those."""

@@ -50,7 +50,10 @@ Subscribers = dict[Session, None]
 
 
 class Subscriptions:
-    """The subscriptions of one client, in the order in which it subscribed unless they are thousands."""
+    """The subscriptions of one client, in the order in which it subscribed.
+
+    Redis keeps that order only for patterns, so many channels lose it.
+    """
 
     __slots__ = ("is_anonymous", "names", "text_bytes")
 
@@ -134,8 +137,9 @@ class ChannelTable:
             held.is_anonymous = is_anonymous
         if name in held.names[kind]:
             return
-        names = held.names[kind] = with_room(held.names[kind])
-        names[name] = None
+        if kind is not ChannelKind.PATTERN:
+            held.names[kind] = with_room(held.names[kind])
+        held.names[kind][name] = None
         held.text_bytes += _text_bytes(kind, name)
         if held.is_anonymous:
             return

@@ -33,7 +33,9 @@ def has_blocks(*tables):
 def test_subscriptions(bench, channel_kind, subscribe, publish):
     listener, other, channels = bench.connect(), bench.connect(), bench.server.channels
     listener.ask(subscribe, *NAMES)
-    assert has_blocks(channels.subscribers[channel_kind], listener.session.subscriptions.names[channel_kind])
+    held = listener.session.subscriptions.names[channel_kind]
+    assert has_blocks(channels.subscribers[channel_kind])
+    assert list(held) == NAMES if channel_kind is ChannelKind.PATTERN else has_blocks(held)
     assert channel_kind is not ChannelKind.SHARD or has_blocks(channels._slots[key_slot(b"a")])
     assert {other.ask(publish, name, "x") for name in NAMES} == {b":1\r\n"}
     listener.ask("RESET")
