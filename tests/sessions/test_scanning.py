@@ -124,3 +124,13 @@ def test_what_is_there_throughout_is_returned(
             else:
                 client.ask(_REMOVING[scan], "k", *others)
     assert seen.issuperset(throughout)
+
+
+@pytest.mark.parametrize(("options", "hits"), [((), 3), (("MATCH", "?1"), 2)])
+def test_scan_with_a_type_reads_each_matching_key(options, hits):
+    with ServerHarness() as bench:
+        client, keyspace = bench.connect(), bench.server.keyspace
+        client.pipeline(("MSET", "s1", 1, "s2", 2, "e1", 3), ("HSET", "h1", "f", "v"))
+        client.session.db.set_expiry(b"e1", 1)
+        assert client.ask("SCAN", 0, "TYPE", "HASH", *options) == b"*2\r\n$1\r\n0\r\n*1\r\n$2\r\nh1\r\n"
+        assert (keyspace.hits, keyspace.misses, keyspace.expired_keys) == (hits, 1, 1)
