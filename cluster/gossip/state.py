@@ -18,7 +18,7 @@ from typing import Final
 
 from cluster.gossip.causes import NO_TRIGGER, Promotion, Trigger
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
-from cluster.gossip.ownership.migration_state import MigrationState
+from cluster.gossip.ownership.recent_migrations import MigrationState
 from cluster.gossip.wire.pong_table import PongTable, members_of
 from cluster.native.records import field, record
 from cluster.slots.hashing import SLOT_COUNT

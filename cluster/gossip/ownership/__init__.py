@@ -6,7 +6,7 @@ Four records can name the owner of a slot. In order of precedence:
    restarted master gives up the slots that its ledger has granted.
 2. The configuration of a durable shard, which the shard's majority decides. Its master answers a foreign claim with a
    greater epoch, unless the claimant got the slots while the shard was down (cluster/durability/slots.py).
-3. Recent migrations (migration_state.py), because a claim sent before a migration can arrive after it.
+3. Recent migrations (recent_migrations.py), because a claim sent before a migration can arrive after it.
 4. Claims on the bus, of which the greater config epoch wins, as in Redis (slot_config.py).
 
 The exception is a ledger from data files older than nodes.conf: slots that have returned since then stay, and the keys

@@ -3,7 +3,7 @@
 A slot changes its owner only for a claim with a greater config epoch, or if its owner no longer claims it. A master
 that loses its last slot becomes a replica of the new owner, and so do its replicas. If that owner is in another shard,
 this requires ``cluster-allow-replica-migration``. There are two exceptions: a durable shard decides its own slots and
-roles, and a claim from before a migration does not undo it (migration_state.py). The package docstring gives the
+roles, and a claim from before a migration does not undo it (recent_migrations.py). The package docstring gives the
 order of precedence.
 
 See "Hash slots configuration propagation" (rules 1 and 2) and "How nodes change their master" in the Redis Cluster
