@@ -143,7 +143,7 @@ class TakeoverSlots:
     def _may_have_missed_move(self, slots: int) -> bool:
         state, myself = self._state, self._state.myself
         has_no_witness = all(self._is_of_my_shard(node.shard_master or node) for node in self._heard())
-        is_given_up = bool(slots & state.migrations.not_claimed)
+        is_given_up = bool(slots & state.not_claimed)
         # The table of a durable master keeps its slots against all claims, and so does not show a migration.
         is_outbid = myself.is_master and any(node.config_epoch > myself.config_epoch for node in state.nodes.values())
         return has_no_witness or is_given_up or is_outbid
@@ -171,7 +171,7 @@ class TakeoverSlots:
         left, gained = self._left(), self._gained()
         for owner, slots in self._losses():
             shard.ctx.assign_slots(slots & self._state.myself.slot_bits, owner)
-        self._state.migrations.not_claimed &= ~(self._owned & ~left)
+        self._state.not_claimed &= ~(self._owned & ~left)
         if left:
             shard.log(f"the slots {_text(left)} have moved to other shards. I delete my keys of these slots.")
         if gained:
@@ -199,7 +199,7 @@ class TakeoverSlots:
             self._claims[node.node_id][0] for node in self._heard() if node.is_master and not self._is_of_my_shard(node)
         )
         # Slots that only this node's table assigns are in no shard configuration, so no majority agreed to them.
-        excluded = state.myself.slot_bits | state.migrations.not_claimed | state.migrations.leaving | claimed_elsewhere
+        excluded = state.myself.slot_bits | state.not_claimed | state.migrations.leaving | claimed_elsewhere
         return held & ~excluded & ~self._owned
 
     # -- after the takeover -----------------------------------------------------------------------------
@@ -233,7 +233,7 @@ class TakeoverSlots:
         theirs = _union(node.slot_bits for node in state.nodes.values() if not self._is_of_my_shard(node))
         moved = (slot for slot in bits_to_slots(theirs & ~state.migrations.moving) if slot not in state.importing)
         if state.myself.slot_count and (slots := tuple(filter(ctx.local_node.keys_in_slot, moved))):
-            state.migrations.outdated_slots |= sum(1 << slot for slot in slots)  # For a start from an older snapshot.
+            state.stale_keys.outdated |= sum(1 << slot for slot in slots)  # For a start from an older snapshot.
             ctx.emit(DeleteKeysInSlots(slots))
 
     # -- the nodes --------------------------------------------------------------------------------------

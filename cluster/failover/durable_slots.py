@@ -60,7 +60,7 @@ def postpones_taking(ctx: Context, slot: int) -> bool:
         return False
     if slot not in state.importing:
         check_unclaimed(ctx, [slot])
-    state.migrations.awaited |= 1 << slot
+    state.awaited_imports |= 1 << slot
     return True
 
 

@@ -282,7 +282,7 @@ class ClusterEngine:
             return ctx.take_local()
         populated = ctx.local_node.populated_slots()
         stale_keys.note_start(ctx, populated, is_backup=self.loaded_files.is_restored)
-        accounted_for = state.migrations.moving | state.migrations.undeleted
+        accounted_for = state.migrations.moving | state.stale_keys.undeleted
         for slot in populated:
             owner = state.owners[slot]
             if owner is state.myself or slot in state.importing or accounted_for >> slot & 1:

@@ -145,7 +145,7 @@ class ClusterOperations:
             raise CommandError(b"ERR I'm already the owner of hash slot %d" % slot)
         ctx.state.set_importing(slot, self._other_end(node_id))
         stale_keys.delete_before_command(ctx, [slot])
-        ctx.state.migrations.import_began_ms = now_ms
+        ctx.state.import_began_ms = now_ms
         return self._done_with_open_slot()
 
     def set_slot_stable(self, slot: int, now_ms: int) -> list[LocalEffect]:
@@ -181,7 +181,7 @@ class ClusterOperations:
             # another master takes the same epoch at this moment, epochs.resolve_collision makes them differ.
             if epochs.bump_without_consensus(ctx):
                 ctx.log(LogLevel.WARNING, f"configEpoch updated after importing slot {slot}")
-            state.migrations.note_imported([slot], state.importing[slot], ctx.now_ms, ctx.node_timeout_ms)
+            state.recent_migrations.note_imported([slot], state.importing[slot], ctx.now_ms, ctx.node_timeout_ms)
             state.set_importing(slot, None)
             ctx.todo(Todo.ANNOUNCE)
         return self._done_with_open_slot()
@@ -216,7 +216,7 @@ class ClusterOperations:
         if master is None:
             return []
         if action == b"importing":
-            state.migrations.import_began_ms = now_ms
+            state.import_began_ms = now_ms
         for slot in slots:
             if action == b"node" and other is master:
                 ctx.assign_slot(slot, master)

@@ -70,7 +70,7 @@ class SlotOwners:
             if node.slot_count and not self._is_of_my_shard(node):
                 if by is None or node is target or node.node_id == by.node_id or node.shard_id == by.shard_id:
                     bits |= node.slot_bits
-        return slots & bits & ~state.migrations.not_claimed
+        return slots & bits & ~state.not_claimed
 
     def is_claimed_by_former_master(self, slots: int) -> bool:
         """Return whether a master that this one has replaced claims all these slots.
@@ -81,7 +81,7 @@ class SlotOwners:
         owner = state.owners[lowest_slot(slots)]
         if owner is None or owner.shard_id != state.myself.shard_id or owner.config_epoch >= state.myself.config_epoch:
             return False
-        return not slots & (~owner.slot_bits | state.migrations.not_claimed)
+        return not slots & (~owner.slot_bits | state.not_claimed)
 
     def _is_of_my_shard(self, node: Node) -> bool:
         """A former master of this shard counts unless it has a greater epoch, because then it has replaced this one."""
@@ -119,8 +119,8 @@ class SlotOwners:
             return
         ctx.assign_slots(slots, target if target is not None and target.is_master else None)
         if target is not None and target.is_master:
-            ctx.state.migrations.note_given(slots, epoch, ctx.now_ms, ctx.node_timeout_ms)
-            ctx.state.migrations.not_claimed |= slots
+            ctx.state.recent_migrations.note_given(slots, ctx.state.not_claimed, epoch, ctx.now_ms, ctx.node_timeout_ms)
+            ctx.state.not_claimed |= slots
         # The target's claim follows at once, so only note_departed decides whether a sync delays it.
         ctx.todo(SAVE_UPDATE)
 
@@ -130,13 +130,13 @@ class SlotOwners:
         if master is None:
             return
         ctx.assign_slots(slots, master)
-        ctx.state.migrations.not_claimed &= ~slots
+        ctx.state.not_claimed &= ~slots
         ctx.todo(SAVE_UPDATE)
         if master.is_myself:
             ctx.take_next_epoch()
             ctx.todo(Todo.ANNOUNCE)
             if former is not None and (source := self._master(former)) is not None:
-                ctx.state.migrations.note_imported(bits_to_slots(slots), source, ctx.now_ms, ctx.node_timeout_ms)
+                ctx.state.recent_migrations.note_imported(bits_to_slots(slots), source, ctx.now_ms, ctx.node_timeout_ms)
 
     def note_migrations(self, granted: int, released: int, moving: int) -> None:
         """Note the slots that the shard has granted or released, and those of all its open migrations."""

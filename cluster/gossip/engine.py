@@ -235,7 +235,7 @@ class GossipEngine:
         if body.history is not None or (sender.history is not None and not outgoing.asks_history(ctx)):
             sender.history, sender.history_offset = body.history, header.repl_offset
         self._take_config(link, sender, header)
-        if ctx.state.importing and ctx.state.migrations.not_claimed:
+        if ctx.state.importing and ctx.state.not_claimed:
             open_slots.take_released_slots(ctx, sender, asked_ms)
         membership.process_gossip(ctx, sender, body)
         if body.pong_times is not None and header.members == ctx.state.pongs.members.digest:
@@ -315,7 +315,7 @@ class GossipEngine:
             return
         slot_config.learn_role(ctx, sender, header)
         master = sender.shard_master
-        if master is sender and ctx.state.migrations.not_claimed:
+        if master is sender and ctx.state.not_claimed:
             slot_config.note_claims(ctx, sender, header.config_epoch, header.slots)
         if master is not None and master.slots != header.slots:
             if sender.is_master:

@@ -361,7 +361,7 @@ def broadcast_fail(ctx: Context, failing: Node) -> None:
 
 def send_update(ctx: Context, target: Node, owner: Node) -> None:
     """Tell ``target`` which slots ``owner`` serves, without those that it no longer claims."""
-    slots = int.from_bytes(owner.slots, "little") & ~ctx.state.migrations.not_claimed
+    slots = int.from_bytes(owner.slots, "little") & ~ctx.state.not_claimed
     body = Update(owner.node_id, owner.config_epoch, slots.to_bytes(BITMAP_BYTES, "little"))
     send(ctx, (target.link,), build_header(ctx, MessageType.UPDATE), body)
 

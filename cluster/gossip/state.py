@@ -18,7 +18,8 @@ from typing import Final
 
 from cluster.gossip.causes import NO_TRIGGER, Promotion, Trigger
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
-from cluster.gossip.ownership.recent_migrations import MigrationState
+from cluster.gossip.ownership.recent_migrations import RecentMigrations
+from cluster.gossip.ownership.state import LedgerSummary, StaleKeys
 from cluster.gossip.wire.pong_table import PongTable, members_of
 from cluster.native.records import field, record
 from cluster.slots.hashing import SLOT_COUNT
@@ -206,11 +207,19 @@ class ClusterState:
     watched: dict[Node, None] = field(factory=dict, repr=False)
     """The nodes that ticks must look at. :meth:`watch` adds them, and a tick removes those that have settled."""
     owners: list[Node | None] = field(factory=lambda: [None] * SLOT_COUNT, repr=False)
+    not_claimed: int = field(default=0, repr=False)
+    """The slots that their owner no longer claims, as a bitmask. UPDATE messages leave them out."""
     importing: dict[int, Node] = field(factory=dict)
     """The slots that this node imports, with the node they come from. Written only by set_importing/close_slots."""
+    awaited_imports: int = field(default=0, repr=False)
+    """The importing slots that this node takes as soon as their durable source gives them up, as a bitmask."""
+    import_began_ms: int = 0
+    """The time of the last CLUSTER SETSLOT IMPORTING."""
     migrating: dict[int, Node] = field(factory=dict)
     """The slots that this node migrates, with the node they go to. Written only by set_migrating/close_slots."""
-    migrations: MigrationState = field(factory=MigrationState, repr=False)
+    migrations: LedgerSummary = field(factory=LedgerSummary, repr=False)
+    recent_migrations: RecentMigrations = field(factory=RecentMigrations, repr=False)
+    stale_keys: StaleKeys = field(factory=StaleKeys, repr=False)
     possible_successor: Node | None = field(default=None, repr=False)
     """A master that has taken all of this shard's slots, until ownership/successor_by_shard_id.py has checked it."""
     current_epoch: int = 0
@@ -394,7 +403,7 @@ class ClusterState:
             return False
         node.former_master = node.master
         if node.master is not None:
-            self.migrations.note_failover(node.master)
+            self.recent_migrations.note_failover(node.master)
             self.remove_replica(node)
             if node is not self.myself:
                 node.flags |= NodeFlags.MIGRATE_TO  # It replaces a master that had replicas.
@@ -450,10 +459,10 @@ class ClusterState:
             if not node.slot_count and self._masters_have_replicas():
                 node.flags |= NodeFlags.MIGRATE_TO
             self._flip_slots(node, bits)
-        if self.migrations.imported:
+        if self.recent_migrations.imported:
             for slot in bits_to_slots(bits):
-                self.migrations.imported.pop(slot, None)
-        self.migrations.not_claimed &= ~bits
+                self.recent_migrations.imported.pop(slot, None)
+        self.not_claimed &= ~bits
         self.routing_version += 1
 
     @staticmethod
@@ -466,13 +475,8 @@ class ClusterState:
 
     def hand_over_slots(self, owner: Node, successor: Node) -> bool:
         """Give all slots of ``owner`` to ``successor``, which has none. Return False if one of them is being moved."""
-        if (
-            successor.slot_count
-            or self.importing
-            or self.migrating
-            or self.migrations.imported
-            or self.migrations.not_claimed
-        ):
+        is_moving = self.importing or self.migrating or self.recent_migrations.imported or self.not_claimed
+        if successor.slot_count or is_moving:
             return False
         edges = sorted(owner.slot_edges)
         for first, end in zip(edges[::2], edges[1::2], strict=True):
@@ -497,19 +501,17 @@ class ClusterState:
         owner.slot_edges ^= {slot, slot + 1}
         owner.slots_text = owner.known_bits = None
         self.routing_version += 1
-        self.migrations.imported.pop(slot, None)
-        if self.migrations.not_claimed:
-            self.migrations.not_claimed &= ~(
-                1 << slot
-            )  # It applies to this owner, not to the next. Redis 7.0.15 leaves it set.
+        self.recent_migrations.imported.pop(slot, None)
+        if self.not_claimed:
+            self.not_claimed &= ~(1 << slot)  # It applies to this owner, not to the next. Redis 7.0.15 leaves it set.
         return True
 
     def set_importing(self, slot: int, source: Node | None) -> None:
         """Mark ``slot`` as importing from ``source``. None ends the import."""
         if source is None:
             self.importing.pop(slot, None)
-            if self.migrations.awaited:
-                self.migrations.awaited &= ~(1 << slot)
+            if self.awaited_imports:
+                self.awaited_imports &= ~(1 << slot)
         else:
             self.importing[slot] = source
         self.routing_version += 1
@@ -520,14 +522,14 @@ class ClusterState:
             self.migrating.pop(slot, None)
         else:
             self.migrating[slot] = target
-            self.migrations.imported.pop(slot, None)
+            self.recent_migrations.imported.pop(slot, None)
         self.routing_version += 1
 
     def close_slots(self) -> None:
         """End every import and migration."""
         self.importing.clear()
-        self.migrations.awaited = 0
-        self.migrations.imported.clear()
+        self.awaited_imports = 0
+        self.recent_migrations.imported.clear()
         self.migrating.clear()
         self.routing_version += 1
 

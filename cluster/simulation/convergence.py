@@ -51,7 +51,7 @@ def pending_deletion(world: World) -> str:
     for node in world.present:
         if node.in_cluster and node.state.myself.slot_count:
             for item in world.clients.items:
-                if node.state.migrations.outdated_slots >> item.slot & 1 and item.value_on(node) is not None:
+                if node.state.stale_keys.outdated >> item.slot & 1 and item.value_on(node) is not None:
                     return f"{node} has not deleted {item}, whose slot it has lost"
     return ""
 

@@ -63,4 +63,4 @@ def test_an_imported_slot_changes_hands_at_the_source_first(node: EngineHarness)
     node.hear(source, MessageType.PONG, slots=[3])
     node.answer(source, slots=[3])
 
-    assert node.myself.owns(2) and not node.state.importing and not node.state.migrations.awaited
+    assert node.myself.owns(2) and not node.state.importing and not node.state.awaited_imports

@@ -1,6 +1,7 @@
 """Rolls back a change to the cluster state if nodes.conf cannot be saved, so that the failed command has no effect.
 
 Objects are restored in place, because others refer to them. Effects queued since the checkpoint are dropped.
+``state.migrations`` is left out, because it follows the migration ledger, which no such command changes.
 """
 
 from __future__ import annotations
@@ -39,13 +40,14 @@ class Checkpoint:
         if scope is None:
             links = [link for node in nodes for link in (node.link, node.inbound_link) if link is not None]
         # A resharding leaves thousands of entries there.
-        imported = state.migrations.imported
+        imported = state.recent_migrations.imported
         self._imported = {slot: imported.get(slot) for slot in (imported if scope is None else scope.slots)}
         self._owners = None if scope is None else {slot: state.owners[slot] for slot in scope.slots}
         records = (
             ctx,
             state,
-            state.migrations,
+            state.recent_migrations,
+            state.stale_keys,
             state.statistics,
             state.restart,
             state.election,
@@ -65,7 +67,7 @@ class Checkpoint:
         self._restore_owners()
 
     def _restore_imported(self) -> None:
-        imported = self._state.migrations.imported
+        imported = self._state.recent_migrations.imported
         if self._owners is None:
             imported.clear()
         for slot in self._imported:

@@ -50,8 +50,8 @@ _SLOTS: Final = Notation(
 
 VARIABLES: Final = (
     Variable("grantedMoves", "migrations.grants", _TEXT),
-    Variable("foreignMaster", "migrations.has_foreign_master", _FLAG),
-    Variable("outdatedSlots", "migrations.outdated_slots", _SLOTS),
+    Variable("foreignMaster", "stale_keys.has_foreign_master", _FLAG),
+    Variable("outdatedSlots", "stale_keys.outdated", _SLOTS),
     Variable("movedSlots", "migrations.departed", _SLOTS),
     Variable("foreignData", "has_foreign_data", _FLAG),
     Variable("invited", "invited", _WORDS),

@@ -13,5 +13,6 @@ The exception is a ledger from data files older than nodes.conf: slots that have
 of slots that have left are deleted (cluster/slots/stale_files.py).
 
 After a change of owner, open_slots.py updates the MIGRATING and IMPORTING states, and stale_keys.py deletes leftover
-keys. successor_by_shard_id.py recognises the failovers that slot claims alone do not reveal.
+keys. successor_by_shard_id.py recognises the failovers that slot claims alone do not reveal. state.py has the
+fields that the ledger and stale_keys.py keep in the cluster state.
 """

@@ -86,7 +86,7 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     """
     state, myself = ctx.state, ctx.state.myself
     takes_all = ctx.settings.compat_mode.closes_slots_by_gossip and not state.rules.commits_slots
-    released = state.migrations.not_claimed if takes_all else state.migrations.not_claimed & state.migrations.awaited
+    released = state.not_claimed if takes_all else state.not_claimed & state.awaited_imports
     if not released or not myself.is_master or not source.is_master:
         return
     slots = [
@@ -94,7 +94,7 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     ]
     if not slots:
         return
-    if asked_ms <= state.migrations.import_began_ms:
+    if asked_ms <= state.import_began_ms:
         ping_unless_pending(ctx, source)
         return
     for slot in slots:

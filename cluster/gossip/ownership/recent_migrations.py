@@ -1,4 +1,4 @@
-"""What the cluster state knows of open and recent slot migrations, so that a delayed message cannot undo one.
+"""The memory of recent slot migrations, which keeps a delayed message from undoing one.
 
 Suppose that a slot migrates from A to B. A message from before the migration can still claim it for A, even with a
 greater epoch than B's, and B would give up the slot and delete its keys. So B remembers the import for a node timeout,
@@ -20,55 +20,25 @@ import attrs
 
 from cluster.gossip.nodes import Node
 from cluster.lazy_attrs import define
-from cluster.slots.ranges import ALL_SLOT_BITS
 
 
 @define(eq=False)
-class MigrationState:
-    """This shard's open atomic slot migrations, mirrored from the ledger, and its latest migrations.
+class RecentMigrations:
+    """The slots that this shard has imported or given away lately."""
 
-    nodes.conf saves the first four fields.
-    """
-
-    departed: int = 0
-    """The slots that atomic slot migrations have taken from this shard (slots/stale_files.py)."""
-    grants: str = ""
-    """The unfinished entries of the migration ledger, serialised (slots/stale_files.py)."""
-    outdated_slots: int = 0
-    """The slots that this master has lost while it had keys in them (stale_keys.py)."""
-    has_foreign_master: bool = False
-    """True on a replica whose master does not announce its imports, as Redis (stale_keys.py)."""
-    import_began_ms: int = 0
-    """The time of the last CLUSTER SETSLOT IMPORTING."""
-    not_claimed: int = 0
-    """The slots that their owner no longer claims. UPDATE messages leave them out."""
-    awaited: int = 0
-    """The importing slots that this node takes as soon as their durable source gives them up."""
-    moving: int = 0
-    """The slots of all open atomic slot migrations, in either direction."""
-    leaving: int = 0
-    """The moving slots that this shard has granted."""
-    granted: int = 0
-    """The leaving slots that are not yet released. The shard configuration of a durable shard keeps them."""
     imported: dict[int, tuple[Node, int]] = attrs.field(factory=dict)
-    """The slots that were moved to this node lately, each with its former owner and the time, in order of time."""
+    """The slots that were moved to this node, each with its former owner and the time, in order of time."""
     given: int = 0
     """The slots that this shard has given away in an atomic slot migration, until another master claims them."""
-    undeleted: int = 0
-    """The slots whose outdated keys this master still has. stale_keys.py writes this and the next four fields."""
-    undeleted_since_ms: int = 0
-    unconfirmed: int = ALL_SLOT_BITS
-    """The slots that can have left the shard at a point of the stream that this replica has not reached."""
-    master_report: tuple[int, int] | None = None
-    """An offset of this replica's master, and the slots that the master has claimed at that offset or later."""
-    restored: int = 0
-    """The slots that had left the shard before this former master started with a backup that has keys in them."""
     _given_epoch: int = 0
     _given_until_ms: int = 0
 
-    def note_given(self, slots: int, epoch: int, now_ms: int, timeout_ms: int) -> None:
-        """Remember for two node timeouts that this shard's master has given these slots away under ``epoch``."""
-        earlier = self.given & self.not_claimed if now_ms < self._given_until_ms else 0
+    def note_given(self, slots: int, not_claimed: int, epoch: int, now_ms: int, timeout_ms: int) -> None:
+        """Remember for two node timeouts that this shard's master has given these slots away under ``epoch``.
+
+        Slots that it gave away earlier stay in the record if they are still ``not_claimed``.
+        """
+        earlier = self.given & not_claimed if now_ms < self._given_until_ms else 0
         self.given, self._given_epoch = earlier | slots, max(self._given_epoch if earlier else 0, epoch)
         self._given_until_ms = now_ms + 2 * timeout_ms
 

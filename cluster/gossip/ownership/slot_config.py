@@ -63,7 +63,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     note_claims(ctx, claimant, config_epoch, claimed_slots)
     news = claimed & ~held
     if claimant is my_master:  # After a message from before a grant, a successor would serve the slots without keys.
-        news &= ~state.migrations.given_since(config_epoch, ctx.now_ms)
+        news &= ~state.recent_migrations.given_since(config_epoch, ctx.now_ms)
     is_done = not news or _assign_at_once(ctx, claimant, config_epoch, news)
     slots_with_my_keys, imported_slots = ([], []) if is_done else _assign_one_by_one(ctx, claimant, config_epoch, news)
     won = claimant.slot_bits & ~held
@@ -113,12 +113,12 @@ def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: i
     with_my_keys, imported = [], []
     for slot in bits_to_slots(slots):
         owner = state.owners[slot]
-        if owner is not None and not state.migrations.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:
+        if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:
             continue
         if owner is myself:
             if state.rules.commits_slots and ctx.hooks.keeps_slot(slot, claimant):
                 continue  # The shard configuration wins over epochs.
-            is_new_here = state.migrations.is_newly_imported(slot, ctx.now_ms, ctx.node_timeout_ms)
+            is_new_here = state.recent_migrations.is_newly_imported(slot, ctx.now_ms, ctx.node_timeout_ms)
             if is_new_here and claimant.shard_id != myself.shard_id:
                 imported.append(slot)
                 continue
@@ -137,7 +137,7 @@ def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None
     Redis 7.0.15 gives the slots back and deletes their keys, though their former owner no longer claims them.
     """
     for slot in slots:  # Once for each migration, so two nodes cannot go on taking a slot from each other.
-        ctx.state.migrations.imported.pop(slot, None)
+        ctx.state.recent_migrations.imported.pop(slot, None)
     ctx.take_next_epoch()
     ctx.log(
         LogLevel.WARNING,
@@ -228,10 +228,10 @@ def note_claims(ctx: Context, owner: Node, config_epoch: int, claimed_slots: byt
     """
     state = ctx.state
     claimed, held = int.from_bytes(claimed_slots, "little"), owner.slot_bits
-    state.migrations.given &= state.migrations.not_claimed
+    state.recent_migrations.given &= state.not_claimed
     if config_epoch >= owner.config_epoch:  # Otherwise it is an old message.
-        state.migrations.not_claimed |= held & ~claimed
-    state.migrations.not_claimed &= ~(claimed & held)
+        state.not_claimed |= held & ~claimed
+    state.not_claimed &= ~(claimed & held)
 
 
 def correct_stale_claims(ctx: Context, sender: Node, config_epoch: int, claimed_slots: bytes) -> None:
@@ -281,7 +281,7 @@ def newer_owner(
 
     ``besides`` does not count as such a node.
     """
-    disputed = int.from_bytes(claimed_slots, "little") & ~ctx.state.migrations.not_claimed
+    disputed = int.from_bytes(claimed_slots, "little") & ~ctx.state.not_claimed
     first = ctx.state.owners[lowest_slot(disputed)] if disputed else None
     # The slots usually have one owner, as in a request for votes.
     owners = [first] if first is not None and not disputed & ~first.slot_bits else ctx.state.nodes.values()
@@ -328,7 +328,7 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     release_slots(ctx, myself)
     if not myself.is_replica:
         state.turn_into_replica(myself)
-        state.migrations.imported.clear()
+        state.recent_migrations.imported.clear()
         # A successor of Redis would never say that the slots are closed.
         if not is_successor or master.reads is not Extensions.VALKEY:
             state.close_slots()
@@ -410,8 +410,8 @@ def _hand_over_slots(ctx: Context, node: Node, successor: Node, header: Header) 
     if header.config_epoch < successor.config_epoch:
         return
     given = node.slot_bits & int.from_bytes(header.slots, "little")
-    held = successor.slot_bits & ~state.migrations.not_claimed
-    state.migrations.not_claimed |= given  # The former owner is a replica now.
+    held = successor.slot_bits & ~state.not_claimed
+    state.not_claimed |= given  # The former owner is a replica now.
     apply_reported_claims(ctx, successor, header.config_epoch, (given | held).to_bytes(BITMAP_BYTES, "little"))
 
 

@@ -67,13 +67,10 @@ def note_start(ctx: Context, populated: Iterable[int], *, is_backup: bool) -> No
 
     ``is_backup``: an operator has put the files in place, perhaps to get these very keys back.
     """
-    state = ctx.state
-    if state.migrations.outdated_slots and not state.rules.is_durable and not is_backup:
+    stale = ctx.state.stale_keys
+    if stale.outdated and not ctx.state.rules.is_durable and not is_backup:
         _forget_returned_slots(ctx)
-        state.migrations.undeleted, state.migrations.undeleted_since_ms = (
-            state.migrations.outdated_slots & _bits(populated),
-            ctx.now_ms,
-        )
+        stale.undeleted, stale.undeleted_since_ms = stale.outdated & _bits(populated), ctx.now_ms
 
 
 def mark_as_importing(ctx: Context, slot: int, owner: Node) -> None:
@@ -85,36 +82,32 @@ def mark_as_importing(ctx: Context, slot: int, owner: Node) -> None:
 
 def delete_before_command(ctx: Context, slots: Iterable[int]) -> None:
     """Delete waiting keys now, because an operator's command can bring their slots back to this master."""
-    if ctx.state.migrations.undeleted:
-        _delete(ctx, ctx.state.migrations.undeleted & _bits(slots) & _served_elsewhere(ctx, by_my_shard=True))
+    if ctx.state.stale_keys.undeleted:
+        _delete(ctx, ctx.state.stale_keys.undeleted & _bits(slots) & _served_elsewhere(ctx, by_my_shard=True))
 
 
 def has_deleted_keys_of(ctx: Context, master: Node) -> bool:
     """Return whether this node has deleted keys of slots that ``master`` serves. Its data is then incomplete."""
-    return bool(ctx.state.migrations.outdated_slots & ~ctx.state.migrations.undeleted & master.slot_bits)
+    return bool(ctx.state.stale_keys.outdated & ~ctx.state.stale_keys.undeleted & master.slot_bits)
 
 
 def forget(ctx: Context) -> None:
     """Drop the record, because this node is about to follow a new master, or leaves its cluster."""
+    stale = ctx.state.stale_keys
     if ctx.state.myself.is_master:
-        ctx.state.migrations.unconfirmed, ctx.state.migrations.has_foreign_master = ALL_SLOT_BITS, False
-    ctx.state.migrations.outdated_slots = ctx.state.migrations.undeleted = 0
-    ctx.state.migrations.master_report = None
+        stale.unconfirmed, stale.has_foreign_master = ALL_SLOT_BITS, False
+    stale.outdated = stale.undeleted = 0
+    stale.master_report = None
 
 
 def _delete_due_keys(ctx: Context) -> None:
-    state = ctx.state
-    if not state.migrations.undeleted or state.restart.backup is not Backup.NONE or state.rules.is_durable:
+    state, stale = ctx.state, ctx.state.stale_keys
+    if not stale.undeleted or state.restart.backup is not Backup.NONE or state.rules.is_durable:
         return
     # Within a node timeout, a master hears of every slot that it has lost. If it still serves, it stays a master.
-    stays_master = (
-        state.health is ClusterHealth.OK and ctx.age_ms(state.migrations.undeleted_since_ms) > ctx.node_timeout_ms
-    )
+    stays_master = state.health is ClusterHealth.OK and ctx.age_ms(stale.undeleted_since_ms) > ctx.node_timeout_ms
     _forget_returned_slots(ctx)
-    _delete(
-        ctx,
-        state.migrations.undeleted & _served_elsewhere(ctx, by_my_shard=stays_master) & ~state.migrations.moving,
-    )
+    _delete(ctx, stale.undeleted & _served_elsewhere(ctx, by_my_shard=stays_master) & ~state.migrations.moving)
 
 
 def _served_elsewhere(ctx: Context, *, by_my_shard: bool) -> int:
@@ -124,30 +117,30 @@ def _served_elsewhere(ctx: Context, *, by_my_shard: bool) -> int:
         is_working = node.is_master and node.repl_offset_ms and not node.is_suspected and not node.is_myself
         if is_working and (by_my_shard or node.shard_id != state.myself.shard_id):
             slots |= node.slot_bits
-    return slots & ~state.migrations.not_claimed
+    return slots & ~state.not_claimed
 
 
 def _record(ctx: Context, slots: int) -> None:
-    state = ctx.state
-    state.migrations.outdated_slots |= slots
-    state.migrations.undeleted |= slots
-    state.migrations.undeleted_since_ms = ctx.now_ms
+    stale = ctx.state.stale_keys
+    stale.outdated |= slots
+    stale.undeleted |= slots
+    stale.undeleted_since_ms = ctx.now_ms
     ctx.todo(SAVE)
 
 
 def _delete(ctx: Context, slots: int, *, were_served: bool = False) -> None:
     if slots:
-        ctx.state.migrations.undeleted &= ~slots
+        ctx.state.stale_keys.undeleted &= ~slots
         ctx.emit(DeleteKeysInSlots(tuple(bits_to_slots(slots)), were_served))
 
 
 def _forget_returned_slots(ctx: Context) -> None:
     """Take the slots that this master serves or imports out of the record. Their keys are current."""
     state = ctx.state
-    outdated = state.migrations.outdated_slots
+    outdated = state.stale_keys.outdated
     if outdated and (returned := outdated & (state.myself.slot_bits | _bits(state.importing))):
-        state.migrations.outdated_slots &= ~returned
-        state.migrations.undeleted &= ~returned
+        state.stale_keys.outdated &= ~returned
+        state.stale_keys.undeleted &= ~returned
         ctx.todo(SAVE)
 
 
@@ -158,7 +151,7 @@ def note_backup(ctx: Context) -> None:
     """Note the slots outside this shard in which a former master has keys, if it has just started with a backup."""
     state, master = ctx.state, ctx.state.myself.master
     if state.restart.backup is Backup.SURE and master is not None:
-        state.migrations.restored = _bits(ctx.local_node.populated_slots()) & ~master.slot_bits
+        state.stale_keys.restored = _bits(ctx.local_node.populated_slots()) & ~master.slot_bits
 
 
 def note_promotion(ctx: Context) -> None:
@@ -167,15 +160,15 @@ def note_promotion(ctx: Context) -> None:
     Its other keys in foreign slots stay, because its master had them too. A Redis master does not tell its replicas
     which slots it imports, so after such a master all of them stay: they can be the only copy.
     """
-    state, migrations = ctx.state, ctx.state.migrations
+    state, stale = ctx.state, ctx.state.stale_keys
     _confirm_report(ctx)
-    foreign = ~(state.myself.slot_bits | migrations.moving | _bits(state.importing))
-    restored = migrations.restored if state.restart.backup is Backup.SURE else 0
+    foreign = ~(state.myself.slot_bits | state.migrations.moving | _bits(state.importing))
+    restored = stale.restored if state.restart.backup is Backup.SURE else 0
     for slot in bits_to_slots(restored & foreign & ~state.migrations.departed):
         if (owner := state.owners[slot]) is not None and ctx.local_node.keys_in_slot(slot):
             mark_as_importing(ctx, slot, owner)
-    departed = migrations.unconfirmed & foreign & ~restored
-    had_foreign_master, state.migrations.has_foreign_master = state.migrations.has_foreign_master, False
+    departed = stale.unconfirmed & foreign & ~restored
+    had_foreign_master, stale.has_foreign_master = stale.has_foreign_master, False
     if not departed or had_foreign_master or ctx.local_node.is_database_empty():
         return
     if slots := _bits(filter(ctx.local_node.keys_in_slot, bits_to_slots(departed))):
@@ -192,27 +185,27 @@ def _on_config(ctx: Context, sender: Node, header: Header) -> None:
 
 def _note_kind_of_master(ctx: Context, *, is_foreign: bool) -> None:
     """Save whether the master is not Hashslot, because this replica may restart and be promoted without hearing it."""
-    if ctx.state.migrations.has_foreign_master != is_foreign:
-        ctx.state.migrations.has_foreign_master = is_foreign
+    if ctx.state.stale_keys.has_foreign_master != is_foreign:
+        ctx.state.stale_keys.has_foreign_master = is_foreign
         ctx.todo(SAVE)
 
 
 def _note_report(ctx: Context, header: Header) -> None:
     """Note the slots that this replica's master claims, and the offset at which it had deleted the keys of others."""
-    migrations, claimed = ctx.state.migrations, int.from_bytes(header.slots, "little")
+    stale, claimed = ctx.state.stale_keys, int.from_bytes(header.slots, "little")
     _confirm_report(ctx)
-    migrations.unconfirmed |= claimed
-    if migrations.master_report is not None:
-        offset, slots = migrations.master_report
-        migrations.master_report = (offset, slots | claimed)
+    stale.unconfirmed |= claimed
+    if stale.master_report is not None:
+        offset, slots = stale.master_report
+        stale.master_report = (offset, slots | claimed)
     elif ctx.local_node.is_in_sync():  # Otherwise the two offsets can be of different histories.
-        migrations.master_report = (header.repl_offset, claimed)
+        stale.master_report = (header.repl_offset, claimed)
 
 
 def _confirm_report(ctx: Context) -> None:
-    migrations = ctx.state.migrations
-    if migrations.master_report is not None and ctx.local_node.replication_offset() >= migrations.master_report[0]:
-        migrations.unconfirmed, migrations.master_report = migrations.master_report[1], None
+    stale = ctx.state.stale_keys
+    if stale.master_report is not None and ctx.local_node.replication_offset() >= stale.master_report[0]:
+        stale.unconfirmed, stale.master_report = stale.master_report[1], None
 
 
 def _bits(slots: Iterable[int]) -> int:

@@ -157,10 +157,7 @@ class Elections(Rule):
         if master is not None and not master.is_fail and not _is_manual(request):
             fail(f"{voter} votes for {candidate_id}, but does not consider its master failed")
         for owner in state.nodes.values():
-            if (
-                owner.config_epoch > request.config_epoch
-                and owner.slot_bits & _slots_of(request) & ~state.migrations.not_claimed
-            ):
+            if owner.config_epoch > request.config_epoch and owner.slot_bits & _slots_of(request) & ~state.not_claimed:
                 fail(f"{voter} votes for {candidate_id}, which claims slots of the newer owner {owner.node_id}")
 
     def _check_winner(self, node: Node, epoch: int) -> None:

@@ -66,9 +66,9 @@ def test_a_command_that_is_taken_back_never_was(name: str) -> None:
 def test_a_checkpoint_for_one_slot_does_not_grow_with_the_slots_that_were_moved_before() -> None:
     bench = EngineHarness(slots=range(1, 5000), epoch=1)
     state, peer = bench.state, bench.peer("a", slots=[0, 5000], epoch=2)
-    state.migrations.imported.update(dict.fromkeys(range(1, 5000), (peer, bench.now_ms)))
+    state.recent_migrations.imported.update(dict.fromkeys(range(1, 5000), (peer, bench.now_ms)))
     bench.do(bench.engine.operations.set_slot_importing(0, peer.node_id, bench.now_ms))
-    before = (format_nodes_conf(state), list(state.migrations.imported.items()))
+    before = (format_nodes_conf(state), list(state.recent_migrations.imported.items()))
     scope = Scope([state.myself, peer], [0])
 
     assert allocated_bytes([lambda: bench.engine.checkpoint(scope)]) < 30_000
@@ -76,7 +76,7 @@ def test_a_checkpoint_for_one_slot_does_not_grow_with_the_slots_that_were_moved_
     bench.engine.operations.set_slot_node(0, state.myself.node_id, bench.now_ms)
     checkpoint.restore()
 
-    assert (format_nodes_conf(state), list(state.migrations.imported.items())) == before
+    assert (format_nodes_conf(state), list(state.recent_migrations.imported.items())) == before
 
 
 @pytest.mark.parametrize(("slot", "new_owner"), [(0, "myself"), (1, "a"), (4999, "a"), (5000, "c"), (9000, "c")])
@@ -85,15 +85,15 @@ def test_a_checkpoint_for_one_slot_restores_it_without_a_look_at_all_slots(slot:
     bench = EngineHarness(slots=range(1, 5000), epoch=1)
     state, peer = bench.state, bench.peer("a", slots=[0, 5000], epoch=2)
     bench.peer("c", slots=[5001], epoch=3)
-    state.migrations.imported.update({1: (peer, bench.now_ms - 1), 2: (peer, bench.now_ms)})
+    state.recent_migrations.imported.update({1: (peer, bench.now_ms - 1), 2: (peer, bench.now_ms)})
     bench.do(bench.engine.operations.set_slot_importing(0, peer.node_id, bench.now_ms))
     target = state.myself if new_owner == "myself" else state.nodes[node_id(new_owner)]
-    before = (format_nodes_conf(state), list(state.migrations.imported.items()), state.owners.copy())
+    before = (format_nodes_conf(state), list(state.recent_migrations.imported.items()), state.owners.copy())
     checkpoint = bench.engine.checkpoint(Scope({state.myself, target, state.owners[slot] or target}, [slot]))
 
     bench.engine.operations.set_slot_node(slot, target.node_id, bench.now_ms)
     assert state.owners[slot] is target is not before[2][slot]
     assert allocated_bytes([checkpoint.restore]) < 30_000
 
-    assert (format_nodes_conf(state), list(state.migrations.imported.items()), state.owners) == before
+    assert (format_nodes_conf(state), list(state.recent_migrations.imported.items()), state.owners) == before
     assert inconsistency(state) is None

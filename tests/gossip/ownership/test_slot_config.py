@@ -144,11 +144,11 @@ def test_a_slot_that_its_owner_no_longer_claims_keeps_it_until_somebody_does() -
 
     bench.hear(a, MessageType.PING, slots=[6])
     assert owners(bench, 5) == [a]
-    assert bench.state.migrations.not_claimed >> 5 & 1
+    assert bench.state.not_claimed >> 5 & 1
 
     bench.hear(b, MessageType.PING, slots=[5])
     assert owners(bench, 5) == [b]
-    assert not bench.state.migrations.not_claimed >> 5 & 1
+    assert not bench.state.not_claimed >> 5 & 1
 
 
 def test_an_old_message_that_was_overtaken_does_not_put_a_slot_up_for_grabs() -> None:
@@ -157,7 +157,7 @@ def test_an_old_message_that_was_overtaken_does_not_put_a_slot_up_for_grabs() ->
     a, b = bench.peer("a", slots=[5, 6], epoch=3), bench.peer("b", epoch=2)
 
     bench.hear(a, MessageType.PING, slots=[6], config_epoch=2)  # From before it got slot 5.
-    assert not bench.state.migrations.not_claimed >> 5 & 1
+    assert not bench.state.not_claimed >> 5 & 1
     bench.hear(a, MessageType.PING, slots=[6])
     bench.hear(a, MessageType.PING)  # The table is right, and says so again.
     bench.hear(b, MessageType.PING, slots=[5])

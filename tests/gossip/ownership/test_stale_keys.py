@@ -139,7 +139,7 @@ def test_a_change_of_the_record_alone_is_saved() -> None:
     bench = Master()
     saved = persistent_fields(bench.state)
 
-    bench.state.migrations.outdated_slots = 1 << MOVED
+    bench.state.stale_keys.outdated = 1 << MOVED
 
     assert persistent_fields(bench.state) != saved
 

@@ -15,8 +15,7 @@ MUTATIONS = [
     Mutation(
         "old-claims-win",
         "cluster/gossip/ownership/slot_config.py",
-        "        if owner is not None and not state.migrations.not_claimed >> slot & 1"
-        " and owner.config_epoch >= config_epoch:\n"
+        "        if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:\n"
         "            continue\n",
         "",
         "a forgotten epoch check: every claim takes the slot",
@@ -101,9 +100,9 @@ MUTATIONS = [
     Mutation(
         "import-ignores-the-successor",
         "cluster/gossip/ownership/slot_config.py",
-        "        if owner is not None and not state.migrations.not_claimed >> slot & 1",
+        "        if owner is not None and not state.not_claimed >> slot & 1",
         "        if slot in state.importing:\n            continue\n"
-        "        if owner is not None and not state.migrations.not_claimed >> slot & 1",
+        "        if owner is not None and not state.not_claimed >> slot & 1",
         "the target of a moving slot does not accept the successor of the slot's owner",
         "half-moved-slot",
     ),
