@@ -4,6 +4,9 @@ The ledger is replicated and saved with the data. A master appends each changed 
 append-only file, and snapshots include the entries. A promoted replica or a restarted master therefore finds the phase
 that matches its keys.
 
+The phase of a migration is the state of each of its slots, and TRANSITIONS lists the ways in which it can change. The
+sets of slots that other modules use, such as the hidden ones, are derived from the phases by :meth:`Ledger.slots_in`.
+
 An entry is one line of ASCII, and the parsers raise only ValueError. Sets of slots are integer bitmasks.
 """
 
@@ -45,6 +48,47 @@ class Phase(enum.Enum):
 
 ENDS: Final = frozenset({Phase.SUCCESS, Phase.FAILED, Phase.CANCELLED})
 
+TRANSITIONS: Final = frozenset(
+    {
+        # At the source. None stands for a migration that the ledger lacks.
+        ("export", None, Phase.EXPORTING),  # CLUSTER MIGRATESLOTS.
+        ("export", Phase.EXPORTING, Phase.EXPORTING),  # A new attempt begins.
+        ("export", Phase.EXPORTING, Phase.GRANTED),  # The target has all keys, and requests the slots.
+        ("export", Phase.EXPORTING, Phase.RELEASED),  # Another master has claimed slots that have keys here.
+        ("export", Phase.EXPORTING, Phase.FAILED),
+        ("export", Phase.EXPORTING, Phase.CANCELLED),
+        ("export", Phase.GRANTED, Phase.RELEASED),  # The target has stored the keys, or a third master has the slots.
+        ("export", Phase.GRANTED, Phase.GRANTED),  # The master checks that its replicas still follow it.
+        ("export", Phase.GRANTED, Phase.EXPORTING),  # The grant was never sent, or the slots are taken back.
+        ("export", Phase.GRANTED, Phase.FAILED),  # The same, without another attempt.
+        ("export", Phase.GRANTED, Phase.CANCELLED),  # Only before the grant is sent.
+        ("export", Phase.RELEASED, Phase.SUCCESS),  # The keys are deleted.
+        ("export", Phase.RELEASED, Phase.FAILED),  # The same after a failure, or the slots have returned.
+        ("export", Phase.RELEASED, Phase.RELEASED),  # Some slots have returned since an old snapshot.
+        ("export", None, Phase.GRANTED),  # The data files are older than a grant (stale_files.py).
+        ("export", None, Phase.RELEASED),  # They are older than a release.
+        # At the target.
+        ("import", None, Phase.IMPORTING),  # ESTABLISH.
+        ("import", Phase.IMPORTING, Phase.COMPLETE),  # The source has paused its writes.
+        ("import", Phase.IMPORTING, Phase.DISCARDED),  # The attempt has failed.
+        ("import", Phase.IMPORTING, Phase.SUCCESS),  # A former master of Valkey has claimed the slots.
+        ("import", Phase.IMPORTING, Phase.FAILED),  # The shard owns the slots already, so their keys stay.
+        ("import", Phase.COMPLETE, Phase.SUCCESS),  # The replicas and nodes.conf have the claim.
+        ("import", Phase.COMPLETE, Phase.COMPLETE),  # The master checks that its replicas still follow it.
+        ("import", Phase.COMPLETE, Phase.DISCARDED),  # The attempt has failed, or another master has the slots.
+        ("import", Phase.COMPLETE, Phase.IMPORTING),  # A replica has flushed its keys.
+        ("import", Phase.DISCARDED, Phase.FAILED),  # The keys are deleted, or the shard owns the slots already.
+        ("import", Phase.DISCARDED, Phase.DISCARDED),  # The shard owns some of the slots, whose keys stay.
+        ("import", Phase.SUCCESS, Phase.FAILED),  # A claim on the bus has cost the target the keys.
+        ("import", Phase.FAILED, Phase.DISCARDED),  # RESUME finds that the shard has the slots without all keys.
+        ("import", None, Phase.DISCARDED),  # The same, after the ledger was lost.
+    }
+)
+"""The changes of phase that a node may decide, as (side, old phase, new phase).
+
+Entries from a master's stream or from a file are accepted in any order, because another node has decided them.
+"""
+
 
 class Peer(NamedTuple):
     """The other end of a migration: its master at the beginning, and its shard.
@@ -73,12 +117,15 @@ class Entry(NamedTuple):
     epoch: int = 0
     """At the source: its config epoch at the grant, and then at the release."""
 
+    @property
+    def side(self) -> str:
+        return "export" if self.is_export else "import"
+
 
 def format_entry(entry: Entry) -> str:
     """Return the entry as one line."""
     ranges = ",".join(map(str, bits_to_ranges(entry.slots)))
-    side = "export" if entry.is_export else "import"
-    words = (entry.name, side, entry.phase.value, ranges, *entry.peer, str(entry.created_s), entry.attempt)
+    words = (entry.name, entry.side, entry.phase.value, ranges, *entry.peer, str(entry.created_s), entry.attempt)
     return " ".join([*words, quote(entry.message), str(entry.epoch)])
 
 
@@ -116,6 +163,12 @@ class Ledger:
 
     def find(self, name: str) -> Entry | None:
         return self.open.get(name) or self.ended.get(name)
+
+    def check_transition(self, entry: Entry) -> None:
+        """Assert that TRANSITIONS lets ``entry`` replace the one with its name."""
+        former = self.find(entry.name)
+        transition = entry.side, None if former is None else former.phase, entry.phase
+        assert transition in TRANSITIONS, f"unlisted transition of a slot migration: {transition}"
 
     def put(self, entry: Entry) -> None:
         """Add an entry, or replace the one with its name."""

@@ -17,6 +17,7 @@ from cluster.slots.ledger import Entry, Ledger, Phase
 from cluster.slots.migration_effects import ABORT, ACK, AppendToLedger, Close, Effect, Link, Log, Send
 from cluster.slots.ranges import bits_to_ranges
 from cluster.slots.shard_rules import ShardRules
+from cluster.unexpected_exceptions import ReportException, attempt, reraise
 
 if TYPE_CHECKING:
     from cluster.failover.slot_owners import SlotOwners
@@ -108,6 +109,7 @@ class MigrationContext:
     replica_acks: ReplicaProgress
     data: DataView
     rng: random.Random
+    report_exception: ReportException = reraise
     ledger: Ledger = attrs.field(factory=Ledger)
     now_ms: int = 0
     effects: list[Effect] = attrs.field(factory=list)
@@ -123,6 +125,14 @@ class MigrationContext:
     @property
     def silence_ms(self) -> int:
         return self.settings.repl_timeout * 1000
+
+    def change_phase(self, entry: Entry) -> None:
+        """Put this node's own decision into the ledger.
+
+        An unlisted transition is reported as a bug. It still takes effect, because the job has already acted on it.
+        """
+        attempt(self.report_exception, self.ledger.check_transition, entry)
+        self.ledger.put(entry)
 
     def slots_with_moved_keys(self, *, is_move_known: bool) -> int:
         """Return the shard's slots that an import has brought. A durable shard gets slots only with their keys."""
@@ -154,7 +164,7 @@ class Job:
 
     def _record(self, entry: Entry) -> None:
         self.entry = entry
-        self._ctx.ledger.put(entry)
+        self._ctx.change_phase(entry)
         self._ctx.deleted &= ~entry.slots
         self._ctx.effects.append(AppendToLedger(entry))
 

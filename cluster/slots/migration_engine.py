@@ -28,6 +28,7 @@ from cluster.slots.migration_effects import Effect, Link, Restrict
 from cluster.slots.migration_requests import Greeting
 from cluster.slots.ranges import lowest_slot
 from cluster.slots.stale_files import StaleFiles
+from cluster.unexpected_exceptions import ReportException, reraise
 
 if TYPE_CHECKING:
     from cluster.failover.slot_owners import SlotOwners
@@ -44,9 +45,15 @@ class MigrationEngine:
     """The atomic slot migrations of one node."""
 
     def __init__(
-        self, settings: Settings, owners: SlotOwners, replica_acks: ReplicaProgress, data: DataView, rng: random.Random
+        self,
+        settings: Settings,
+        owners: SlotOwners,
+        replica_acks: ReplicaProgress,
+        data: DataView,
+        rng: random.Random,
+        report_exception: ReportException = reraise,
     ) -> None:
-        self._ctx = MigrationContext(settings, owners, replica_acks, data, rng)
+        self._ctx = MigrationContext(settings, owners, replica_acks, data, rng, report_exception)
         self.jobs: dict[str, Export | Import] = {}
         """The work of a master, by the name of the migration."""
         self.finished: dict[str, Export | Import] = {}
@@ -343,7 +350,7 @@ class MigrationEngine:
         if not self._leads():
             for entry in list(self.ledger.open.values()):
                 if entry.phase is Phase.COMPLETE and entry.slots & ~self._ctx.owners.mine():
-                    self.ledger.put(entry._replace(phase=Phase.IMPORTING))
+                    self._ctx.change_phase(entry._replace(phase=Phase.IMPORTING))
 
     def keys_deleted(self, slots: int) -> None:
         """Note that these slots, which were scheduled for deletion, have no keys left."""

@@ -147,7 +147,7 @@ class StaleFiles:
         self._add(entry, f"Deleting {keys} keys of slots that have moved away.")
 
     def _add(self, entry: Entry, text: str) -> None:
-        self._ctx.ledger.put(entry)
+        self._ctx.change_phase(entry)
         self._ctx.effects += [
             AppendToLedger(entry),
             Log("warning", f"My data files are older than a slot migration. {text}"),

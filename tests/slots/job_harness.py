@@ -28,6 +28,12 @@ class JobHarness(Harness):
         self.logs: list[Log] = []
         self.messages: list[tuple[bytes, ...]] = []
 
+    def skip_to(self, state: Any, phase: Phase) -> None:
+        """Put the job into a later state, with the phase that the ledger has in it."""
+        self.entry = self.job.entry = self.entry._replace(phase=phase)
+        self.job.state = state
+        self.ctx.ledger.put(self.entry)
+
     def new_link(self, **fields: Any) -> Link:
         usual = {"is_extended": True, "heard_ms": self.ctx.now_ms, "sent_ms": self.ctx.now_ms}
         return Link(NAME, SLOTS, PEER.node_id, **usual | fields)

@@ -29,7 +29,8 @@ def before_grant(state: State, **link: Any) -> JobHarness:
 def after_grant(state: State, **link: Any) -> JobHarness:
     bench = JobHarness(0, Phase.GRANTED, is_export=True)
     bench.job = Export(bench.ctx, bench.entry)
-    bench.job.state, bench.job.link = state, bench.new_link(**link) if link else None
+    bench.skip_to(state, Phase.RELEASED if state is State.DELETING else Phase.GRANTED)
+    bench.job.link = bench.new_link(**link) if link else None
     return bench
 
 
@@ -40,7 +41,7 @@ def outcome(bench: JobHarness) -> tuple[Phase, str]:
 # -- before the grant -----------------------------------------------------------------------------
 
 
-def test_a_new_move_keeps_the_name_of_its_first_attempt() -> None:
+def test_a_new_migration_keeps_the_name_of_its_first_attempt() -> None:
     assert before_grant(State.CONNECTING).job.entry.attempt == NAME
 
 
@@ -77,7 +78,7 @@ def test_a_source_that_has_lost_its_slots_releases_only_keys_that_another_master
     ("cause", "result", "level"),
     [(CANCELLED, (Phase.CANCELLED, ""), "notice"), ("OOM", (Phase.FAILED, "OOM"), "warning")],
 )
-def test_a_failure_of_the_link_ends_the_move(cause: str, result: tuple[Phase, str], level: str) -> None:
+def test_a_failure_of_the_link_ends_the_migration(cause: str, result: tuple[Phase, str], level: str) -> None:
     bench = before_grant(State.REPLICATING, failure=cause)
 
     bench.step()
@@ -130,7 +131,7 @@ def test_the_greeting_waits_for_the_connection_and_names_sizes_only_to_hashslot(
     assert (b"KEYS" in bench.messages[0]) == is_extended
 
 
-def test_a_move_fails_if_its_target_has_left() -> None:
+def test_a_migration_fails_if_its_target_has_left() -> None:
     bench = before_grant(State.CONNECTING)
     bench.owners.master = None
 
@@ -140,7 +141,7 @@ def test_a_move_fails_if_its_target_has_left() -> None:
 
 
 @pytest.mark.parametrize(("problem", "message"), [("", "The target's shard has no working master"), ("gone", "gone")])
-def test_a_move_fails_if_it_gets_no_link_in_time(problem: str, message: str) -> None:
+def test_a_migration_fails_if_it_gets_no_link_in_time(problem: str, message: str) -> None:
     bench = before_grant(State.CONNECTING)
     bench.peer_is(is_working=False)
     bench.job.problem = problem
@@ -261,7 +262,7 @@ def test_the_source_takes_back_no_slot_of_a_third_master(of_third: int, message:
 @pytest.mark.parametrize(
     ("message", "phase", "words"), [("", Phase.SUCCESS, "The target has the slots"), ("Split", Phase.FAILED, "Split")]
 )
-def test_a_move_that_has_released_its_slots_with_a_message_has_failed(message: str, phase: Phase, words: str) -> None:
+def test_an_export_that_released_its_slots_with_a_message_has_failed(message: str, phase: Phase, words: str) -> None:
     bench = after_grant(State.DELETING)
     bench.job.entry, bench.ctx.deleted = bench.entry._replace(message=message), SLOTS
 

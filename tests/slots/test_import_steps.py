@@ -9,11 +9,17 @@ import pytest
 from cluster.slots import migration_effects as wire
 from cluster.slots.grant_inference import UNCLAIMED_MS
 from cluster.slots.imports import Import, State
-from cluster.slots.ledger import Peer, Phase
+from cluster.slots.ledger import Ledger, Peer, Phase
 from tests.slots.job_harness import JobHarness
 from tests.slots.migration_harness import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100
+PHASES = {
+    **dict.fromkeys((State.RECORDING_KEYS, State.REQUESTED, State.IN_DOUBT, State.CLAIMED), Phase.COMPLETE),
+    State.CONFIRMING: Phase.SUCCESS,
+    State.DELETING: Phase.DISCARDED,
+    State.DENYING: Phase.FAILED,
+}
 
 
 def found(phase: Phase, own: int = 0, **fields: Any) -> JobHarness:
@@ -24,10 +30,11 @@ def found(phase: Phase, own: int = 0, **fields: Any) -> JobHarness:
 
 
 def linked(state: State, own: int = 0, **link: Any) -> JobHarness:
-    """Return a target in this state, with the link on which the move began."""
+    """Return a target in this state, with the link on which the migration began."""
     bench = JobHarness(own, Phase.IMPORTING, is_export=False)
+    bench.ctx.ledger = Ledger()
     bench.job = Import(bench.ctx, bench.entry, bench.new_link(**link))
-    bench.job.state = state
+    bench.skip_to(state, PHASES.get(state, Phase.IMPORTING))
     return bench
 
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Peer, Phase, format_entry, parse_entry
+from cluster.slots.ledger import ENDED_MAX, ENDS, TRANSITIONS, Entry, Ledger, Peer, Phase, format_entry, parse_entry
+from tests.slots.job_harness import JobHarness
+from tests.slots.migration_harness import NAME, Harness
 
 ENTRY = Entry("a" * 40, True, Phase.GRANTED, 0b1110_0001, Peer("b" * 40, "c" * 40), 1_700_000_000, "d" * 40)
 
@@ -34,7 +36,7 @@ def test_a_snapshot_has_the_open_migrations_and_the_successful_ones() -> None:
     assert {entry.phase for entry in ledger.to_save()} == set(Phase) - {Phase.FAILED, Phase.CANCELLED}
 
 
-def test_the_oldest_ended_move_is_dropped() -> None:
+def test_the_oldest_ended_migration_is_dropped() -> None:
     ledger = Ledger()
     for number in range(ENDED_MAX + 1):
         ledger.put(ENTRY._replace(name=str(number), phase=Phase.SUCCESS))
@@ -48,3 +50,39 @@ def test_slots_that_have_moved_on_do_not_count_as_imported() -> None:
     ledger.put(ENTRY._replace(name="out", phase=Phase.SUCCESS, slots=0b001))
     ledger.put(ENTRY._replace(name="failed", phase=Phase.FAILED, slots=0b010))
     assert ledger.imported() == 0b110
+
+
+@pytest.mark.parametrize("side", ["export", "import"])
+def test_every_phase_of_a_side_leads_to_an_end(side: str) -> None:
+    rows = [(old, new) for of_side, old, new in TRANSITIONS if of_side == side]
+    can_end = set(ENDS)
+    for _ in Phase:
+        can_end |= {old for old, new in rows if new in can_end}
+    assert {new for _, new in rows} <= can_end
+
+
+def test_an_unlisted_transition_fails_a_test() -> None:
+    bench = JobHarness(0, Phase.RELEASED, is_export=True)
+
+    with pytest.raises(AssertionError, match=r"unlisted transition.*RELEASED.*EXPORTING"):
+        bench.ctx.change_phase(bench.entry._replace(phase=Phase.EXPORTING))
+
+
+def test_a_node_reports_an_unlisted_transition_and_goes_on() -> None:
+    bench, reports = JobHarness(0, Phase.RELEASED, is_export=True), []
+    bench.ctx.report_exception = lambda: reports.append("bug")
+
+    bench.ctx.change_phase(bench.entry._replace(phase=Phase.EXPORTING))
+
+    assert reports == ["bug"] and bench.ctx.ledger.open[NAME].phase is Phase.EXPORTING
+
+
+@pytest.mark.parametrize("is_export", [True, False])
+def test_a_replica_follows_entries_in_any_order(is_export: bool) -> None:
+    bench = Harness()
+    bench.owners.is_replica = True
+    for phase in [phase for old in Phase for new in Phase for phase in (old, new)]:
+        entry = ENTRY._replace(is_export=is_export, phase=phase)
+        bench.engine.follow(entry)
+        bench.run()
+        assert bench.engine.ledger.find(entry.name) == entry

@@ -125,7 +125,7 @@ class MigrationAdapter:
         self._owners = SlotOwners(ctx)
         replica_acks = ReplicaAcks(ctx, server.replication.engine, durability)
         self.engine: MigrationEngine = MigrationEngine(
-            server.settings, self._owners, replica_acks, ServerData(server), server.rng
+            server.settings, self._owners, replica_acks, ServerData(server), server.rng, server.report_exception
         )
         self.trimming: Trimming = Trimming(server)
         self.held_replies: HeldReplies = HeldReplies(server, replica_acks)
