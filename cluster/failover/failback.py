@@ -32,6 +32,7 @@ from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import Backup, Todo
 from cluster.gossip.wire.messages import Header
 from cluster.replication.data_files import NO_FILES, DataFiles, Provenance
+from cluster.unexpected_exceptions import next_state
 
 RETRY_MS: Final = 500
 """The minimum time between two elections.
@@ -54,7 +55,7 @@ class Event(enum.Enum):
     """It starts as a replica, with files that are meant to win."""
     IS_MASTER = enum.auto()
     SERVES = enum.auto()
-    SUCCESSOR_IS_SILENT = enum.auto()
+    SUCCESSOR_IS_UNRESPONSIVE = enum.auto()
     """It has not heard its new master within a node timeout."""
     IS_IN_TIME = enum.auto()
     IS_TOO_LATE = enum.auto()
@@ -63,15 +64,18 @@ class Event(enum.Enum):
 TRANSITIONS: Final = {
     (Backup.NONE, Event.STARTS_AS_MASTER): Backup.POSSIBLE,
     (Backup.NONE, Event.STARTS_WITH_BACKUP): Backup.SURE,
+    (Backup.POSSIBLE, Event.IS_MASTER): Backup.POSSIBLE,
     (Backup.POSSIBLE, Event.SERVES): Backup.NONE,
-    (Backup.POSSIBLE, Event.SUCCESSOR_IS_SILENT): Backup.NONE,
+    (Backup.POSSIBLE, Event.SUCCESSOR_IS_UNRESPONSIVE): Backup.NONE,
     (Backup.POSSIBLE, Event.IS_IN_TIME): Backup.SURE,
     (Backup.POSSIBLE, Event.IS_TOO_LATE): Backup.NONE,
     (Backup.SURE, Event.IS_MASTER): Backup.NONE,
     (Backup.SURE, Event.SERVES): Backup.NONE,
+    (Backup.SURE, Event.SUCCESSOR_IS_UNRESPONSIVE): Backup.SURE,
+    (Backup.SURE, Event.IS_IN_TIME): Backup.SURE,
     (Backup.SURE, Event.IS_TOO_LATE): Backup.NONE,
 }
-"""Every other event leaves the state as it is. In SURE, the node requests votes; back in NONE, a replica syncs."""
+"""No other event can occur. In SURE, the node requests votes; back in NONE, a replica syncs."""
 
 
 class Failback:
@@ -179,7 +183,7 @@ class Failback:
         if master.repl_offset_ms or (self._is_declared and master.is_fail):
             return Event.IS_IN_TIME if not state.has_foreign_data and self._is_in_time(master) else Event.IS_TOO_LATE
         is_overdue = ctx.age_ms(self._began_ms) > ctx.node_timeout_ms and not self._is_declared
-        return Event.SUCCESSOR_IS_SILENT if is_overdue else None
+        return Event.SUCCESSOR_IS_UNRESPONSIVE if is_overdue else None
 
     def _is_in_time(self, master: Node) -> bool:
         """Return whether Redis would not have replaced this node yet, or whether that does not matter."""
@@ -192,7 +196,7 @@ class Failback:
     def _handle(self, event: Event) -> None:
         ctx, state, master = self._ctx, self._ctx.state, self._ctx.state.myself.master
         old = state.restart.backup
-        state.restart.backup = TRANSITIONS.get((old, event), old)
+        state.restart.backup = next_state(TRANSITIONS, old, event, ctx.report_exception)
         if master is not None and event is Event.IS_IN_TIME:
             self._take_role_back(master)
         if state.restart.backup is not Backup.NONE:

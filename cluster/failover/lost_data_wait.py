@@ -25,8 +25,9 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.wire.messages import EMPTY, MessageType
-from cluster.replication.data_files import NO_FILES, DataFiles, Provenance
+from cluster.replication.data_files import DataFiles, Provenance
 from cluster.replication.history import Order, parse_history
+from cluster.unexpected_exceptions import next_state
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the failover request."""
@@ -40,7 +41,7 @@ A random time up to as much is added, because masters can start together.
 ELECTION_MS: Final = 5000
 """A master with keys yields for this long plus two node timeouts, for which a voter can refuse a second vote."""
 LOADING_MS: Final = 500
-"""The longest time between two questions to a silent replica whether it is loading."""
+"""The longest time between two questions to an unresponsive replica whether it is loading."""
 
 
 class Phase(enum.Enum):
@@ -63,23 +64,27 @@ class Event(enum.Enum):
     ELECTION_IS_OVERDUE = enum.auto()
 
 
-_GONE: Final = (
-    "This master has started without data that replica {} may have. The replica does not answer, so this master starts "
-    "serving. After the first write, the replica will lose its data."
-)
-_NOT_ELECTED: Final = (
-    "Replica {} has newer data, but was not elected in time. This master starts serving its older data, and its "
-    "replicas resync from it."
-)
 TRANSITIONS: Final = {
-    (Phase.DONE, Event.STARTS): (Phase.COMPARING, ""),
-    (Phase.COMPARING, Event.NO_REPLICA_HAS_MORE): (Phase.DONE, ""),
-    (Phase.COMPARING, Event.ONE_IS_AWAITED): (Phase.WAITING, ""),
-    (Phase.WAITING, Event.NO_REPLICA_HAS_MORE): (Phase.DONE, ""),
-    (Phase.WAITING, Event.ONLY_ABSENT_ONES_MAY): (Phase.COMPARING, _GONE),
-    (Phase.WAITING, Event.ELECTION_IS_OVERDUE): (Phase.DONE, _NOT_ELECTED),
+    (Phase.DONE, Event.STARTS): Phase.COMPARING,
+    (Phase.COMPARING, Event.NO_REPLICA_HAS_MORE): Phase.DONE,
+    (Phase.COMPARING, Event.ONLY_ABSENT_ONES_MAY): Phase.COMPARING,
+    (Phase.COMPARING, Event.ONE_IS_AWAITED): Phase.WAITING,
+    (Phase.WAITING, Event.NO_REPLICA_HAS_MORE): Phase.DONE,
+    (Phase.WAITING, Event.ONLY_ABSENT_ONES_MAY): Phase.COMPARING,
+    (Phase.WAITING, Event.ONE_IS_AWAITED): Phase.WAITING,
+    (Phase.WAITING, Event.ELECTION_IS_OVERDUE): Phase.DONE,
 }
-"""The next state, and a warning for the log. Every other event leaves the state as it is."""
+"""No other event can occur."""
+_WARNINGS: Final = {
+    (Phase.WAITING, Event.ONLY_ABSENT_ONES_MAY): (
+        "This master has started without data that replica {} may have. The replica does not answer, so this master "
+        "starts serving. After the first write, the replica will lose its data."
+    ),
+    (Phase.WAITING, Event.ELECTION_IS_OVERDUE): (
+        "Replica {} has newer data, but was not elected in time. This master starts serving its older data, and its "
+        "replicas resync from it."
+    ),
+}
 
 
 class LostDataWait:
@@ -88,44 +93,20 @@ class LostDataWait:
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
         self._phase = Phase.DONE
-        self._began_ms = 0
-        self._loaded = NO_FILES
-        self._loaded_offset = 0
-        self._loaded_history = ""
-        self._has_keys = False
-        self._failback_master_id = ""
-        self._changes = 0
-        """The number of changes before this master began to serve, such as the deletion of migrated keys."""
-        self._former_masters: list[Node] = []
-        """The masters without slots in this shard. They can return with data, and become replicas."""
-        self._failed: set[Node] = set()
-        """The nodes that nodes.conf marks as FAIL."""
+        self._phase_data: tuple[Comparison, Yielding] | None = None
+        """The data of COMPARING and of WAITING. The master can alternate between the two, so both last until DONE."""
         self._is_trusted = False
-        self._keyless: set[Node] = set()
-        """The replicas that have answered a command with "no keys"."""
-        self._loading_ms: dict[Node, int] = {}
-        """The last time at which each silent replica has answered LOADING."""
-        self._asked_ms = 0
-        self._tried: list[Node] = []
-        self._next_request_ms = 0
-        self._electable_since_ms: int | None = None
         self._refusal = RefuseReplicas(everyone=False)
         ctx.hooks.on_tick.append(self.advance)
         ctx.hooks.on_config.append(lambda _sender, _header: self.advance())
 
     def begin(self, loaded: DataFiles) -> None:
         """Start to compare the loaded data with that of the replicas."""
-        ctx, myself, local_node = self._ctx, self._ctx.state.myself, self._ctx.local_node
-        self._has_keys = not local_node.is_database_empty()
-        if ctx.settings.fails_over_like_redis or (self._has_keys and loaded.is_deliberate):
+        ctx, has_keys = self._ctx, not self._ctx.local_node.is_database_empty()
+        if ctx.settings.fails_over_like_redis or (has_keys and loaded.is_deliberate):
             return
-        self._loaded, self._changes = loaded, local_node.change_count()
-        self._loaded_offset, self._loaded_history = local_node.replication_offset(), local_node.replication_history()
-        self._began_ms, self._failback_master_id = ctx.now_ms, ctx.state.restart.failback_master_id
+        self._phase_data = Comparison(ctx, loaded, has_keys=has_keys), Yielding(ctx, has_keys=has_keys)
         self._handle(Event.STARTS, [])
-        idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
-        self._former_masters = [node for node in idle if node.shard_id == myself.shard_id and node is not myself]
-        self._failed = {node for node in ctx.state.nodes.values() if node.is_fail}
         self.advance()  # That ends the wait at once if this node has no reason for it.
 
     def trust(self) -> None:
@@ -136,42 +117,45 @@ class LostDataWait:
     def note_answer(self, replica: Node, *, has_keys: bool | None) -> None:
         """Note the outcome of a SendFailoverCommand. ``has_keys`` is None if the replica refuses the commands."""
         ctx = self._ctx
+        if self._phase_data is None:
+            return
+        comparison, yielding = self._phase_data
         if has_keys is False or (has_keys is None and not replica.repl_offset):
-            self._keyless.add(replica)
-            self._next_request_ms = 0
+            comparison.keyless.add(replica)
+            yielding.next_request_ms = 0
             self.advance()
         elif has_keys is None and ctx.state.restart.lacks_data:
             outgoing.broadcast_fail(ctx, ctx.state.myself)  # The replica then starts an election by itself.
 
     def note_loading(self, replica: Node) -> None:
         """Note that a replica is loading its data."""
-        self._loading_ms[replica] = self._ctx.now_ms
+        if self._phase_data is not None:
+            _, yielding = self._phase_data
+            yielding.loading_ms[replica] = self._ctx.now_ms
 
     def advance(self) -> None:
         """Keep waiting, ask a replica to take over, or begin to serve."""
-        if self._phase is Phase.DONE:
+        if self._phase_data is None:
             return
-        ctx, myself = self._ctx, self._ctx.state.myself
-        if not ctx.state.health_clock.has_been_ok or ctx.state.restart.lacks_data:
-            self._changes = ctx.local_node.change_count()
-        awaited = [node for node in myself.replicas if self._may_have_more(node)]
-        awaited += [node for node in self._former_masters if self._may_follow(node)]
-        if not self._is_needed() or self._has_own_data() or not ctx.state.rules.can_lose_data:
-            awaited = []
-        present = [node for node in awaited if self._delays_service(node) and not self._is_gone(node)]
-        if self._is_election_overdue(present):
+        comparison, yielding = self._phase_data
+        awaited = comparison.awaited()
+        delaying = filter(comparison.delays_service, awaited)
+        present = [node for node in delaying if not yielding.is_gone(node, is_trusted=self._is_trusted)]
+        if yielding.is_election_overdue(present):
             self._handle(Event.ELECTION_IS_OVERDUE, present)
         elif present:
             self._handle(Event.ONE_IS_AWAITED, awaited)
-            self._prompt(present)
+            yielding.prompt(present)
         else:
             self._handle(Event.ONLY_ABSENT_ONES_MAY if awaited else Event.NO_REPLICA_HAS_MORE, awaited)
 
     def _handle(self, event: Event, awaited: list[Node]) -> None:
         ctx, state = self._ctx, self._ctx.state
-        self._phase, warning = TRANSITIONS.get((self._phase, event), (self._phase, ""))
-        if warning:
+        if warning := _WARNINGS.get((self._phase, event)):
             ctx.log(LogLevel.WARNING, warning.format(awaited[0].node_id))
+        self._phase = next_state(TRANSITIONS, self._phase, event, ctx.report_exception)
+        if self._phase is Phase.DONE:
+            self._phase_data = None
         state.restart.compares_data, is_waiting = self._phase is not Phase.DONE, self._phase is Phase.WAITING
         refusal = RefuseReplicas(
             is_waiting, frozenset((node.ip, node.port) for node in awaited if state.restart.compares_data)
@@ -183,30 +167,36 @@ class LostDataWait:
             state.restart.lacks_data = is_waiting
             health.update_health(ctx)
 
-    def _prompt(self, present: list[Node]) -> None:
-        """Ask a replica that has reported to take over, and the silent ones whether they are loading."""
-        ctx, interval_ms = self._ctx, min(LOADING_MS, self._ctx.node_timeout_ms // 3)
-        heard = [node for node in present if _has_reported(node) and node.link is not None]
-        if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
-            self._request_failover(heard)
-        if ctx.age_ms(max(self._asked_ms, self._began_ms)) >= interval_ms:
-            self._asked_ms = ctx.now_ms
-            for node in present:
-                if ctx.age_ms(node.data_received_ms) >= interval_ms:
-                    ctx.emit(AskIfLoading(node))
 
-    def _is_election_overdue(self, present: list[Node]) -> bool:
-        """Return whether to stop yielding. The time runs only with a majority, without which no master can serve."""
-        ctx = self._ctx
-        if not (self._has_keys and any(map(_has_reported, present)) and health.has_heard_majority(ctx)):
-            self._electable_since_ms = None
-            return False
-        if self._electable_since_ms is None:
-            self._electable_since_ms = ctx.now_ms
-        return ctx.age_ms(self._electable_since_ms) > 2 * ctx.node_timeout_ms + ELECTION_MS
+class Comparison:
+    """The data with which the master has started, and the rules that tell which nodes may have more."""
 
-    def _is_needed(self) -> bool:
-        return self._ctx.state.myself.is_master and self._ctx.state.needs_master
+    def __init__(self, ctx: Context, loaded: DataFiles, *, has_keys: bool) -> None:
+        local_node, myself = ctx.local_node, ctx.state.myself
+        self._ctx = ctx
+        self._loaded, self._has_keys = loaded, has_keys
+        self._loaded_offset, self._loaded_history = local_node.replication_offset(), local_node.replication_history()
+        self._failback_master_id = ctx.state.restart.failback_master_id
+        self._changes = local_node.change_count()
+        """The number of changes before this master began to serve, such as the deletion of migrated keys."""
+        idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
+        self._former_masters = [node for node in idle if node.shard_id == myself.shard_id and node is not myself]
+        """The masters without slots in this shard. They can return with data, and become replicas."""
+        self.keyless: set[Node] = set()
+        """The replicas that have answered a command with "no keys"."""
+
+    def awaited(self) -> list[Node]:
+        """Return the nodes that may have more data, or none if the master no longer yields to any."""
+        state = self._ctx.state
+        if not state.health_clock.has_been_ok or state.restart.lacks_data:
+            self._changes = self._ctx.local_node.change_count()
+        if not (state.myself.is_master and state.needs_master and state.rules.can_lose_data) or self._has_own_data():
+            return []
+        return [*filter(self._may_have_more, state.myself.replicas), *filter(self._may_follow, self._former_masters)]
+
+    def delays_service(self, awaited: Node) -> bool:
+        """Return whether the master refuses clients for the sake of this node, unless it is gone."""
+        return _has_reported(awaited) or self._expects_more(awaited)
 
     def _expects_more(self, node: Node) -> bool:
         """Return whether the files themselves suggest that ``node`` has data which they lack."""
@@ -217,9 +207,6 @@ class LostDataWait:
             return False
         saves_nothing = self._ctx.state.myself.persistence_level == persistence_levels.SAVES_NOTHING
         return saves_nothing or loaded.lacks_later_writes or node.node_id == self._failback_master_id
-
-    def _delays_service(self, awaited: Node) -> bool:
-        return _has_reported(awaited) or self._expects_more(awaited)
 
     def _may_have_more(self, replica: Node) -> bool:
         """Return whether this master must yield to ``replica``, or cannot tell yet."""
@@ -251,7 +238,7 @@ class LostDataWait:
         if is_comparable and replica.repl_offset <= self._loaded_offset:
             return False
         if replica.persistence_level == persistence_levels.UNKNOWN:
-            return replica not in self._keyless and not replica.has_no_data
+            return replica not in self.keyless and not replica.has_no_data
         return Condition.HAS_KEYS in replica.condition
 
     def _may_follow(self, former: Node) -> bool:
@@ -261,15 +248,6 @@ class LostDataWait:
             return False
         return not former.answered_link_created_ms or ctx.age_ms(former.answered_link_created_ms) < FOLLOW_MS
 
-    def _is_gone(self, replica: Node) -> bool:
-        patience_ms = max(self._ctx.node_timeout_ms, health.WRITABLE_DELAY_MS)
-        if replica in self._loading_ms and self._ctx.age_ms(self._loading_ms[replica]) <= patience_ms:
-            return False
-        if replica in self._failed and not replica.data_received_ms:
-            return self._is_trusted or self._ctx.age_ms(self._began_ms) > health.WRITABLE_DELAY_MS
-        since_ms = replica.data_received_ms or (0 if self._is_trusted else self._began_ms)
-        return self._ctx.age_ms(since_ms) > self._ctx.node_timeout_ms
-
     def _has_own_data(self) -> bool:
         """Return whether clients have changed the data since the start."""
         local_node = self._ctx.local_node
@@ -278,10 +256,59 @@ class LostDataWait:
         )
         return is_changed or local_node.was_flushed()
 
+
+class Yielding:
+    """The master's requests that a replica take over, and the time limits of its wait."""
+
+    def __init__(self, ctx: Context, *, has_keys: bool) -> None:
+        self._ctx = ctx
+        self._has_keys = has_keys
+        self._began_ms = ctx.now_ms
+        self._failed = {node for node in ctx.state.nodes.values() if node.is_fail}
+        """The nodes that nodes.conf marks as FAIL."""
+        self.loading_ms: dict[Node, int] = {}
+        """The last time at which each unresponsive replica has answered LOADING."""
+        self._asked_ms = 0
+        self._tried: list[Node] = []
+        self.next_request_ms = 0
+        self._electable_since_ms: int | None = None
+
+    def is_gone(self, replica: Node, *, is_trusted: bool) -> bool:
+        """Return whether a replica has been unresponsive for too long. A trusted master awaits no first answer."""
+        patience_ms = max(self._ctx.node_timeout_ms, health.WRITABLE_DELAY_MS)
+        if replica in self.loading_ms and self._ctx.age_ms(self.loading_ms[replica]) <= patience_ms:
+            return False
+        if replica in self._failed and not replica.data_received_ms:
+            return is_trusted or self._ctx.age_ms(self._began_ms) > health.WRITABLE_DELAY_MS
+        since_ms = replica.data_received_ms or (0 if is_trusted else self._began_ms)
+        return self._ctx.age_ms(since_ms) > self._ctx.node_timeout_ms
+
+    def prompt(self, present: list[Node]) -> None:
+        """Ask a replica that has reported to take over, and the unresponsive ones whether they are loading."""
+        ctx, interval_ms = self._ctx, min(LOADING_MS, self._ctx.node_timeout_ms // 3)
+        heard = [node for node in present if _has_reported(node) and node.link is not None]
+        if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
+            self._request_failover(heard)
+        if ctx.age_ms(max(self._asked_ms, self._began_ms)) >= interval_ms:
+            self._asked_ms = ctx.now_ms
+            for node in present:
+                if ctx.age_ms(node.data_received_ms) >= interval_ms:
+                    ctx.emit(AskIfLoading(node))
+
+    def is_election_overdue(self, present: list[Node]) -> bool:
+        """Return whether to stop yielding. The time runs only with a majority, without which no master can serve."""
+        ctx = self._ctx
+        if not (self._has_keys and any(map(_has_reported, present)) and health.has_heard_majority(ctx)):
+            self._electable_since_ms = None
+            return False
+        if self._electable_since_ms is None:
+            self._electable_since_ms = ctx.now_ms
+        return ctx.age_ms(self._electable_since_ms) > 2 * ctx.node_timeout_ms + ELECTION_MS
+
     def _request_failover(self, replicas: list[Node]) -> None:
         """Ask the replica with the most data to take over. After two failed attempts, ask the next one."""
         ctx = self._ctx
-        if ctx.now_ms < self._next_request_ms:
+        if ctx.now_ms < self.next_request_ms:
             return
 
         def preference(node: Node) -> tuple[int, ...]:
@@ -302,7 +329,7 @@ class LostDataWait:
                     text = f"This master has started with older data than replica {chosen.node_id}, which takes over."
                 ctx.log(LogLevel.WARNING, text)
             self._tried.append(chosen)
-            self._next_request_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
+            self.next_request_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
             if chosen.persistence_level == persistence_levels.UNKNOWN:
                 ctx.emit(SendFailoverCommand(chosen.node_id))
             else:

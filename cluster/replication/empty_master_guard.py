@@ -32,6 +32,7 @@ from cluster.replication.replica import EVICTS_PREFIX, HAS_DATA, HISTORY_PREFIX,
 from cluster.replication.server_view import ServerView
 from cluster.replication.state import ReplicationState
 from cluster.settings import Settings
+from cluster.unexpected_exceptions import ReportException, next_state
 
 RECONNECT_MS: Final = 2500
 """For this long after its start, a master yields even if clients have written. Busy clients write before its replicas,
@@ -77,25 +78,35 @@ class Event(enum.Enum):
 
 TRANSITIONS: Final = {
     (Phase.SERVING, Event.OFFER): Phase.YIELDING,
+    (Phase.YIELDING, Event.OFFER): Phase.YIELDING,
     (Phase.YIELDING, Event.OFFERS_END): Phase.RESUMED,
     (Phase.YIELDING, Event.NO_ELECTION): Phase.GAVE_UP,
     (Phase.RESUMED, Event.OFFER): Phase.YIELDING,
+    (Phase.RESUMED, Event.OFFERS_END): Phase.RESUMED,
     (Phase.RESUMED, Event.NO_ELECTION): Phase.GAVE_UP,
+    (Phase.GAVE_UP, Event.OFFERS_END): Phase.GAVE_UP,
+    (Phase.GAVE_UP, Event.NO_ELECTION): Phase.GAVE_UP,
     **{(phase, Event.PROTECTION_ENDS): Phase.SERVING for phase in Phase},
 }
-"""Every other event leaves the state as it is."""
+"""No other event can occur."""
 
 
 class EmptyMasterGuard:
     """Both sides of the protection, for one server."""
 
     def __init__(
-        self, state: ReplicationState, settings: Settings, server_view: ServerView, effects: list[Effect]
+        self,
+        state: ReplicationState,
+        settings: Settings,
+        server_view: ServerView,
+        effects: list[Effect],
+        report_exception: ReportException,
     ) -> None:
         self._state = state
         self._settings = settings
         self._server_view = server_view
         self._effects = effects
+        self._report_exception = report_exception
         self.successors: dict[tuple[str, int], None] = {}
         """The addresses of the replicas that have offered to take over."""
         self.lacks_quorum = False
@@ -208,7 +219,7 @@ class EmptyMasterGuard:
 
     def _handle(self, event: Event, warning: str = "") -> None:
         """Change the state. If the master thereby begins or ceases to yield, log the warning."""
-        self._phase = TRANSITIONS.get((self._phase, event), self._phase)
+        self._phase = next_state(TRANSITIONS, self._phase, event, self._report_exception)
         if warning and self._state.is_yielding != (self._phase is Phase.YIELDING):
             self._state.is_yielding = self._phase is Phase.YIELDING
             self._effects += [Log("warning", warning), RoleChanged()]
@@ -227,9 +238,9 @@ class EmptyMasterGuard:
     def cron(self, now_ms: int) -> None:
         """Serve again when no replica offers to take over, and end the protection when its time is over."""
         state = self._state
-        if now_ms >= self._yield_until_ms:
+        if self.has_yielded and now_ms >= self._yield_until_ms:
             self._handle(Event.NO_ELECTION, "The Sentinels have promoted no replica. Accepting writes again.")
-        if now_ms - self._last_offer_ms > OFFER_MS:
+        if self.has_yielded and now_ms - self._last_offer_ms > OFFER_MS:
             self._handle(Event.OFFERS_END, "No replica is waiting to take over. Accepting writes again.")
         is_over = now_ms - self._started_ms >= PROTECTION_MS and not state.is_yielding
         if state.started_empty and is_over and self._server_view.has_keys():

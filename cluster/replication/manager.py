@@ -49,7 +49,7 @@ class Replication:
         self.full_sync = FullSync(self.state, self.feed, settings, server_view, self.effects)
         self.role = Role(self.state, self.feed, settings, server_view, self.effects)
         self.failover = CoordinatedFailover(self.state, self.feed, self.role, self.effects)
-        self.guard = EmptyMasterGuard(self.state, settings, server_view, self.effects)
+        self.guard = EmptyMasterGuard(self.state, settings, server_view, self.effects, report_exception)
         self.sync_partial_ok = 0
         self.sync_partial_err = 0
         self._report_exception = report_exception

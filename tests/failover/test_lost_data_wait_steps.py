@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.lost_data_wait import ELECTION_MS, FOLLOW_MS, HEARING_MS, RETRY_MS, LostDataWait
+from cluster.failover.lost_data_wait import (
+    ELECTION_MS,
+    FOLLOW_MS,
+    HEARING_MS,
+    RETRY_MS,
+    TRANSITIONS,
+    Event,
+    LostDataWait,
+    Phase,
+)
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import AskIfLoading, RefuseReplicas
 from cluster.gossip.failure_detection.health import WRITABLE_DELAY_MS
@@ -56,8 +65,8 @@ class Harness(RuleHarness):
         self.step(after_ms)
         return self.state.restart.lacks_data
 
-    def ordered(self, after_ms: int = 0) -> str:
-        """Return the letters of the replicas that the next step orders to take over."""
+    def requested(self, after_ms: int = 0) -> str:
+        """Return the letters of the replicas that the next step asks to take over."""
         return "".join(node.node_id[0] for node in receivers(self.step(after_ms), MessageType.MFSTART) if node)
 
 
@@ -206,7 +215,7 @@ def test_the_replica_with_the_newest_history_comes_before_one_with_a_greater_off
     bench.start()
     bench.reports("r", 40).history, bench.reports("s", 1).history = str(history(SAME)), str(history(AHEAD))
 
-    assert bench.ordered() == "s"
+    assert bench.requested() == "s"
 
 
 # -- the data that counts as lost -----------------------------------------------------------------
@@ -227,7 +236,7 @@ def test_a_master_without_keys_yields_to_any_replica_and_not_only_to_its_rivals(
     bench.reports("r", has_keys=False)
     bench.reports("s")
 
-    assert bench.ordered() == "s"
+    assert bench.requested() == "s"
 
 
 @pytest.mark.parametrize(
@@ -433,7 +442,19 @@ def test_a_step_without_a_change_neither_repeats_the_refusal_nor_evaluates_the_h
     assert bench.state.todo == Todo.UPDATE_STATE
 
 
-# -- the order ------------------------------------------------------------------------------------
+def test_an_unlisted_transition_fails_a_test_but_a_node_only_reports_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench, reports = Harness(), []
+    bench.start()
+    monkeypatch.delitem(TRANSITIONS, (Phase.WAITING, Event.ONE_IS_AWAITED))
+    with pytest.raises(KeyError, match="ONE_IS_AWAITED"):
+        bench.step()
+
+    bench.ctx.report_exception = lambda: reports.append("bug")
+
+    assert bench.waits() and reports == ["bug"]
+
+
+# -- the failover request -------------------------------------------------------------------------
 
 
 def test_a_replica_without_a_link_delays_the_request_only_for_the_hearing() -> None:
@@ -442,8 +463,8 @@ def test_a_replica_without_a_link_delays_the_request_only_for_the_hearing() -> N
     bench.reports("r", LOADED)
     bench.reports("s", LOADED + 1).link = None
 
-    assert bench.ordered(HEARING_MS - 1) == ""
-    assert bench.ordered(1) == "r"
+    assert bench.requested(HEARING_MS - 1) == ""
+    assert bench.requested(1) == "r"
 
 
 def test_a_replica_that_may_be_elected_comes_before_one_with_more_data() -> None:
@@ -452,7 +473,7 @@ def test_a_replica_that_may_be_elected_comes_before_one_with_more_data() -> None
     bench.reports("r", LOADED + 1).flags |= NodeFlags.NOFAILOVER
     bench.reports("s", LOADED)
 
-    assert bench.ordered() == "s"
+    assert bench.requested() == "s"
 
 
 @pytest.mark.parametrize(("standby", "lead", "chosen"), [("r", 0, "s"), ("s", 0, "r"), ("s", 1, "s")])
@@ -463,7 +484,7 @@ def test_the_priority_decides_only_among_replicas_with_the_same_data(standby: st
     bench.reports("s", LOADED + lead)
     bench.find(standby).replica_priority = 1
 
-    assert bench.ordered() == chosen
+    assert bench.requested() == chosen
 
 
 def test_the_request_waits_until_the_votes_of_a_majority_can_arrive() -> None:
@@ -471,11 +492,11 @@ def test_the_request_waits_until_the_votes_of_a_majority_can_arrive() -> None:
     voter = bench.peer("x", slots=[2])
     bench.start()
     bench.reports("r")
-    assert bench.ordered() == ""
+    assert bench.requested() == ""
 
     voter.answered_link_created_ms, voter.inbound_link = bench.now_ms, voter.link
 
-    assert bench.ordered() == "r"
+    assert bench.requested() == "r"
 
 
 def test_a_request_gets_its_time_and_only_the_first_one_to_a_replica_is_logged() -> None:

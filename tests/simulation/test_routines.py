@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.failover.failback import Failback
-from cluster.failover.lost_data_wait import LostDataWait
+from cluster.failover.lost_data_wait import Comparison
 from cluster.gossip.nodes import Condition, Node
 from cluster.node.persistence.snapshots import Snapshots
 from cluster.replication.data_files import DataFiles
@@ -30,7 +30,7 @@ def windows_of(text: str) -> set[str]:
     return set(tell(Story(1, steps_in(text))).lost)
 
 
-def has_keys_or_is_unheard(_wait: LostDataWait, replica: Node) -> bool:
+def has_keys_or_is_unheard(_comparison: Comparison, replica: Node) -> bool:
     return Condition.HAS_KEYS in replica.condition or not replica.repl_offset_ms
 
 
@@ -86,7 +86,7 @@ def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch)
 def test_a_yield_to_a_stale_replica_is_found(monkeypatch: pytest.MonkeyPatch, machines: str, unsaved: str) -> None:
     story = f"set appendonly no; {machines}; {WRITES}; {EMPTIED.format(unsaved=unsaved)}"
     assert windows_of(story) <= {"unsaved"}
-    monkeypatch.setattr(LostDataWait, "_may_have_more", has_keys_or_is_unheard)
+    monkeypatch.setattr(Comparison, "_may_have_more", has_keys_or_is_unheard)
     monkeypatch.setattr(DataFiles, "were_emptied_after", lambda *_: False)
 
     with pytest.raises(AssertionError, match=r"node[13] shows .* but it must be in"):

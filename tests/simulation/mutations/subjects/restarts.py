@@ -106,8 +106,8 @@ MUTATIONS = [
     Mutation(
         "older-keys-never-yield",
         "cluster/failover/lost_data_wait.py",
-        "(self._has_keys and loaded.is_deliberate)",
-        "self._has_keys",
+        "(has_keys and loaded.is_deliberate)",
+        "has_keys",
         "a master of a cluster that returns with older keys wipes its replica",
         seed=3,
     ),
