@@ -1,16 +1,15 @@
-"""The plan of a new cluster: the slots of each master and the master of each replica.
+"""Plans a new cluster: which nodes are masters, their slots, and the master of each replica.
 
-This module turns the list of nodes into a ``CreationPlan``. Replicas are spread over zones and hosts, so that the
-failure of one does not stop a master and all its replicas.
+The aim is that the failure of one zone or host does not stop a master together with all its replicas. The same nodes
+and random source give the same plan. :func:`plan_creation` uses one of two methods:
 
-The slot ranges of the masters are disjoint and cover all slots; every other node replicates a master. The same input
-and random source give the same plan.
+* In a single zone it follows redis-cli. It takes the masters from as many hosts as possible, assigns the replicas in
+  order, and then swaps replicas at random to reduce a penalty for shared hosts. See clusterManagerCommandCreate,
+  clusterManagerGetAntiAffinityScore and clusterManagerOptimizeAntiAffinity in redis-cli.c.
+* With several zones it constructs the shards directly. No other plan spreads a zone or a host more evenly over the
+  shards, or the masters more evenly over the zones. Nodes without a zone count as one zone.
 
-With several zones, no other plan spreads a zone or a host more evenly over the shards, or the masters more evenly over
-the zones. Nodes without a zone count as one zone.
-
-See clusterManagerCommandCreate, clusterManagerGetAntiAffinityScore and clusterManagerOptimizeAntiAffinity in
-redis-cli.c. The ranges, and without zones the first assignment, are the same as there.
+In both, the slot ranges are those of redis-cli. :func:`choose_master` places a node that joins later.
 """
 
 from __future__ import annotations
@@ -64,15 +63,19 @@ class ReplicaChoice:
 
 @attrs.frozen
 class CreationPlan:
-    """The complete plan of ``create``. ``first_choice`` is the assignment before spreading replicas over the hosts."""
+    """The complete plan of ``create``. It keeps the intermediate steps, because redis-cli prints them."""
 
     nodes: tuple[NewNode, ...]
     shares: tuple[SlotShare, ...]
     first_choice: tuple[ReplicaChoice, ...]
-    extra_choice: tuple[ReplicaChoice, ...]  # The nodes that remain after every master has its replicas.
+    """The requested number of replicas for each master, before any swap."""
+    extra_choice: tuple[ReplicaChoice, ...]
+    """The nodes that remained after that, before any swap."""
     replicas: tuple[ReplicaChoice, ...]
+    """The final master of every replica."""
     was_optimised: bool
     score: int
+    """The :func:`affinity_score` of ``replicas``."""
 
     def share_of(self, node: NewNode) -> SlotShare | None:
         """Return the slots planned for ``node``, or None for a replica."""
@@ -145,59 +148,70 @@ def _grouped(nodes: Sequence[NewNode], key: Callable[[NewNode], str]) -> list[li
 
 
 def _plan_over_zones(nodes: Sequence[NewNode], shard_count: int) -> CreationPlan:
-    """Deal the nodes to the shards in turn, zone by zone and host by host. Then choose each shard's master.
+    """Assign the nodes to the shards round-robin, sorted by zone and host. Then choose each shard's master.
 
-    A zone or host so gives two nodes to a shard only after it has given one to every shard.
+    In that order, a zone or host gives a second node to a shard only after it has given one to every shard.
     """
     zones = sorted(_grouped(nodes, lambda node: node.zone), key=len)
-    deck = [node for zone in zones for of_host in _grouped(zone, lambda node: node.host) for node in of_host]
-    shards = [deck[index::shard_count] for index in range(shard_count)]
+    in_order = [node for zone in zones for of_host in _grouped(zone, lambda node: node.host) for node in of_host]
+    shards = [in_order[index::shard_count] for index in range(shard_count)]
     master_zones = _choose_evenly([[node.zone for node in shard] for shard in shards])
     for zone in zones:
-        name = zone[0].zone
-        led = [shard for shard, master_zone in zip(shards, master_zones, strict=True) if master_zone == name]
-        if len(zone) <= shard_count:  # Each of its nodes fits each of its shards, so the masters get different hosts.
-            seats = [(shard, index) for shard in shards for index, node in enumerate(shard) if node.zone == name]
-            seats.sort(key=lambda seat: seat[0] not in led)
-            for (shard, index), node in zip(seats, interleave_hosts(zone), strict=True):
-                shard[index] = node
-        hosts = _choose_evenly([[node.host for node in shard if node.zone == name] for shard in led])
-        for shard, host in zip(led, hosts, strict=True):
-            shard.sort(key=lambda node: (node.zone, node.host) != (name, host))
-    place = {node: index for index, node in enumerate(nodes)}
-    shards.sort(key=lambda shard: place[shard[0]])
+        with_master_here = [shard for shard, name in zip(shards, master_zones, strict=True) if name == zone[0].zone]
+        _put_masters_first(zone, shards, with_master_here)
+    position = {node: index for index, node in enumerate(nodes)}
+    shards.sort(key=lambda shard: position[shard[0]])
     replicas = tuple(ReplicaChoice(replica, master) for master, *others in shards for replica in others)
     shares = tuple(share_slots([shard[0] for shard in shards]))
     return CreationPlan(tuple(nodes), shares, replicas, (), replicas, False, affinity_score(replicas))
 
 
-def _choose_evenly(options: Sequence[Sequence[str]]) -> list[str]:
-    """Choose one name of each list, so that the names are used as evenly as possible (an optimal semi-matching).
+def _put_masters_first(zone: list[NewNode], shards: list[list[NewNode]], with_master_here: list[list[NewNode]]) -> None:
+    """Begin each shard of ``with_master_here`` with a node of ``zone``, so that these are on many different hosts."""
+    name = zone[0].zone
+    if len(zone) <= len(shards):
+        # No shard has two nodes of this zone, so they are interchangeable. The masters get one of each host first.
+        places = [(shard, index) for shard in shards for index, node in enumerate(shard) if node.zone == name]
+        places.sort(key=lambda place: place[0] not in with_master_here)
+        for (shard, index), node in zip(places, interleave_hosts(zone), strict=True):
+            shard[index] = node
+    hosts = _choose_evenly([[node.host for node in shard if node.zone == name] for shard in with_master_here])
+    for shard, host in zip(with_master_here, hosts, strict=True):
+        shard.sort(key=lambda node: (node.zone, node.host) != (name, host))
 
-    Each list takes the least used name that it can reach, also by moving earlier lists to other names of theirs.
+
+def _choose_evenly(options: Sequence[Sequence[str]]) -> list[str]:
+    """Choose one name from each list, so that the names are used as evenly as possible (an optimal semi-matching).
+
+    The lists choose in order, and a later one can make earlier ones choose again. With [a, b] and [a], the first takes
+    a. The second needs a too, so the first changes to the unused b. As in bipartite matching, a breadth-first search
+    finds such a chain of changes, and it ends at the least used name.
     """
     chosen = [""] * len(options)
     users: dict[str, list[int]] = {name: [] for names in options for name in names}
     for newest, names in enumerate(options):
-        taker = dict.fromkeys(names, newest)  # For each name in reach, the list that would move to it.
-        in_reach = list(taker)
-        for name in in_reach:
+        taker = dict.fromkeys(names, newest)  # For each name that a chain reaches, the list that would take it.
+        reached = list(taker)
+        for name in reached:  # The queue of the search, which grows meanwhile.
             for user in users[name]:
                 further = [other for other in dict.fromkeys(options[user]) if other not in taker]
                 taker.update(dict.fromkeys(further, user))
-                in_reach += further
-        name = min(in_reach, key=lambda name: len(users[name]))
-        while (mover := taker[name]) != newest:
-            users[name].append(mover)
-            chosen[mover], name = name, chosen[mover]
-            users[name].remove(mover)
+                reached += further
+        name = min(reached, key=lambda name: len(users[name]))
+        while (earlier := taker[name]) != newest:  # Backwards along the chain, each list frees its former name.
+            users[name].append(earlier)
+            chosen[earlier], name = name, chosen[earlier]
+            users[name].remove(earlier)
         users[name].append(newest)
         chosen[newest] = name
     return chosen
 
 
 def choose_master(newcomer: NewNode, shards: Sequence[Sequence[NewNode]]) -> int:
-    """Return the index of the shard for a new replica: a smallest one, in other zones, else on other hosts."""
+    """Return the index of the shard for a new replica.
+
+    Among the smallest shards, that is the one with the fewest nodes in the replica's zone, and then on its host.
+    """
     zone_sizes = Counter(node.zone for shard in shards for node in shard)
 
     def cost(index: int) -> tuple[int, ...]:
@@ -219,7 +233,7 @@ def zone_with_majority(master_zones: Sequence[str]) -> str | None:
 
 
 def share_slots(masters: Sequence[NewNode]) -> list[SlotShare]:
-    """Divide all slots evenly among the masters, with exactly the ranges that redis-cli gives."""
+    """Divide all slots evenly among the masters, with the ranges of redis-cli, which computes in single precision."""
     slots_per_master = single(SLOT_COUNT / len(masters))
     shares: list[SlotShare] = []
     cursor, first = 0.0, 0
@@ -256,71 +270,40 @@ def _score_of_master(master: NewNode, replicas: Sequence[NewNode]) -> int:
 
 
 def spread_over_hosts(choices: Sequence[ReplicaChoice], node_count: int, rng: random.Random) -> list[ReplicaChoice]:
-    """Swap the masters of random replicas, unless the penalty grows, and return the best assignment found.
+    """Let random pairs of replicas swap their masters, and undo each swap that raises the penalty.
 
-    redis-cli returns the last assignment instead. With a single host it changes the replicas without any benefit.
+    Return the first assignment that had the lowest penalty. redis-cli returns the last one, and so changes replicas
+    without any benefit, even on a single host.
     """
     hosts = {node.host for choice in choices for node in (choice.replica, choice.master)}
     if len(hosts) == 1 or len(choices) < 2:
         return list(choices)
-    state = _Assignment.of(choices)
-    best_score, best = state.score, list(state.master_of)
+    # Below, a replica is an index into ``choices``, and a master is an index into ``masters``.
+    masters = list(dict.fromkeys(choice.master for choice in choices))
+    master_of = [masters.index(choice.master) for choice in choices]
+    replicas_of = [{i for i, of in enumerate(master_of) if of == master} for master in range(len(masters))]
+
+    def penalty_of(master: int) -> int:
+        return _score_of_master(masters[master], [choices[replica].replica for replica in replicas_of[master]])
+
+    def swap(first: int, second: int) -> None:
+        master_of[first], master_of[second] = master_of[second], master_of[first]
+        if master_of[first] != master_of[second]:
+            for master in (master_of[first], master_of[second]):
+                replicas_of[master] ^= {first, second}
+                penalties[master] = penalty_of(master)
+
+    penalties = list(map(penalty_of, range(len(masters))))
+    lowest, best = sum(penalties), master_of.copy()
     for _ in range(_SWAPS_TRIED_PER_NODE * node_count):
-        offenders = state.offenders()
-        if not offenders:
+        if not lowest:
             break
-        first = rng.choice(offenders)
+        first = rng.choice([replica for replica, master in enumerate(master_of) if penalties[master]])
         second = rng.randrange(len(choices) - 1)
         second += second >= first  # Any other replica but the first.
-        state.swap_if_harmless(first, second)
-        if state.score < best_score:
-            best_score, best = state.score, list(state.master_of)
-    return [ReplicaChoice(choice.replica, state.masters[master]) for choice, master in zip(choices, best, strict=True)]
-
-
-@attrs.define
-class _Assignment:
-    """The master of each replica, by index, with the penalty of each master."""
-
-    replicas: list[NewNode]
-    masters: list[NewNode]
-    master_of: list[int]
-    replicas_of: list[set[int]]
-    scores: list[int]
-    score: int
-
-    @classmethod
-    def of(cls, choices: Sequence[ReplicaChoice]) -> _Assignment:
-        masters = list(dict.fromkeys(choice.master for choice in choices))
-        master_of = [masters.index(choice.master) for choice in choices]
-        replicas_of = [{i for i, m in enumerate(master_of) if m == index} for index in range(len(masters))]
-        state = cls([choice.replica for choice in choices], masters, master_of, replicas_of, [0] * len(masters), 0)
-        for index in range(len(masters)):
-            state._rescore(index)
-        return state
-
-    def offenders(self) -> list[int]:
-        """Return the replicas of all masters with a penalty."""
-        return [replica for replica, master in enumerate(self.master_of) if self.scores[master] > 0]
-
-    def swap_if_harmless(self, first: int, second: int) -> None:
-        """Exchange the masters of two replicas, unless the penalty grows."""
-        before = self.score
-        self._swap(first, second)
-        if self.score > before:
-            self._swap(first, second)
-
-    def _swap(self, first: int, second: int) -> None:
-        one, other = self.master_of[first], self.master_of[second]
-        if one == other:
-            return
-        self.replicas_of[one] ^= {first, second}
-        self.replicas_of[other] ^= {first, second}
-        self.master_of[first], self.master_of[second] = other, one
-        self._rescore(one)
-        self._rescore(other)
-
-    def _rescore(self, master: int) -> None:
-        new = _score_of_master(self.masters[master], [self.replicas[i] for i in sorted(self.replicas_of[master])])
-        self.score += new - self.scores[master]
-        self.scores[master] = new
+        swap(first, second)
+        if (penalty := sum(penalties)) > lowest:
+            swap(first, second)
+        elif penalty < lowest:
+            lowest, best = penalty, master_of.copy()
+    return [ReplicaChoice(choice.replica, masters[master]) for choice, master in zip(choices, best, strict=True)]

@@ -1,7 +1,11 @@
 """The plan of ``shrink``: the shards that remain, their nodes, and their masters.
 
-Every remaining shard gets its replicas. No move of a replica leaves its former shard short of replicas. A plan for a
-cluster that is half way keeps the same shards, so a second run goes on where the first ended.
+The nodes that stay form as many shards as they can fill, and the other shards are *dissolved*: their slots go to the
+remaining masters, and their nodes become replicas there. For example, if two of eight nodes in four pairs leave, three
+shards remain. If the two were in different shards, one of these is dissolved, and its other node joins the second.
+
+No replica changes its shard while the one that it leaves needs it. A plan for a cluster that is half way keeps the same
+shards, so a second run goes on where the first ended.
 """
 
 from __future__ import annotations
@@ -35,6 +39,10 @@ class NodeAssignment:
     def is_master(self) -> bool:
         return self.node_id == self.shard_id
 
+    @property
+    def location(self) -> NewNode:
+        return NewNode(self.node_id, self.host, self.zone)
+
 
 @attrs.frozen
 class ShrinkPlan:
@@ -50,78 +58,71 @@ class ShrinkPlan:
 
 
 _Shards: TypeAlias = dict[str, list[NodeAssignment]]
+"""The future nodes of each remaining shard, by the id of its present master."""
 
 
-def plan_shrink(assignments: Sequence[NodeAssignment], replicas: int, *, evens_zones: bool = True) -> ShrinkPlan:
+def plan_shrink(nodes: Sequence[NodeAssignment], replicas: int, *, evens_zones: bool = True) -> ShrinkPlan:
     """Plan the cluster of the nodes that stay, with at least so many replicas in each shard. Raises Refused."""
-    size = max(
-        replicas + 1, 2 if any(assignment.is_durable for assignment in assignments) else 1
-    )  # A durable master needs a replica.
-    staying = [assignment for assignment in assignments if not assignment.leaves]
-    kept = _remaining_masters(assignments, len(staying) // size)
-    ending = [assignment for assignment in assignments if assignment.slot_count and assignment not in kept]
+    size = replicas + 1
+    if any(node.is_durable for node in nodes):
+        size = max(size, 2)  # A durable master needs a replica.
+    staying = [node for node in nodes if not node.leaves]
+    kept = _remaining_masters(nodes, len(staying) // size)
+    dissolved = [node for node in nodes if node.slot_count and node not in kept]
     if not kept:
         raise Refused(f"[ERR] {len(staying)} nodes would stay, and one shard needs {size}. Nothing was changed.")
-    if ending and len(kept) < MINIMUM_MASTERS and not all(master.is_durable for master in kept):
+    if dissolved and len(kept) < MINIMUM_MASTERS and not all(master.is_durable for master in kept):
         raise Refused(
             f"[ERR] {len(staying)} nodes would stay, which make {len(kept)} shards of {size}. Shards that are not "
             f"durable need {MINIMUM_MASTERS} masters for a failover. Nothing was changed.",
             hint="Remove fewer members, or lower the number of replicas with --replicas.",
         )
     shards = _fill(kept, staying, size)
-    _spread(shards, assignments, size)
-    moves = _moves_in_order(shards, assignments, size)
+    _spread(shards, nodes, size)
+    moves = _moves_in_order(shards, nodes, size)
     assert moves is not None, "_fill takes only spare nodes, and _spread keeps an order possible"
     return ShrinkPlan(
         share_out(
-            {assignment.node_id: assignment.slot_count for assignment in ending},
-            {assignment.node_id: assignment.slot_count for assignment in kept},
+            {node.node_id: node.slot_count for node in dissolved}, {node.node_id: node.slot_count for node in kept}
         ),
         moves,
         _choose_masters(kept, shards, evens_zones=evens_zones),
-        {shard_id: [assignment.node_id for assignment in shard] for shard_id, shard in shards.items()},
+        {shard_id: [node.node_id for node in shard] for shard_id, shard in shards.items()},
     )
 
 
-def _remaining_masters(assignments: Sequence[NodeAssignment], count: int) -> list[NodeAssignment]:
-    """Choose the shards that remain: those with slots, and of these the ones that lose the fewest nodes."""
-    staying = Counter(assignment.shard_id for assignment in assignments if not assignment.leaves)
-    # A shard without slots holds no failover, so it ends with its master.
-    masters = [
-        assignment
-        for assignment in assignments
-        if assignment.is_master and (assignment.slot_count or not assignment.leaves)
-    ]
+def _remaining_masters(nodes: Sequence[NodeAssignment], count: int) -> list[NodeAssignment]:
+    """Return the masters of the shards that remain. Prefer shards with slots, then those that keep most nodes."""
+    staying = Counter(node.shard_id for node in nodes if not node.leaves)
+    # A shard without slots has no failover, so it cannot remain if its master leaves.
+    masters = [node for node in nodes if node.is_master and (node.slot_count or not node.leaves)]
     masters.sort(key=lambda one: (not one.slot_count, -staying[one.node_id], one.leaves, -one.slot_count, one.node_id))
     return masters[:count]
 
 
 def _fill(kept: Sequence[NodeAssignment], staying: Sequence[NodeAssignment], size: int) -> _Shards:
-    """Distribute the nodes of dissolved shards. Then move replicas from large shards to those that lack one."""
-    shards = {
-        master.node_id: [assignment for assignment in staying if assignment.shard_id == master.node_id]
-        for master in kept
-    }
-    lists = list(shards.values())
+    """Distribute the nodes of dissolved shards. Then move replicas from large shards to those below ``size``."""
+    shards = {master.node_id: [node for node in staying if node.shard_id == master.node_id] for master in kept}
+    members = list(shards.values())
 
-    def add(assignment: NodeAssignment) -> None:
-        places = [[NewNode(one.node_id, one.host, one.zone) for one in shard] for shard in lists]
-        index = (
-            places.index([])
-            if [] in places
-            else choose_master(NewNode(assignment.node_id, assignment.host, assignment.zone), places)
-        )
-        lists[index].append(assignment)
+    def add_to_smallest(node: NodeAssignment) -> None:
+        locations = [[one.location for one in shard] for shard in members]
+        members[members.index([]) if [] in members else choose_master(node.location, locations)].append(node)
 
-    for assignment in staying:
-        if assignment.shard_id not in shards:
-            add(assignment)
-    while min(map(len, lists)) < size:
-        largest = max(lists, key=len)
-        spare = next(assignment for assignment in reversed(largest) if assignment.node_id not in shards)
+    for node in staying:
+        if node.shard_id not in shards:
+            add_to_smallest(node)
+    while min(map(len, members)) < size:
+        largest = max(members, key=len)
+        spare = next(node for node in reversed(largest) if _may_move(node, shards))
         largest.remove(spare)
-        add(spare)
+        add_to_smallest(spare)
     return shards
+
+
+def _may_move(node: NodeAssignment, shards: _Shards) -> bool:
+    """Return whether a node can change its shard. Only the present master of a remaining shard cannot."""
+    return node.node_id not in shards
 
 
 def _crowding(*shards: Sequence[NodeAssignment]) -> tuple[int, int]:
@@ -130,60 +131,59 @@ def _crowding(*shards: Sequence[NodeAssignment]) -> tuple[int, int]:
     return sum(one.zone == other.zone for one, other in pairs), sum(one.host == other.host for one, other in pairs)
 
 
-def _spread(shards: _Shards, assignments: Sequence[NodeAssignment], size: int) -> None:
-    """Exchange replicas between shards for as long as that spreads them, and their moves have a safe order."""
+def _spread(shards: _Shards, nodes: Sequence[NodeAssignment], size: int) -> None:
+    """Swap replicas between shards for as long as a swap reduces the crowding, and the moves keep a safe order."""
 
-    def exchange(one: list[NodeAssignment], other: list[NodeAssignment]) -> bool:
+    def try_swap(one: list[NodeAssignment], other: list[NodeAssignment]) -> bool:
         before = _crowding(one, other)
         for here, there in itertools.product(range(len(one)), range(len(other))):
-            if one[here].node_id not in shards and other[there].node_id not in shards:
+            if _may_move(one[here], shards) and _may_move(other[there], shards):
                 one[here], other[there] = other[there], one[here]
-                if _crowding(one, other) < before and _moves_in_order(shards, assignments, size) is not None:
+                if _crowding(one, other) < before and _moves_in_order(shards, nodes, size) is not None:
                     return True
                 one[here], other[there] = other[there], one[here]
         return False
 
-    while any(itertools.starmap(exchange, itertools.combinations(shards.values(), 2))):
+    while any(try_swap(one, other) for one, other in itertools.combinations(shards.values(), 2)):
         pass
 
 
-def _moves_in_order(shards: _Shards, assignments: Sequence[NodeAssignment], size: int) -> list[tuple[str, str]] | None:
-    """Order the moves so that a remaining shard only gives up a spare replica. Return None if that is impossible."""
-    copies = Counter(assignment.shard_id for assignment in assignments)
-    waiting = [
-        (assignment, shard_id)
-        for shard_id, shard in shards.items()
-        for assignment in shard
-        if assignment.shard_id != shard_id
-    ]
+def _moves_in_order(shards: _Shards, nodes: Sequence[NodeAssignment], size: int) -> list[tuple[str, str]] | None:
+    """Order the moves so that none takes a remaining shard below ``size``. Return None if that is impossible.
+
+    Two shards of exactly that size cannot swap replicas, for example. Nodes that leave still count, because they are
+    removed last.
+    """
+    sizes = Counter(node.shard_id for node in nodes)
+    waiting = [(node, target) for target, shard in shards.items() for node in shard if node.shard_id != target]
     waiting.sort(key=lambda move: move[0].is_master)  # The master of a dissolved shard goes after its replicas.
     moves = []
     while waiting:
-        free = (move for move in waiting if move[0].shard_id not in shards or copies[move[0].shard_id] > size)
-        if (move := next(free, None)) is None:
+        safe = ((node, to) for node, to in waiting if node.shard_id not in shards or sizes[node.shard_id] > size)
+        if (move := next(safe, None)) is None:
             return None
         waiting.remove(move)
-        assignment, shard_id = move
-        copies[assignment.shard_id] -= 1
-        copies[shard_id] += 1
-        moves.append((assignment.node_id, shard_id))
+        node, target = move
+        sizes[node.shard_id] -= 1
+        sizes[target] += 1
+        moves.append((node.node_id, target))
     return moves
 
 
 def _choose_masters(kept: Sequence[NodeAssignment], shards: _Shards, *, evens_zones: bool) -> dict[str, str]:
-    """Replace the masters that leave. With ``evens_zones``, also replace those whose zone has too many masters."""
+    """Replace the masters that leave. With ``evens_zones``, also replace those whose zone has too many masters.
+
+    The candidate of a shard has the lowest ``replica_priority`` value, then the fewest other masters in its zone, and
+    then is in the shard already. One choice changes the count for the others, so they are repeated until none changes.
+    """
     chosen = {master.node_id: master for master in kept if master.slot_count}
 
-    def others_in(assignment: NodeAssignment, shard_id: str) -> int:
-        return sum(one.zone == assignment.zone and not one.leaves for key, one in chosen.items() if key != shard_id)
-
     def improve(shard_id: str) -> bool:
+        others = Counter(one.zone for other_id, one in chosen.items() if other_id != shard_id and not one.leaves)
         master = chosen[shard_id]
-        best = min(
-            shards[shard_id], key=lambda one: (one.replica_priority, others_in(one, shard_id), one.shard_id != shard_id)
-        )
-        may_change = evens_zones or master.node_id != shard_id
-        is_better = master.leaves or (may_change and others_in(best, shard_id) < others_in(master, shard_id))
+        best = min(shards[shard_id], key=lambda one: (one.replica_priority, others[one.zone], one.shard_id != shard_id))
+        may_change = evens_zones or master.node_id != shard_id  # A shard that fails over anyway may choose again.
+        is_better = master.leaves or (may_change and others[best.zone] < others[master.zone])
         chosen[shard_id] = best if is_better else master
         return is_better
 
