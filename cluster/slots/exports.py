@@ -223,7 +223,7 @@ class Export(Job):
         self.size = size = ctx.data.size_of(link.slots)
         words = [b"SOURCE", ctx.owners.my_id().encode(), b"NAME", link.name.encode(), b"SLOTSRANGE"]
         words += [b"%d" % slot for one in bits_to_ranges(link.slots) for slot in one]
-        if link.is_extended:
+        if link.is_hashslot:
             words += [b"KEYS", b"%d" % size.keys, b"BYTES", b"%d" % size.memory_bytes]
             words += [b"DATABASES", b"%d" % size.databases]
         return words
@@ -266,7 +266,7 @@ class Export(Job):
         if self._is_safe():
             self._ctx.owners.give(self.entry.slots, self.entry.peer)
             self._send(wire.FAILOVER_GRANTED)
-            self._granted_ms, self._goes_by_claims = self._ctx.now_ms, not self.link.is_extended
+            self._granted_ms, self._goes_by_claims = self._ctx.now_ms, not self.link.is_hashslot
             self._enter(State.GRANTED)
 
     # -- after the grant --------------------------------------------------------------------------------

@@ -66,7 +66,7 @@ class Import(Job):
         self._is_granted = self._has_probed = False
         self._inference = GrantInference(ctx, entry)
         self._check_save: Callable[[], bool] | None = None
-        self._source_needs_done = bool(entry.peer.node_id) if link is None else link.is_extended
+        self._source_needs_done = bool(entry.peer.node_id) if link is None else link.is_hashslot
         if link is not None:
             self.link, link.takes_data = link, True
             self._record(entry)
@@ -156,7 +156,7 @@ class Import(Job):
             self._discard("Slots were unexpectedly assigned to myself during import")
         elif loss := self._loss_of_link():
             self.close_link()
-            if self.state is State.REQUESTED and link.is_extended:
+            if self.state is State.REQUESTED and link.is_hashslot:
                 self._enter(State.IN_DOUBT)
             else:
                 self._discard(loss)
@@ -252,7 +252,7 @@ class Import(Job):
             self._enter(State.CONFIRMING)
 
     def _confirming(self) -> None:
-        if self._source_needs_done if self.link is None else self.link.is_extended:
+        if self._source_needs_done if self.link is None else self.link.is_hashslot:
             self._check_save = self._check_save or self._ctx.data.ask_for_save()
             # Also without a link, the job stays until the save, because nodes.conf repeats its claim only that long.
             if not ((self.link is None or self._is_stored()) and self._check_save()):

@@ -217,7 +217,7 @@ class Job:
         """Close the link, if there is one. With a cause, a Hashslot peer gives up too."""
         link = self.link
         if link is not None:
-            if cause and link.is_extended and not link.lost:
+            if cause and link.is_hashslot and not link.lost:
                 self._send(ABORT, cause.encode())
             link.takes_data = False
             self._ctx.effects.append(Close(link))

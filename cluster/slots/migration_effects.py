@@ -1,7 +1,11 @@
-"""The effects that the migration engine returns, and the link objects that it shares with its adapter.
+"""The interface between the migration engine and its adapter (node/migration/adapter.py): messages, links and effects.
 
-The adapter performs effects in order. Like a reply, a :class:`Send` leaves only at the end of the event-loop iteration,
-after the state that it depends on is saved. Messages and data on a link keep their order.
+The engine acts by returning effects, which the adapter performs in order. Input takes another way: the adapter writes
+whatever happens on a connection into the fields of its :class:`Link`, and the engine reads them at the end of that
+event-loop iteration.
+
+Like a reply, a :class:`Send` leaves only at the end of the iteration, after the state that it depends on is saved.
+Messages and data on a link keep their order.
 
 Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 """
@@ -15,14 +19,23 @@ import attrs
 from cluster.lazy_attrs import define
 from cluster.slots.ledger import Entry
 
-# The words after CLUSTER SYNCSLOTS. The last four pass only between two nodes of Hashslot.
+# The messages, which are subcommands of CLUSTER SYNCSLOTS. These are Valkey's, in the order of a migration:
 ESTABLISH: Final = b"ESTABLISH"
+"""The source names the attempt and its slots."""
 ACK: Final = b"ACK"
+"""Either end keeps the link alive."""
 SNAPSHOT_EOF: Final = b"SNAPSHOT-EOF"
+"""The source has sent the snapshot, and goes on with later writes."""
 REQUEST_PAUSE: Final = b"REQUEST-PAUSE"
+"""The target has caught up, and asks the source to pause writes to the slots."""
 PAUSED: Final = b"PAUSED"
+"""The source has sent the last write."""
 REQUEST_FAILOVER: Final = b"REQUEST-FAILOVER"
+"""The target has all keys, and asks for the slots. Despite the name, no node changes its role."""
 FAILOVER_GRANTED: Final = b"FAILOVER-GRANTED"
+"""The source permits the target to claim the slots."""
+
+# These pass only between two nodes of Hashslot:
 RESUME: Final = b"RESUME"
 """In place of ESTABLISH: the source has granted this attempt, and asks for the outcome."""
 DONE: Final = b"DONE"
@@ -36,40 +49,47 @@ _MESSAGES: Final = (SNAPSHOT_EOF, REQUEST_PAUSE, PAUSED, REQUEST_FAILOVER, FAILO
 
 @define(eq=False)
 class Link:
-    """A connection from the source to the client port of the target.
+    """A connection from the source to the client port of the target. Each end has its own object for it."""
 
-    The engine creates it. The adapter notes all events in the fields from ``heard_ms`` on, and then lets an event-loop
-    iteration end.
-    """
-
+    # The engine writes these fields.
     name: str
+    """The name of the attempt."""
     slots: int
     peer_id: str
-    is_extended: bool
-    """True if both ends are Hashslot."""
+    is_hashslot: bool
+    """True if the peer is Hashslot, and False if it is Valkey."""
     takes_data: bool = False
-    """At the source: writes to the slots go into the link. At the target: commands of the link may run.
-    Otherwise a client's write, or a command, must set ``lost``. A key that expires or is evicted need not."""
+    """True from ESTABLISH until PAUSED, while the source sends writes and the target executes them.
+
+    At any other time, a client's write at the source or a command at the target must set ``lost``, because the two
+    copies would differ. A key that expires or is evicted need not.
+    """
     sent_ms: int = 0
+    """The time of the last message to the peer."""
+
+    # The adapter writes these at both ends, and then lets an event-loop iteration end.
     heard_ms: int = 0
     """The time of the last received byte."""
-    is_connected: bool = False
-    """At the source: True after the connection is made and AUTH is accepted."""
-    reply: bytes = b""
-    """At the source: the line that answers the first message, such as ``+OK``."""
-    is_snapshot_sent: bool = False
-    unsent_bytes: int = 0
-    """At the source: the bytes that wait for the socket."""
-    awaits_replicas: bool = False
-    """At the source: True from REQUEST-PAUSE of a target of Valkey until its working replicas have the snapshot."""
+    messages: set[bytes] = attrs.field(factory=set)
+    """The messages received so far. Each occurs once on a link, so the engine need not consume them."""
     keys: int = 0
     data_bytes: int = 0
     """The keys and the bytes that the link has carried."""
     lost: str = ""
-    """The reason why the link has ended. The source makes another attempt."""
+    """The reason why this attempt cannot go on, such as a broken connection. The source makes another attempt."""
     failure: str = ""
-    """A cause that ends the atomic slot migration, such as a lack of memory."""
-    messages: set[bytes] = attrs.field(factory=set)
+    """The reason why the whole migration must end, such as a lack of memory."""
+
+    # The adapter writes these only at the source.
+    is_connected: bool = False
+    """True after the connection is made and AUTH is accepted."""
+    reply: bytes = b""
+    """The line that answers ESTABLISH or RESUME, such as ``+OK``."""
+    is_snapshot_sent: bool = False
+    unsent_bytes: int = 0
+    """The bytes that wait for the socket."""
+    awaits_replicas: bool = False
+    """True from REQUEST-PAUSE of a Valkey target until its working replicas have the snapshot."""
 
     def hear(self, words: list[bytes]) -> None:
         """Note a message: the words after CLUSTER SYNCSLOTS. Unknown ones are ignored, as in Valkey."""
@@ -112,7 +132,11 @@ class Close(NamedTuple):
 
 
 class Restrict(NamedTuple):
-    """Apply these sets of slots, in place of the previous ones."""
+    """Restrict the use of these slots, and lift all earlier restrictions. A slot can be in several sets.
+
+    In a migration without failures, the slots are hidden at the target until its claim. At the source they are paused
+    before the grant, hidden from the grant on, closed until the target's claim arrives, and obsolete after DONE.
+    """
 
     hidden: int = 0
     """Their keys are invisible to commands that name no key, do not expire, and are not evicted."""
@@ -123,9 +147,9 @@ class Restrict(NamedTuple):
     obsolete: int = 0
     """Their keys are deleted incrementally, on the replicas too. Then the adapter calls ``keys_deleted``."""
     unconfirmed: int = 0
-    """The ``obsolete`` slots whose keys may be the only copy: their export has failed, or this shard owns them."""
+    """The obsolete slots whose keys need a safety snapshot first: their export has failed, or this shard owns them."""
     refused: int = 0
-    """The closed slots whose requests get an error, and do not wait."""
+    """The closed slots whose requests get an error instead, because they have waited too long (stale_files.py)."""
 
 
 class Log(NamedTuple):

@@ -126,11 +126,7 @@ class MigrationEngine:
         self._ctx.deleted = 0
 
     def _restrict(self, *, leads: bool) -> None:
-        """Recompute the slots that clients cannot use normally, and emit :class:`Restrict` if they have changed.
-
-        Keys of *hidden* slots are invisible to commands such as SCAN and DBSIZE. Writes to *paused* slots block, as do
-        all requests for *closed* slots. Keys of *obsolete* slots are being deleted.
-        """
+        """Recompute the slots that clients cannot use normally, and emit :class:`Restrict` if they have changed."""
         ctx, ledger = self._ctx, self._ctx.ledger
         mine = ctx.owners.mine() if ledger.open or self._stale_files.claims else 0
         hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._stale_files.slots

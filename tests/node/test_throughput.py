@@ -138,7 +138,7 @@ def test_a_busy_target_of_a_migration_reads_in_proportion_to_its_clients(
 ) -> None:
     server: Any = bench.server
     server.migrations = SimpleNamespace(wake=lambda: None, engine=SimpleNamespace(is_busy=False))
-    session, move = bench.connect().session, Link("name", 1, "peer", is_extended=True, takes_data=True)
+    session, move = bench.connect().session, Link("name", 1, "peer", is_hashslot=True, takes_data=True)
     move.messages |= messages
     session.sock = sock = BufferedSocket(fileno=session.sock.detach())
     connection = import_link._Connection(server, session, move)
@@ -163,7 +163,7 @@ def test_a_busy_source_of_a_migration_sends_its_snapshot_for_as_long_as_clients_
         still_time.pass_ms(1)
         return b"x"
 
-    connection: Any = export_link._Connection(bench.server, Link("name", 1, "peer", is_extended=True))
+    connection: Any = export_link._Connection(bench.server, Link("name", 1, "peer", is_hashslot=True))
     connection._socket = SimpleNamespace(send=len)
     connection.snapshot = SimpleNamespace(read=read_frame, keys=0, is_between_commands=True, is_complete=False)
     trio.run(connection._step)
@@ -173,7 +173,7 @@ def test_a_busy_source_of_a_migration_sends_its_snapshot_for_as_long_as_clients_
 
 
 def test_the_source_of_a_migration_sends_all_writes_of_an_iteration(bench: ServerHarness) -> None:
-    connection: Any = export_link._Connection(bench.server, Link("name", 1, "peer", is_extended=True))
+    connection: Any = export_link._Connection(bench.server, Link("name", 1, "peer", is_hashslot=True))
     connection._socket = SimpleNamespace(send=len)
     connection.queue_write(WRITE * 3000)
 

@@ -35,7 +35,7 @@ class JobHarness(Harness):
         self.ctx.ledger.put(self.entry)
 
     def new_link(self, **fields: Any) -> Link:
-        usual = {"is_extended": True, "heard_ms": self.ctx.now_ms, "sent_ms": self.ctx.now_ms}
+        usual = {"is_hashslot": True, "heard_ms": self.ctx.now_ms, "sent_ms": self.ctx.now_ms}
         return Link(NAME, SLOTS, PEER.node_id, **usual | fields)
 
     def peer_is(self, *, is_working: bool = True, is_hashslot: bool = True) -> None:

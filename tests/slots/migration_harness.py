@@ -107,7 +107,7 @@ class Harness:
         settings.cluster_node_timeout = TIMEOUT_MS
         self.engine = MigrationEngine(settings, cast(SlotOwners, self.owners), self, self, random.Random(1))
         self.engine.data_replaced([Entry(NAME, is_export, phase, SLOTS, PEER, 0, NAME) for phase in phases])
-        self.link = Link("", 0, "", is_extended=False)
+        self.link = Link("", 0, "", is_hashslot=False)
         self.sent: list[bytes] = []
         self.stream: list[Entry] = []
         self.acknowledged: int | None = None

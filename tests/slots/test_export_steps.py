@@ -120,15 +120,15 @@ def test_the_source_connects_only_to_a_working_master_and_not_at_once_after_a_fa
     assert bench.job.link is not None
 
 
-@pytest.mark.parametrize("is_extended", [False, True])
-def test_the_greeting_waits_for_the_connection_and_names_sizes_only_to_hashslot(is_extended: bool) -> None:
-    bench = before_grant(State.CONNECTING, sent_ms=0, is_extended=is_extended)
+@pytest.mark.parametrize("is_hashslot", [False, True])
+def test_the_greeting_waits_for_the_connection_and_names_sizes_only_to_hashslot(is_hashslot: bool) -> None:
+    bench = before_grant(State.CONNECTING, sent_ms=0, is_hashslot=is_hashslot)
     bench.step()
     assert bench.sent == []
 
     bench.job.link.is_connected = True
     bench.step()
-    assert (b"KEYS" in bench.messages[0]) == is_extended
+    assert (b"KEYS" in bench.messages[0]) == is_hashslot
 
 
 def test_a_migration_fails_if_its_target_has_left() -> None:

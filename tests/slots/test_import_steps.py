@@ -109,7 +109,7 @@ def test_slots_that_arrive_by_another_way_end_the_import() -> None:
     [
         (State.REQUESTED, {"messages": {wire.FAILOVER_GRANTED}}, State.CLAIMED),
         (State.REQUESTED, {}, State.IN_DOUBT),
-        (State.REQUESTED, {"is_extended": False}, State.DELETING),
+        (State.REQUESTED, {"is_hashslot": False}, State.DELETING),
         (State.RECEIVING, {"messages": {wire.FAILOVER_GRANTED}}, State.DELETING),
     ],
 )
@@ -220,7 +220,7 @@ def test_without_a_link_only_a_source_of_hashslot_makes_the_target_wait_for_its_
 
 
 def test_a_link_of_valkey_gets_no_done_and_stays_for_a_node_timeout() -> None:
-    bench = linked(State.CONFIRMING, own=SLOTS, is_extended=False)
+    bench = linked(State.CONFIRMING, own=SLOTS, is_hashslot=False)
 
     bench.step(TIMEOUT_MS - 1)
     assert not bench.job.is_over
@@ -230,7 +230,7 @@ def test_a_link_of_valkey_gets_no_done_and_stays_for_a_node_timeout() -> None:
 
 
 def test_the_target_does_not_wait_for_its_save_when_valkey_has_closed_the_link() -> None:
-    bench = linked(State.CONFIRMING, own=SLOTS, is_extended=False, lost="closed")
+    bench = linked(State.CONFIRMING, own=SLOTS, is_hashslot=False, lost="closed")
     bench.is_saved = False
 
     bench.step()

@@ -120,7 +120,7 @@ def _progress(entry: Entry, job: Job | None) -> dict[str, int]:
     link = None if job is None else job.link
     keys_total = keys_done = bytes_total = bytes_done = _UNKNOWN
     remaining_ms = _UNKNOWN if is_copying else 0
-    has_begun = job.copies > 0 if isinstance(job, Export) else link is not None and link.is_extended
+    has_begun = job.copies > 0 if isinstance(job, Export) else link is not None and link.is_hashslot
     if job is not None and (has_begun or job.size.keys):
         keys_total, bytes_total = job.size.keys, job.size.memory_bytes
         keys_done = keys_total if is_copied else 0 if link is None else min(link.keys, keys_total)

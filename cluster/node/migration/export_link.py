@@ -270,7 +270,7 @@ class _Connection:
         port = node.plain_port if uses_second_port else node.port
         if server.scripting.functions.sources():
             self._libraries = await ask_for_libraries(server, node.ip, port)
-        if not self.link.is_extended:
+        if not self.link.is_hashslot:
             self._lacked_types = await ask_for_lacked_types(server, node.ip, port)
         sock = await open_connection(node.ip, port, settings.bind_source_addr)
         if settings.tls_replication:
@@ -391,7 +391,7 @@ class _Connection:
         elif isinstance(received, list) and link.reply and all(isinstance(word, bytes) for word in received):
             if tuple(word.upper() for word in received[:2]) == _SYNCSLOTS:
                 link.hear(received[2:])
-            if REQUEST_PAUSE in link.messages and not link.is_extended and self._wait_for_replicas is None:
+            if REQUEST_PAUSE in link.messages and not link.is_hashslot and self._wait_for_replicas is None:
                 link.awaits_replicas, self._wait_for_replicas = True, trio.CancelScope()
                 self._server.nursery.start_soon(self._await_replicas, self._wait_for_replicas)
                 self._server.reactor.let_tasks_run()
@@ -402,7 +402,7 @@ class _Connection:
 
     def _lose(self, problem: Exception) -> None:
         """End a connection that has failed. Valkey closes it silently when it gives up an import."""
-        may_have_cause = self.link.reply and not self.link.is_extended
+        may_have_cause = self.link.reply and not self.link.is_hashslot
         advice = " (CLUSTER GETSLOTMIGRATIONS at the target may tell why)" if may_have_cause else ""
         self._end(lost=f"Connection lost to target: {text_of(problem)}{advice}")
 

@@ -11,8 +11,6 @@ ends.
 
 MULTI and EXEC only enclose their commands, which run at once. No client sees the keys, and a migration that ends early
 drops them. A message of the engine inside a transaction ends the migration.
-
-``link.is_extended`` means that the peer is Hashslot rather than Valkey.
 """
 
 from __future__ import annotations
@@ -197,7 +195,7 @@ class ImportStream:
                 self._fail(f"The source has sent an unexpected '{_shown(argv[2])}'")
             else:
                 self._link.hear(argv[2:])
-            if argv[2].upper() == SNAPSHOT_EOF and not self._link.is_extended:
+            if argv[2].upper() == SNAPSHOT_EOF and not self._link.is_hashslot:
                 # Valkey's writes assume database 0, although its snapshot can end in another one.
                 self._session.db = self._server.keyspace.databases[0]
         elif name in (b"multi", b"exec"):

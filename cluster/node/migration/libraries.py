@@ -26,7 +26,7 @@ LIBRARY: Final = b"LIBRARY"
 
 def offer(link: Link, code: bytes) -> bytes:
     """Return the message that offers a library, or nothing for a target of Valkey."""
-    return encode_command((b"CLUSTER", b"SYNCSLOTS", LIBRARY, code)) if link.is_extended else b""
+    return encode_command((b"CLUSTER", b"SYNCSLOTS", LIBRARY, code)) if link.is_hashslot else b""
 
 
 async def ask_for_libraries(server: Server, host: str, port: int) -> dict[bytes, bytes] | None:

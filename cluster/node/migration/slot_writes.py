@@ -5,8 +5,6 @@ because no client of the target sees the slots before the migration ends.
 
 A library that is loaded during a migration is offered to the target (libraries.py). Deletions of libraries are not
 sent, because the target may need the libraries for its other slots.
-
-``link.is_extended`` means that the peer is Hashslot rather than Valkey.
 """
 
 from __future__ import annotations
@@ -50,9 +48,9 @@ class _Receiver:
             # A read, such as PFCOUNT, changes only a cache.
             if type(argv) is not Housekeeping and (cmd is None or cmd.is_write):
                 link.lost = link.lost or LATE_WRITE
-        elif not link.is_extended and cmd is not None and (kind := _unportable_type(cmd, argv)) is not None:
+        elif not link.is_hashslot and cmd is not None and (kind := _unportable_type(cmd, argv)) is not None:
             link.failure = link.failure or type_refusal(argv[1], kind)
-        elif link.is_extended or cmd is None or cmd.is_write:  # Valkey would require read permission.
+        elif link.is_hashslot or cmd is None or cmd.is_write:  # Valkey would require read permission.
             if database != self._database:
                 self._database = database
                 self._write(encode_select(database))

@@ -48,7 +48,7 @@ class Source:
         self.server.migrations = _Migrations(
             exports=self.links, wake=lambda: None, engine=SimpleNamespace(is_busy=False)
         )
-        self.link = Link("name", ALL_SLOTS, "peer", is_extended=True)
+        self.link = Link("name", ALL_SLOTS, "peer", is_hashslot=True)
         self.target: socket.socket
         self.received: list[list[bytes]] = []
         self.has_ended = False
@@ -157,7 +157,7 @@ def _info(own_offset: int, acknowledged: int) -> bytes:
 @pytest.mark.parametrize("last_reply", [_info(200, 100), b"-NOPERM no\r\n", None], ids=["in step", "refusal", "end"])
 def test_the_source_waits_for_the_working_replicas_of_valkey(last_reply: bytes | None) -> None:
     async def story(source: Source) -> None:
-        source.link.is_extended = False
+        source.link.is_hashslot = False
         await source.establish()
         source.target.send(encode(*SYNCSLOTS, b"REQUEST-PAUSE"))
         await source.until(lambda: source.link.messages)
@@ -286,7 +286,7 @@ def test_a_child_that_dies_leaves_no_complete_snapshot() -> None:
 def test_a_vector_set_fails_a_move_to_valkey_by_its_name() -> None:
     async def story(source: Source) -> None:
         source.client.ask("VADD", "vectors", "VALUES", 1, 1, "element")
-        source.link.is_extended = False
+        source.link.is_hashslot = False
         await source.establish()
         source.fork()
         await source.until(lambda: source.link.failure)

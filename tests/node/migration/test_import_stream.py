@@ -46,7 +46,7 @@ class Node:
         self.server.keyspace.has_slots = True
         for database in self.server.keyspace.databases:
             database.table = database._new_table()
-        self.link = Link("name", SLOT, "peer", is_extended=True, takes_data=True)
+        self.link = Link("name", SLOT, "peer", is_hashslot=True, takes_data=True)
 
     @property
     def warnings(self) -> list[str]:
@@ -137,7 +137,7 @@ def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> N
     assert commands_for(source.server, source.link, present) == offers["shop"] + load
     assert commands_for(source.server, source.link, None) == b"".join(offers.values())
     assert "library 'shop'" in source.warnings[0] and "has not listed" in source.warnings[1]
-    source.link.is_extended = False
+    source.link.is_hashslot = False
     assert commands_for(source.server, source.link, present) == load
 
 

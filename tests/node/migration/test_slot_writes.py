@@ -119,7 +119,7 @@ def test_all_links_are_offered_new_libraries_and_get_no_deletion(watched: Watche
 def test_a_new_vector_set_ends_a_move_to_valkey(watched: Watched) -> None:
     watched.run("VADD a VALUES 1 1 first")
     assert len(watched.sent) == 1
-    watched.link.is_extended = False
+    watched.link.is_hashslot = False
     watched.run("VADD a VALUES 1 1 second")
     assert (watched.link.failure, len(watched.sent)) == ("Key 'a' is a vector set, which Valkey cannot hold", 1)
 
@@ -131,7 +131,7 @@ def test_a_removed_link_gets_nothing(watched: Watched) -> None:
 
 
 def test_valkey_gets_no_read_and_no_offer(watched: Watched) -> None:
-    watched.link.is_extended = False
+    watched.link.is_hashslot = False
     watched.run("PFADD a 1; PFCOUNT a")
     watched.client.ask("FUNCTION", "LOAD", LIBRARY)
     assert watched.sent == encoded("PFADD a 1")
