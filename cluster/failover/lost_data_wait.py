@@ -215,7 +215,7 @@ class Comparison:
             return False  # The files may be a backup.
         if not _has_reported(replica):
             return True
-        if self._has_keys and not is_expected and successors.would_evict(replica, self._ctx.state.myself):
+        if not is_expected and successors.would_evict(replica, self._ctx.state.myself):
             return False  # A resync keeps the replica's data in a safety snapshot, whereas evicted keys are gone.
         match order_of(replica, self._loaded_history):
             case Order.AHEAD:

@@ -8,6 +8,7 @@ from cluster.failover.lost_data_wait import (
     ELECTION_MS,
     FOLLOW_MS,
     HEARING_MS,
+    LOADING_MS,
     RETRY_MS,
     TRANSITIONS,
     Event,
@@ -440,6 +441,36 @@ def test_a_step_without_a_change_neither_repeats_the_refusal_nor_evaluates_the_h
 
     assert bench.step() == []
     assert bench.state.todo == Todo.UPDATE_STATE
+
+
+def test_with_the_failover_behavior_of_redis_an_empty_master_does_not_wait() -> None:
+    bench = Harness()
+    bench.settings.failover_behavior = "redis"
+    bench.start()
+
+    assert not bench.waits() and not bench.state.restart.compares_data
+
+
+def test_an_overdue_election_ends_all_refusals_and_later_answers_change_nothing() -> None:
+    bench = behind_its_replica(DataFiles(), has_keys=True)
+    replica = bench.find("r")
+    bench.step()
+    replica.data_received_ms = bench.now_ms + 2 * NODE_TIMEOUT_MS + ELECTION_MS
+
+    effects = bench.step(2 * NODE_TIMEOUT_MS + ELECTION_MS + 1)
+    assert of_kind(effects, RefuseReplicas) == [RefuseReplicas(everyone=False)]
+
+    bench.rule.note_loading(replica)
+    bench.rule.note_answer(replica, has_keys=False)
+    assert bench.step() == [] and not bench.state.restart.compares_data
+
+
+def test_only_an_unresponsive_replica_is_asked_whether_it_is_loading() -> None:
+    bench = Harness("rs")
+    bench.start()
+    bench.find("s").data_received_ms = bench.now_ms + LOADING_MS
+
+    assert of_kind(bench.step(LOADING_MS), AskIfLoading) == [AskIfLoading(bench.find("r"))]
 
 
 def test_an_unlisted_transition_fails_a_test_but_a_node_only_reports_it(monkeypatch: pytest.MonkeyPatch) -> None:
