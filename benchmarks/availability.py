@@ -19,14 +19,15 @@ from tests.support.writers import ContinuousWriter
 NODE_TIMEOUT_MS: Final = 15_000
 """The default of both servers. Test clusters use a shorter one."""
 RUNS: Final[dict[signal.Signals, dict[Kind, int]]] = {
-    signal.SIGKILL: {"ours": 21, "real": 13},
+    signal.SIGKILL: {"ours": 25, "real": 21},
     signal.SIGTERM: {"ours": 3, "real": 3},
-    signal.SIGSTOP: {"ours": 7, "real": 13},
+    signal.SIGSTOP: {"ours": 7, "real": 33},
 }
 """The number of clusters for each signal. An outage depends on random timers, so a median needs many to repeat.
 
 After SIGSTOP, the master answers nothing, and no connection is closed or refused.
 """
+CLUSTERS_AT_ONCE: Final = 32
 FAILOVER_SECONDS: Final = 60.0
 MASTERS: Final = 3
 PING_SECONDS: Final = 1.0
@@ -43,7 +44,7 @@ def measure(scale: float, progress: Progress) -> Section:
         outages[run].append(seconds)
         progress(f"{run[1].name}, {run[0]}: {seconds:.2f} s")
 
-    with ThreadPoolExecutor(len(runs)) as pool:
+    with ThreadPoolExecutor(CLUSTERS_AT_ONCE) as pool:
         list(pool.map(record, [run for run in runs if _waits_for_timeout(*run)]))
     for run in runs:
         if not _waits_for_timeout(*run):
