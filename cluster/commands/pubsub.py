@@ -126,7 +126,7 @@ def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
     ):
         if len(engine.state.nodes) > 1:
             engine.publish(argv[1], argv[2], is_sharded, client.server.event_loop.now_ms)
-            client.server.event_loop.has_changes = True
+            client.server.event_loop.has_publications = True
 
 
 # Reports on subscriptions ---------------------------------------------------------------------------------------

@@ -15,7 +15,8 @@ import enum
 from typing import Final, TypeAlias
 
 from cluster.gossip.nodes import Link, Node
-from cluster.gossip.wire.messages import Message, MessageType, Publish
+from cluster.gossip.wire.messages import Message, MessageType
+from cluster.gossip.wire.publish import PublishLocal as PublishLocal  # noqa: PLC0414  # It is compiled.
 from cluster.lazy_attrs import frozen
 
 NEEDS_DISK: Final = frozenset({MessageType.FAILOVER_AUTH_REQUEST, MessageType.FAILOVER_AUTH_ACK, MessageType.MODULE})
@@ -101,14 +102,6 @@ class EmptyDatabase:
 
     has_living_master: bool = False
     """True if the replica's link to a master was up, and that master works. It has the keys then."""
-
-
-@frozen
-class PublishLocal:
-    """Messages that came over the bus, for this node's own subscribers."""
-
-    publications: tuple[Publish, ...]
-    is_sharded: bool
 
 
 @frozen

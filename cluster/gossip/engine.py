@@ -155,8 +155,9 @@ class GossipEngine:
             crashes.note_offset(ctx, sender, header.repl_offset)
         sender.repl_offset = header.repl_offset
         sender.repl_offset_ms = ctx.now_ms
-        for hook in ctx.hooks.on_header:
-            hook(sender, header)
+        if header.type is not MessageType.PUBLISH and header.type is not MessageType.PUBLISHSHARD:
+            for hook in ctx.hooks.on_header:
+                hook(sender, header)
 
     def _on_ping(self, link: Link, sender: Node | None, message: Message) -> None:
         """Answer a PING or MEET with a PONG, also to an unknown sender. A MEET also starts a handshake with it."""

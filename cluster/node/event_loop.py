@@ -34,6 +34,8 @@ class EventLoop:
         """The monotonic time at which the event-loop iteration began."""
         self.has_changes = True
         """True when the cluster bus or replication has work to do before the event loop sleeps."""
+        self.has_publications = False
+        """True while messages of PUBLISH or SPUBLISH wait to be sent on the bus."""
         self.has_migrations = False
         """True while the engine for atomic slot migrations must see the end of each event-loop iteration."""
         self.export_writes: Callable[[list[tuple[int, list[bytes]]]], None] | None = None
@@ -83,8 +85,8 @@ class EventLoop:
                 migrations.flush()
             elif self.has_changes or server.durable is not None:
                 self._save_and_replicate(concerns_bus=True)
-            elif self._keyspace.collects_effects:
-                self._save_and_replicate(concerns_bus=False)
+            elif self.has_publications or self._keyspace.collects_effects:
+                self._save_and_replicate(concerns_bus=self.has_publications)
             elif self._aof.wants_effects:
                 self._aof.flush()
         except Exception:
@@ -96,7 +98,7 @@ class EventLoop:
 
     def _save_and_replicate(self, *, concerns_bus: bool) -> None:
         server = self._server
-        self.has_changes = False
+        self.has_changes = self.has_publications = False
         if server.durable is not None:
             server.durable.append_marker()
         if server.bus is not None and concerns_bus:

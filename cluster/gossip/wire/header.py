@@ -1,12 +1,16 @@
-"""The header of a bus message. It is apart from messages.py to be compiled, because each message reads all of it."""
+"""A bus message and its header. Unlike the bodies in messages.py they are compiled, because every packet has them."""
 
 from __future__ import annotations
 
 import enum
-from typing import Final
+from typing import TYPE_CHECKING, Final, final
 
 from cluster.gossip.nodes import NO_CONDITION, Condition, NodeFlags
+from cluster.gossip.wire.publish import Publish
 from cluster.native.records import field, record
+
+if TYPE_CHECKING:
+    from cluster.gossip.wire.messages import Body
 
 PROTOCOL_VERSION: Final = 1
 
@@ -88,3 +92,32 @@ class Header:
     """The sender's ``maxmemory``, and the memory that its successor needs (successors.py)."""
     replica_priority: int = 0
     """The sender's ``cluster-replica-priority``. As an extension, Valkey 9.1 would log a warning for each message."""
+
+
+@final
+class Message:
+    """One packet of the bus, or a run of Pub/Sub packets. ``header.type`` decides the class of ``body``."""
+
+    __slots__ = ("body", "header", "more")
+
+    def __init__(self, header: Header, body: Body, more: list[Publish] | None = None) -> None:
+        self.header: Final = header
+        self.body: Final = body
+        self.more: Final = [] if more is None else more
+        """The bodies of the packets that follow with the same header, in a run of PUBLISH or of SPUBLISH."""
+
+    @property
+    def type(self) -> MessageType:
+        return self.header.type
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Message) and self._parts() == other._parts()
+
+    def __hash__(self) -> int:
+        return hash((self.header.sender, self.body))
+
+    def __repr__(self) -> str:
+        return f"Message{tuple(self._parts())!r}"
+
+    def _parts(self) -> list[object]:
+        return [self.header, self.body, self.more]

@@ -19,6 +19,7 @@ from cluster.gossip.state import MESSAGE_TYPE_COUNT
 from cluster.gossip.wire.header import NO_MESSAGE_FLAGS as NO_MESSAGE_FLAGS
 from cluster.gossip.wire.header import PROTOCOL_VERSION as PROTOCOL_VERSION
 from cluster.gossip.wire.header import Header as Header
+from cluster.gossip.wire.header import Message as Message
 from cluster.gossip.wire.header import MessageFlags as MessageFlags
 from cluster.gossip.wire.header import MessageType as MessageType
 from cluster.gossip.wire.pong_table import PongTimes
@@ -120,17 +121,3 @@ class Empty:
 EMPTY: Final = Empty()
 
 Body: TypeAlias = Gossip | Fail | Publish | Update | Module | Empty
-
-
-@frozen
-class Message:
-    """One packet of the bus, or a run of Pub/Sub packets. ``header.type`` decides the class of ``body``."""
-
-    header: Header
-    body: Body
-    more: list[Publish] = attrs.field(factory=list, hash=False)
-    """The bodies of the packets that follow with the same header, in a run of PUBLISH or of SPUBLISH."""
-
-    @property
-    def type(self) -> MessageType:
-        return self.header.type

@@ -103,10 +103,8 @@ class Input:
 
     def _writes_to_other_nodes(self) -> bool:
         """Return whether this event-loop iteration ends with writes to other nodes, as after PUBLISH."""
-        if self._server.replication.feed.has_news_for_replicas():
-            return True
-        engine = self._server.engine
-        return engine is not None and self._server.event_loop.has_changes and len(engine.context.bus_effects) > 0
+        event_loop = self._server.event_loop
+        return event_loop.has_publications or event_loop.feed.has_news_for_replicas()
 
     def _read_once_more(self, client: Client) -> int:
         """Read and run more of a pipeline that has filled a read; return the number of bytes.

@@ -55,7 +55,7 @@ class Output:
         client.write_scheduled = True
         self.scheduled.append(client)
         if not self._in_flush:
-            self._reactor.request_flush()
+            self._reactor.flush_soon()
 
     def end_after_output(self, client: Client) -> None:
         """Close a client's connection once its output is sent.

@@ -408,20 +408,24 @@ class Reactor:
     def request_flush(self) -> None:
         """Let :meth:`Output.flush` run soon, even if no client sends anything."""
         self._server.event_loop.has_changes = True
+        self.flush_soon()
+
+    def flush_soon(self) -> None:
+        """Do the same as :meth:`request_flush` for output that leaves no work for the bus or for replication."""
         if not self._in_iteration and not self._flush_requested and self._token is not None:
             self._flush_requested = True
             self.let_tasks_run()
             self._token.run_sync_soon(self._run_requested_flush)
 
     def call_and_flush(self, work: Callable[[], bool]) -> bool:
-        """Return the result of ``work``, and flush at once if it requests that. That saves a round of trio's loop."""
+        """Return the result of ``work``, and flush at once if it needs that. That saves a round of trio's loop."""
         was_in_iteration = self._in_iteration
         self._in_iteration = True
         try:
             result = work()
         finally:
             self._in_iteration = was_in_iteration
-        if self._server.event_loop.has_changes and not was_in_iteration:
+        if (self._server.event_loop.has_changes or self.output.scheduled) and not was_in_iteration:
             self._time_slices.run_at_once(self.output.flush)  # The work may have unblocked clients.
         return result
 

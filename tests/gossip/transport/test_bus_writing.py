@@ -135,9 +135,7 @@ class TestDurability:
             peer = bench.peer()
             await until(lambda: bench.engine.of("accepted"))
             [link] = bench.engine.links
-            vote = attrs.evolve(
-                HELLO, header=attrs.evolve(HELLO.header, type=MessageType.FAILOVER_AUTH_ACK), body=EMPTY
-            )
+            vote = Message(attrs.evolve(HELLO.header, type=MessageType.FAILOVER_AUTH_ACK), EMPTY)
             fail_saving, saves = True, 0
             real_save = bench.conf.save
 

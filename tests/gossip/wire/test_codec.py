@@ -461,9 +461,9 @@ class TestDiscarded:
 def test_publications_with_one_header_are_packets_of_their_own() -> None:
     bodies = [Publish(b"c", b"x" * size) for size in (3, 0, 70)]
     run = [message(body, MessageType.PUBLISH) for body in bodies]
-    later = attrs.evolve(run[0], header=attrs.evolve(run[0].header, repl_offset=12345))
+    later = Message(attrs.evolve(run[0].header, repl_offset=12345), bodies[0])
     others = [message(bodies[0], MessageType.PUBLISHSHARD), later]
-    together = attrs.evolve(run[0], more=bodies[1:])
+    together = Message(run[0].header, bodies[0], bodies[1:])
     packets = encode(together)
 
     assert packets == b"".join(map(encode, run))
