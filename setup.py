@@ -78,6 +78,7 @@ COMPILED = {
         "cluster/replication/backlog.py",
         "cluster/replication/feed.py",
         "cluster/replication/manager.py",
+        "cluster/replication/state.py",
         "cluster/replication/stream.py",
         "cluster/replication/stream_metadata.py",
         "cluster/replication/unit_encoding.py",

@@ -14,9 +14,7 @@ import enum
 from collections.abc import Callable
 from random import Random
 
-import attrs
-
-from cluster.lazy_attrs import define
+from cluster.native.records import field, record
 from cluster.replication.history import Span, with_ancestor
 from cluster.replication.resume_points import ResumePoint, ResumePoints
 from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
@@ -69,7 +67,7 @@ class FailoverState(enum.Enum):
     IN_PROGRESS = "failover-in-progress"
 
 
-@define
+@record(auto_attribs=True)
 class MasterClient:
     """The data about a link to a master that a partial resynchronisation needs."""
 
@@ -89,7 +87,7 @@ class MasterClient:
         return self.applied_offset != NO_OFFSET
 
 
-@define
+@record(auto_attribs=True)
 class Transfer:
     """The transfer of a snapshot from the master."""
 
@@ -107,11 +105,11 @@ class Transfer:
     """The time at which the master announced the snapshot."""
 
 
-@define
+@record(auto_attribs=True)
 class ReplicationState:
     """The replication state of a server."""
 
-    random: Random = attrs.field(repr=False)
+    random: Random = field(repr=False)
     replid: str = ""
     replid2: str = NO_REPLICATION_ID
     master_repl_offset: int = 0
@@ -163,7 +161,7 @@ class ReplicationState:
     """The id of this node in its cluster, which it names to its master. Empty without cluster mode."""
     required_replid: str | None = None
     """In a durable shard: the history of the elected master, the only one to accept. Empty while none is known."""
-    resume_points: ResumePoints = attrs.field(factory=ResumePoints, eq=False, repr=False)
+    resume_points: ResumePoints = field(factory=ResumePoints, eq=False, repr=False)
     replicas_needed: int = 0
     """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
     is_bootstrapping: bool = False

@@ -80,8 +80,7 @@ class Flag:
 
 
 LATENCY_BUCKETS: Final = 64
-_BIT_LENGTHS: Final = bytes(number.bit_length() for number in range(2048))
-"""Bit lengths of durations in units of 64 ns. The latency histogram needs no precision below a microsecond."""
+_BUCKET_MIN: Final = 6
 
 
 class Declaration(NamedTuple):
@@ -225,9 +224,7 @@ class Command:
         """Add the time of ``calls`` runs; equal commands of a pipeline are recorded with their average."""
         self.nanoseconds += total_ns
         if in_histogram and calls:
-            each_ns = total_ns if calls == 1 else total_ns // calls
-            piece = each_ns >> 6
-            bucket = 6 + _BIT_LENGTHS[piece] if piece < 2048 else each_ns.bit_length()
+            bucket = max((total_ns if calls == 1 else total_ns // calls).bit_length(), _BUCKET_MIN)
             try:
                 self.latencies[bucket] = self.latencies[bucket] + calls  # mypyc would add objects for +=.
             except IndexError:
