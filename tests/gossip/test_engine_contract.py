@@ -135,6 +135,17 @@ def test_a_publication_reaches_a_link_that_was_opened_after_the_one_before() -> 
     assert [len(send.links) for send in of_kind(bench.do([]), Send)] == [1, 2]
 
 
+def test_the_rules_see_every_header_but_those_of_publications() -> None:
+    bench = EngineHarness()
+    peer, seen = bench.peer("a"), []
+    bench.engine.context.hooks.on_header.append(lambda _sender, header: seen.append(header.type))
+    bench.hear(peer, MessageType.PUBLISH, Publish(b"c", b"m"))
+    bench.hear(peer, MessageType.PUBLISHSHARD, Publish(b"c", b"m"))
+    bench.hear(peer, MessageType.PING)
+
+    assert seen == [MessageType.PING]
+
+
 def test_each_publication_of_a_run_is_delivered_and_counted() -> None:
     bench = EngineHarness()
     a, bodies = bench.peer("a"), [Publish(b"c", b"%d" % number) for number in range(3)]

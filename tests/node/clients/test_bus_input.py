@@ -86,6 +86,15 @@ def test_publications_are_awaited_for_the_rest_of_the_time_slice(
     assert waits_ms == [SLICE_MS - 1, SLICE_MS - 2, SLICE_MS - 3]
 
 
+def test_a_subscriber_gets_a_publication_with_its_batch(node: Node) -> None:
+    server, subscriber = node.bench.server, node.bench.connect()
+    subscriber.ask("SUBSCRIBE", "news")
+    node.after_message = lambda: server.channels.publish(b"news", b"text")
+    node.peer.send(b"P")
+    assert server.reactor.bus_input.read()
+    assert subscriber.read() == encode("message", "news", "text")
+
+
 def test_other_messages_cause_no_lingering(node: Node, waits_ms: list[int]) -> None:
     node.peer.send(b"x")
     node.run_until_asleep()
