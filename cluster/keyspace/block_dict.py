@@ -45,13 +45,13 @@ class BlockDict(Generic[K, V]):
         return chain.from_iterable(self.blocks)
 
     def __contains__(self, key: object) -> bool:
-        return key in self._block_of(key)
+        return key in self.block_of(key)
 
     def __getitem__(self, key: K) -> V:
-        return self._block_of(key)[key]
+        return self.block_of(key)[key]
 
     def __setitem__(self, key: K, value: V) -> None:
-        block = self._block_of(key)
+        block = self.block_of(key)
         before = len(block)
         block[key] = value
         self._count += len(block) - before
@@ -59,15 +59,15 @@ class BlockDict(Generic[K, V]):
             self._split()
 
     def __delitem__(self, key: K) -> None:
-        del self._block_of(key)[key]
+        del self.block_of(key)[key]
         self._count -= 1
 
     def get(self, key: K) -> V | None:
-        return self._block_of(key).get(key)
+        return self.block_of(key).get(key)
 
     def pop(self, key: K, default: None) -> V | None:
         """Remove a key and return its value, or None if it is missing."""
-        block = self._block_of(key)
+        block = self.block_of(key)
         if key not in block:
             return None
         self._count -= 1
@@ -87,7 +87,7 @@ class BlockDict(Generic[K, V]):
         if len(self.blocks) > 1:
             RECLAIMER.free_later(self.blocks)
 
-    def _block_of(self, key: object) -> dict[K, V]:
+    def block_of(self, key: object) -> dict[K, V]:
         if not self._mask:
             return self.blocks[0]
         index = (hash(key) >> _DICT_BITS) & self._mask

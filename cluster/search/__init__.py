@@ -5,7 +5,7 @@
 - Commands: ``commands``, ``result_commands``, ``configuration``, ``description``, ``permissions``.
 - Index maintenance: ``catalog`` (start here), ``schema``, ``follower``, ``extraction``, ``reading``, ``progress``,
   ``needs``.
-- Data structures: ``index``, ``structures``, ``texts``, ``vectors``, ``arrays``, ``numpy_import``.
+- Data structures: ``index``, ``structures``, ``texts``, ``vectors``, ``serial_dict``, ``arrays``, ``numpy_import``.
 - Tokenising: ``words``, ``letters``.
 - Query evaluation: ``query``, ``matching``, ``hits``, ``visibility``, ``scorers``, ``batches``.
 - Results: ``requests``, ``searching``, ``tag_values``, ``loading``, ``parts``, ``values``.

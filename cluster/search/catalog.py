@@ -103,8 +103,8 @@ class Catalog:
         self._prefix_lengths: dict[int, int] = {}
         """The number of prefixes of each length."""
         self._building: dict[bytes, Follower] = {}
-        self._dropped: list[tuple[Index, list[bytes]]] = []
-        """The indexes to free, each with the keys that it still has."""
+        self._dropped: list[Index] = []
+        """The indexes to free."""
         self._has_timer = False
         self._borrowed_us = self._borrowed_cost = 0
         """The time and the work that commands have spent on builds since the last slice."""
@@ -248,7 +248,7 @@ class Catalog:
         self.memory_bytes -= follower.counted_bytes
         self._end_building(follower)
         if follower.index.memory_bytes > _FREED_AT_ONCE_BYTES:
-            self._dropped.append((follower.index, list(follower.index.keys())))
+            self._dropped.append(follower.index)
             self._start_timer()
 
     def set_alias(self, alias: bytes, name: bytes) -> None:
@@ -391,13 +391,13 @@ class Catalog:
 
     def _free(self, deadline_us: int) -> None:
         while self._dropped and clock.monotonic_us() < deadline_us:
-            index, keys = self._dropped.pop()
-            while keys:
-                index.remove(keys.pop())
+            index = self._dropped.pop()
+            while len(index):
+                index.remove(next(reversed(index.by_number)).key)
                 if clock.monotonic_us() >= deadline_us:
                     break
-            if keys:
-                self._dropped.append((index, keys))
+            if len(index):
+                self._dropped.append(index)
 
     # Deleting documents -------------------------------------------------------------------------------------
 

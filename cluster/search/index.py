@@ -6,21 +6,32 @@ A field id is the field's position in the schema.
 from __future__ import annotations
 
 import marshal
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import takewhile, zip_longest
+from operator import attrgetter
 from typing import Any, Final
 from weakref import WeakSet
 
 from xxhash import xxh3_128_digest
 
 from cluster.errors import CommandError
+from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
 from cluster.search.hits import Hits
 from cluster.search.numpy_import import ranks_with_numpy
 from cluster.search.pacing import Work, finished
 from cluster.search.query import Query
 from cluster.search.schema import Definition, Field, FieldType
-from cluster.search.structures import ENTRY_BYTES, TUPLE_BYTES, Document, Numbers, Tags, geohash_of, shrink
+from cluster.search.structures import (
+    ENTRY_BYTES,
+    TUPLE_BYTES,
+    Document,
+    DocumentSet,
+    Numbers,
+    Tags,
+    add_count,
+    discard,
+    geohash_of,
+)
 from cluster.search.texts import Text, Texts, Vocabulary
 from cluster.search.words import decoded, encoded, entries_of, tags_of, word_count, words_of
 
@@ -30,7 +41,7 @@ LARGE_DOCUMENTS: Final = 1000
 """From this size on, an index ranks with numpy. A smaller one saves the import."""
 _VALUE_BYTES: Final = 32
 _INDEX_BYTES: Final = 1000
-_DOCUMENT_BYTES: Final = 310
+_DOCUMENT_BYTES: Final = 350
 _DIGEST_BYTES: Final = 16
 _NO_DIGEST: Final = bytes(_DIGEST_BYTES)
 _NO_DOCUMENT: Final = Document(b"", 0, 0.0)
@@ -51,16 +62,17 @@ class Index:
     """The searchable form of the keys that a definition covers."""
 
     def __init__(self, definition: Definition) -> None:
-        self.documents: dict[bytes, Document] = {}
-        """By key, in the order of their numbers."""
+        self.documents: GrowingDict[bytes, Document] = {}
+        """By key."""
+        self.by_number = DocumentSet({})
         self.field_ids: dict[bytes, int] = {}
         self.text_field_ids: list[int] = []
         self.structures: list[Any] = []
         """For each field, its ``Texts``, ``Tags``, ``Numbers`` or ``Vectors``."""
-        self.missing: dict[bytes, dict[Document, None]] = {}
+        self.missing: dict[bytes, DocumentSet] = {}
         self.vocabulary = Vocabulary()
-        self.scores: Counter[float] = Counter()
-        """For each score of a document, the number of documents that have it."""
+        self.scores: BlockDict[str, int] = BlockDict({})
+        """For each score, the number of documents that have it. Its key is text, whose hash is random."""
         self.total_length = 0.0
         self.last_id = 0
         self.version = 0
@@ -82,7 +94,7 @@ class Index:
             if field.kind is FieldType.TEXT:
                 self.text_field_ids.append(field_id)
             if field.indexes_missing:
-                self.missing[field.name] = {}
+                self.missing[field.name] = DocumentSet({})
             if field.is_sortable and field.kind is not FieldType.GEO:
                 self._sort_positions[field_id] = len(self._sort_positions)
 
@@ -93,7 +105,7 @@ class Index:
         return key in self.documents
 
     def keys(self) -> Iterable[bytes]:
-        return self.documents.keys()
+        return map(attrgetter("key"), self.by_number)
 
     @property
     def term_count(self) -> int:
@@ -128,7 +140,7 @@ class Index:
         return finished(self.search(query, admits, check_time))
 
     def newer_than(self, number: int) -> list[Document]:
-        return list(takewhile(lambda document: document.number > number, reversed(self.documents.values())))[::-1]
+        return list(takewhile(lambda document: document.number > number, reversed(self.by_number)))[::-1]
 
     def sort_value(self, document: Document, field_id: int) -> bytes | float | None:
         """Return the first value of a SORTABLE text, tag or number, or else None."""
@@ -145,7 +157,7 @@ class Index:
         After any change, the key has a new document, which is the last one in the order of indexing.
         """
         fields, language = self.definition.fields, language or self.definition.language
-        old = self.documents.get(key, _NO_DOCUMENT)
+        old = self.documents.get(key) or _NO_DOCUMENT
         digests = [_digest(field, values.get(field.name), language) for field in fields]
         known = old.digests.ljust(_DIGEST_BYTES * len(fields), b"\0")
         changed = [
@@ -161,7 +173,7 @@ class Index:
             self.remove(key)
             raise
         self.last_id += 1
-        new = Document(key, self.last_id, score)
+        new = Document(key if old is _NO_DOCUMENT else old.key, self.last_id, score)
         new.digests = b"".join(digests)
         for field_id in self._sort_positions:
             new.sort_values += (
@@ -170,7 +182,7 @@ class Index:
         self._replace(old, new, prepared)
         for name, documents in self.missing.items():
             if name not in values:
-                documents[new] = None
+                documents.add(new)
                 self._own_bytes += ENTRY_BYTES
         if self.text_field_ids and len(self.documents) == LARGE_DOCUMENTS:
             ranks_with_numpy()  # Begin its import before a query needs it.
@@ -180,7 +192,7 @@ class Index:
         old = self.documents.get(key)
         if old is not None:
             self._replace(old, _NO_DOCUMENT, dict.fromkeys(range(len(self.structures)), ()))
-            shrink(self.documents)
+            discard(self.documents, key)
         return old is not None
 
     def _prepared(
@@ -249,7 +261,9 @@ class Index:
         if old is not _NO_DOCUMENT:
             self._leave(old)
         if new is not _NO_DOCUMENT:
+            self.documents = with_room(self.documents)
             self.documents[new.key] = new
+            self.by_number.add(new)
             self._count(new, 1)
 
     def _count_texts(self, old: Document, new: Document) -> None:
@@ -265,21 +279,16 @@ class Index:
 
     def _leave(self, document: Document) -> None:
         document.is_current = False
-        del self.documents[document.key]
+        self.by_number.remove(document)
         for documents in self.missing.values():
             if document in documents:
-                del documents[document]
-                shrink(documents)
+                documents.remove(document)
                 self._own_bytes -= ENTRY_BYTES
         self._count(document, -1)
 
     def _count(self, document: Document, sign: int) -> None:
         """Add a document to the sums, or subtract it."""
-        if count := self.scores.get(document.score, 0) + sign:
-            self.scores[document.score] = count
-        else:
-            self.scores.pop(document.score)
-            shrink(self.scores)
+        add_count(self.scores, document.score.hex(), sign)
         size_bytes = _DOCUMENT_BYTES + len(document.key) + 8 * len(document.values) + len(document.digests)
         if document.sort_values:
             size_bytes += TUPLE_BYTES + 8 * len(document.sort_values)

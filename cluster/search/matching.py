@@ -22,7 +22,7 @@ from cluster.keyspace import geohash
 from cluster.search.pacing import Work, finished
 from cluster.search.runs import BATCH_MAX, Search
 from cluster.search.schema import Field, FieldType
-from cluster.search.structures import Document, Documents, Numbers, in_order
+from cluster.search.structures import Document, Documents, Numbers, contained, in_order
 from cluster.search.words import GAP, GAP_WORDS, STEM, Pattern, is_word
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ class Clause:
 
     def documents(self) -> Work[Documents]:
         """Return all documents that match. The result may be a part of the index."""
-        documents = self.search.index.documents.values()
+        documents = self.search.index.by_number
         return documents if type(self) is Clause else (yield from self.search.selected(documents, self.select))
 
     def gather(self, found: set[Document]) -> Work[None]:
@@ -203,7 +203,7 @@ class Terms(Clause):
         if self.expands or len(self._found()) > 8:
             return list(filter(self._has, documents))
         self.search.spend(1 + len(documents) * len(self._found()))
-        found = {document for posting in self._found() for document in documents if document in posting}
+        found = {document for posting in self._found() for document in contained(documents, posting)}
         return [each for each in documents if each in found or (not each.is_current and self._has(each))]
 
     def _frequencies(self, document: Document, field_id: int) -> Iterable[tuple[str, int]]:
@@ -375,7 +375,7 @@ class VectorRange(Clause):
 class Listed(Clause):
     """The documents of a collection."""
 
-    def __init__(self, documents: dict[Document, None], search: Search) -> None:
+    def __init__(self, documents: Documents, search: Search) -> None:
         super().__init__(search)
         self._documents = documents
 
@@ -388,7 +388,7 @@ class Listed(Clause):
 
     def select(self, documents: Documents) -> Documents:
         self.search.spend(1 + len(documents))
-        return list(filter(self._documents.__contains__, documents))
+        return contained(documents, self._documents)
 
 
 def nothing(search: Search) -> Clause:

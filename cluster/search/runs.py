@@ -78,7 +78,7 @@ class Search:
         """Sort documents by their numbers. Those that have left the index may be left out."""
         if 4 * len(documents) < len(self.index):
             return in_order(documents)
-        return list(filter(documents.__contains__, self.index.documents.values()))
+        return list(filter(documents.__contains__, self.index.by_number))
 
     def spend(self, steps: int) -> None:
         """Count work. A step is about one look at a document or a word."""

@@ -7,16 +7,20 @@ The sizes in bytes are estimates of Python's objects, and each structure keeps t
 
 from __future__ import annotations
 
-import sys
+from bisect import bisect_right
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import islice
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from sortedcontainers import SortedList
 
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
+from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
+from cluster.search import serial_dict
 from cluster.search.pacing import Work, finished
+from cluster.search.serial_dict import SerialDict, shrink
 from cluster.search.words import unpacked_text
 
 TUPLE_BYTES: Final = 48
@@ -25,6 +29,8 @@ ENTRY_BYTES: Final = 40
 """An entry of a dict."""
 _NUMBER_BYTES: Final = 112
 _SORTED_AT_ONCE: Final = 1000
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
 
 
 class Document:
@@ -61,22 +67,74 @@ def in_order(documents: Iterable[Document]) -> list[Document]:
     return sorted(set(documents), key=attrgetter("number"))
 
 
-def shrink(table: dict[Any, Any]) -> None:
-    """Free the unused memory of a dict that has just lost an entry. Python frees it only when the dict grows."""
-    if len(table).bit_count() < 2 and sys.getsizeof(table) > 512 + 128 * len(table):
-        entries = dict(table)
-        table.clear()
-        dict.update(table, entries)
+class DocumentSet(SerialDict[Document, None]):
+    """Documents in the order of their numbers."""
+
+    __slots__ = ()
+
+    def __contains__(self, document: object) -> bool:
+        return isinstance(document, Document) and document in self.block_of(document.number)
+
+    def add(self, document: Document) -> None:
+        self.append(document.number, document, None)
+
+    def remove(self, document: Document) -> None:
+        self.pop(document.number, document)
+
+
+def contained(documents: Iterable[Document], container: Documents) -> list[Document]:
+    """Return those of ``documents`` that are in ``container``."""
+    if type(container) is not DocumentSet:
+        return list(filter(container.__contains__, documents))
+    blocks, ends = container.blocks, container.ends
+    return [each for each in documents if each in blocks[bisect_right(ends, each.number)]]
+
+
+def discard(table: GrowingDict[_Key, _Value], key: _Key) -> None:
+    """Remove a key if it exists, and free the memory that the table no longer needs."""
+    table.pop(key, None)
+    shrink(table if isinstance(table, dict) else table.block_of(key))
+
+
+def add_count(counts: BlockDict[str, int], key: str, change: int) -> None:
+    """Change the count of a key. Keys with the count 0 are left out."""
+    if count := (counts.get(key) or 0) + change:
+        counts[key] = count
+    else:
+        discard(counts, key)
 
 
 class _Posting:
-    """A term with its documents. Most terms have only one, and a tuple is much smaller than a dict."""
+    """A term with its documents. Most terms have only one, or few, and smaller collections suffice for those."""
 
     __slots__ = ("documents", "term")
 
     def __init__(self, term: str, document: Document) -> None:
         self.term = term
-        self.documents: tuple[Document] | dict[Document, None] = (document,)
+        self.documents: tuple[Document] | dict[Document, None] | DocumentSet = (document,)
+
+    def add(self, document: Document) -> None:
+        documents = self.documents
+        if isinstance(documents, tuple):
+            self.documents = {documents[0]: None, document: None}
+        elif isinstance(documents, dict):
+            documents[document] = None
+            if len(documents) >= serial_dict.BLOCK_ENTRIES:
+                self.documents = DocumentSet(documents)
+        else:
+            documents.add(document)
+
+    def remove(self, document: Document) -> None:
+        """Remove one of several documents."""
+        documents = self.documents
+        assert not isinstance(documents, tuple)
+        if isinstance(documents, dict):
+            del documents[document]
+            shrink(documents)
+        else:
+            documents.remove(document)
+        if len(documents) == 1:
+            self.documents = (next(iter(documents)),)
 
 
 class SortedTerms:
@@ -84,15 +142,16 @@ class SortedTerms:
 
     def __init__(self) -> None:
         self._sorted = SortedList()
-        self._unsorted: dict[str, None] = {}
+        self._unsorted: GrowingDict[str, None] = {}
         """New terms that the next pattern sorts. Most indexes never get a pattern."""
         self.memory_bytes = self.record_count = 0
 
     def sorting(self) -> Work[None]:
         """Sort the new terms, which ``starting_with`` would else do without a pause."""
         while self._unsorted:
-            for _ in range(min(len(self._unsorted), _SORTED_AT_ONCE)):
-                self._sorted.add(self._unsorted.popitem()[0])
+            for term in list(islice(self._unsorted, _SORTED_AT_ONCE)):
+                del self._unsorted[term]
+                self._sorted.add(term)
             if not self._unsorted:
                 self._unsorted.clear()  # That frees its memory.
             yield
@@ -112,28 +171,26 @@ class Tags(SortedTerms):
 
     def __init__(self) -> None:
         super().__init__()
-        self._postings: dict[str, _Posting] = {}
+        self._postings: GrowingDict[str, _Posting] = {}
 
     def documents_with(self, term: str) -> Documents:
         posting = self._postings.get(term)
         return () if posting is None else posting.documents
 
     def add(self, document: Document, terms: Sequence[str]) -> Sequence[str]:
-        postings = self._postings
         different = set(terms)
         for term in different:
-            posting = postings.get(term)
+            posting = self._postings.get(term)
             if posting is None:
-                postings[term] = _Posting(term, document)
+                self._postings = with_room(self._postings)
+                self._postings[term] = _Posting(term, document)
                 self.memory_bytes += _POSTING_BYTES + len(term)
                 self._sorted.add(term)
-            elif isinstance(posting.documents, tuple):
-                posting.documents = {posting.documents[0]: None, document: None}
             else:
-                posting.documents[document] = None
+                posting.add(document)
         self.record_count += len(different)
         self.memory_bytes += TUPLE_BYTES + 8 * len(terms) + ENTRY_BYTES * len(different)
-        return tuple([postings[term].term for term in terms])  # All documents share one string for a term.
+        return tuple([self._postings[term].term for term in terms])  # All documents share one string for a term.
 
     def move(self, old: Document, new: Document, terms: Sequence[str]) -> None:
         for term in terms:
@@ -141,23 +198,19 @@ class Tags(SortedTerms):
             if isinstance(posting.documents, tuple):
                 posting.documents = (new,)
             else:
-                del posting.documents[old]
-                posting.documents[new] = None
+                posting.add(new)
+                posting.remove(old)
 
     def remove(self, document: Document, terms: Sequence[str]) -> None:
         different = set(terms)
         for term in different:
             posting = self._postings[term]
             if isinstance(posting.documents, tuple):
-                del self._postings[term]
-                shrink(self._postings)
+                discard(self._postings, term)
                 self._sorted.discard(term)
                 self.memory_bytes -= _POSTING_BYTES + len(term)
             else:
-                del posting.documents[document]
-                shrink(posting.documents)
-                if len(posting.documents) == 1:
-                    posting.documents = (next(iter(posting.documents)),)
+                posting.remove(document)
         self.record_count -= len(different)
         self.memory_bytes -= TUPLE_BYTES + 8 * len(terms) + ENTRY_BYTES * len(different)
 

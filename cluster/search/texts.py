@@ -14,11 +14,13 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import compress, repeat
+from itertools import chain, compress, repeat
 from operator import attrgetter, is_, itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from cluster.search.structures import ENTRY_BYTES, Document, Documents, SortedTerms, shrink
+from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
+from cluster.search.serial_dict import SerialDict
+from cluster.search.structures import ENTRY_BYTES, Document, Documents, SortedTerms, add_count, discard
 from cluster.search.words import cached_stem_entry, is_word, packed_text, stem_entry, unpacked_text
 
 if TYPE_CHECKING:
@@ -88,11 +90,13 @@ class _Owners:
         return self._posting.size
 
     def __iter__(self) -> Iterator[Document]:
-        owners, posting = self._texts.owners, self._posting
-        return iter([owners[entry >> FREQUENCY_BITS] for block in (*posting.blocks, posting) for entry in block])
+        owners, ends, posting = self._texts.owners.blocks, self._texts.owners.ends, self._posting
+        entries = chain(*posting.blocks, posting)
+        return iter([owners[bisect_right(ends, row := entry >> FREQUENCY_BITS)][row] for entry in entries])
 
-    def __contains__(self, document: object) -> bool:
-        return self._posting.find(self._texts.rows.get(document, 0)) is not None
+    def __contains__(self, document: Any) -> bool:
+        rows = self._texts.rows
+        return self._posting.find(rows.blocks[bisect_right(rows.ends, document.number)].get(document, 0)) is not None
 
 
 class Texts(SortedTerms):
@@ -103,10 +107,10 @@ class Texts(SortedTerms):
         super().__init__()
         self._field_counts = vocabulary.field_counts
         self._language = language
-        self._postings: dict[str, _Posting] = {}
-        self.owners: dict[int, Document] = {}
+        self._postings: GrowingDict[str, _Posting] = {}
+        self.owners: SerialDict[int, Document] = SerialDict({})
         """By row."""
-        self.rows: dict[object, int] = {}
+        self.rows: SerialDict[Document, int] = SerialDict({})
         """By document. No text has the row 0."""
         self._last_row = 0
         vocabulary.fields.append(self)
@@ -123,11 +127,12 @@ class Texts(SortedTerms):
     def frequency(self, term: str, document: Document) -> int:
         """Return how often a current document has a term."""
         posting = self._postings.get(term)
-        found = None if posting is None else posting.find(self.rows.get(document, 0))
+        found = None if posting is None else posting.find(self.rows.block_of(document.number).get(document, 0))
         return 0 if found is None else found[0][found[1]] & FREQUENCY_MAX
 
-    def rows_of(self, documents: Iterable[Document]) -> Iterator[int]:
-        return map(self.rows.get, documents, repeat(0))
+    def rows_of(self, documents: Iterable[Document]) -> list[int]:
+        rows, ends = self.rows.blocks, self.rows.ends
+        return [rows[bisect_right(ends, document.number)].get(document, 0) for document in documents]
 
     def packed(self, term: str) -> bytes:
         """Return the entries of a term, as integers of 64 bits."""
@@ -136,7 +141,8 @@ class Texts(SortedTerms):
 
     def add(self, document: Document, text: Text) -> str:
         row = self._last_row = self._last_row + 1
-        self.owners[row], self.rows[document] = document, row
+        self.owners.append(row, row, document)
+        self.rows.append(document.number, document, row)
         terms, frequencies = text.words, Counter(text.words)
         postings = self._postings_of(frequencies)
         if self._language in (None, text.language):
@@ -169,25 +175,26 @@ class Texts(SortedTerms):
         return postings
 
     def _new_posting(self, term: str) -> _Posting:
+        self._postings = with_room(self._postings)
         posting = self._postings[term] = _Posting("q")
         posting.stem, posting.blocks, posting.in_blocks = None, (), 0
         if is_word(term):
+            self._unsorted = with_room(self._unsorted)
             self._unsorted[term] = None
             if self._language is not None:
                 posting.stem = stem_entry(term, self._language)
-        self._field_counts[term] = self._field_counts.get(term, 0) + 1
+        add_count(self._field_counts, term, 1)
         self.memory_bytes += posting.bytes_with(term)
         return posting
 
     def move(self, old: Document, new: Document, packed: str) -> None:
-        row = self.rows[new] = self.rows.pop(old)
-        self.owners[row] = new
+        row = self.rows.pop(old.number, old)
+        self.rows.append(new.number, new, row)
+        self.owners.block_of(row)[row] = new
 
     def remove(self, document: Document, packed: str) -> None:
-        row = self.rows.pop(document)
-        del self.owners[row]
-        shrink(self.rows)
-        shrink(self.owners)
+        row = self.rows.pop(document.number, document)
+        self.owners.pop(row, row)
         different = set(unpacked_text(packed))
         for term in different:
             self._remove_row(term, row)
@@ -210,12 +217,10 @@ class Texts(SortedTerms):
                 posting.blocks = tuple(filter(None, posting.blocks))
                 self.memory_bytes -= _BLOCK_BYTES
         if not posting and not posting.blocks:
-            del self._postings[term]
-            shrink(self._postings)
+            discard(self._postings, term)
             self._sorted.discard(term)
-            self._unsorted.pop(term, None)
-            shrink(self._unsorted)
-            _subtract(self._field_counts, term)
+            discard(self._unsorted, term)
+            add_count(self._field_counts, term, -1)
             self.memory_bytes -= posting.bytes_with(term)
 
 
@@ -224,9 +229,9 @@ class Vocabulary:
 
     def __init__(self) -> None:
         self.fields: list[Texts] = []
-        self.field_counts: dict[str, int] = {}
+        self.field_counts: BlockDict[str, int] = BlockDict({})
         """For each word and stem, the number of fields that have it."""
-        self._repeats: Counter[str] = Counter()
+        self._repeats: BlockDict[str, int] = BlockDict({})
         """For a term, how often a document has it in a further field."""
 
     @property
@@ -235,16 +240,17 @@ class Vocabulary:
 
     def count(self, term: str) -> int:
         """Return the number of documents that have a term in any text field."""
-        count = -self._repeats.get(term, 0)
+        count = -(self._repeats.get(term) or 0)
         for texts in self.fields:
             count += texts.count(term)
         return count
 
     def replace(self, old: Sequence[Sequence[str]], new: Sequence[Sequence[str]]) -> None:
         """Count a document with the text fields ``new`` in place of one with ``old``."""
-        self._repeats.update(_repeated(new))
+        for term in _repeated(new):
+            add_count(self._repeats, term, 1)
         for term in _repeated(old):
-            _subtract(self._repeats, term)
+            add_count(self._repeats, term, -1)
 
 
 def _repeated(fields: Sequence[Sequence[str]]) -> list[str]:
@@ -256,11 +262,3 @@ def _repeated(fields: Sequence[Sequence[str]]) -> list[str]:
             repeated += seen.intersection(terms)
         seen.update(terms)
     return repeated
-
-
-def _subtract(counts: dict[str, int], term: str) -> None:
-    if count := counts[term] - 1:
-        counts[term] = count
-    else:
-        counts.pop(term)
-        shrink(counts)

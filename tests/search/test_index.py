@@ -22,10 +22,10 @@ from hypothesis import strategies as st
 from packaging.requirements import Requirement
 
 from cluster.errors import CommandError
-from cluster.keyspace import geohash
+from cluster.keyspace import block_dict, geohash
 from cluster.search import hits as hits_module
 from cluster.search import index as index_module
-from cluster.search import runs, vectors, words
+from cluster.search import runs, serial_dict, vectors, words
 from cluster.search import texts as texts_module
 from cluster.search.hits import Hits
 from cluster.search.index import Index
@@ -167,6 +167,8 @@ def small_pieces() -> Iterator[None]:
     """Give an index of a few documents the blocks and the pauses of a large one."""
     with (
         patch.object(texts_module, "BLOCK_ENTRIES", 3),
+        patch.object(serial_dict, "BLOCK_ENTRIES", 3),
+        patch.object(block_dict, "BLOCK_ENTRIES", 3),
         patch.object(vectors, "_BATCH_ROWS", 4),
         patch.multiple(runs, _BATCH_MIN=2, BATCH_MAX=4),
     ):
@@ -217,6 +219,23 @@ def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
     for key in list(index.keys()):
         index.remove(key)
     assert (index.memory_bytes, index.term_count, index.record_count, len(index)) == (empty_bytes, 0, 0, 0)
+
+
+@pytest.mark.usefixtures("small_pieces")
+def test_the_tables_of_an_index_grow_and_shrink_in_blocks() -> None:
+    index, keys = new_index(b"i SCHEMA t TEXT g TAG h TAG INDEXMISSING"), [b"k%d" % number for number in range(30)]
+    for score, key in enumerate(keys):
+        index.put(key, {b"t": [b"common " + key], b"g": [b"all," + key]}, float(score))
+    texts, tags, _ = index.structures
+    ordered = [index.by_number, index.missing[b"h"], texts.rows, texts.owners, tags.documents_with("all")]
+    hashed = [index.documents, index.scores, index.vocabulary.field_counts, texts._postings, texts._unsorted]
+    assert min(len(table.blocks) for table in [*ordered, *hashed, tags._postings]) >= 10
+    for key in keys[:4] + keys[9:15] + keys[-3:]:
+        index.remove(key)
+    index.put(b"k5", {b"t": [b"common k5"], b"g": [b"all,k5"]}, 0.5)
+    assert all(block for table in ordered for block in table.blocks)
+    for text in (b"*", b"common", b"comm*", b"@g:{all}", b"ismissing(@h)", b"common @g:{all} ismissing(@h)"):
+        assert list(found(index, text).keys()) == [keys[4], *keys[6:9], *keys[15:-3], b"k5"], text
 
 
 def scanned(stored: dict[bytes, Values], test: Test, admits: Callable[[bytes], bool] | None) -> list[bytes]:
@@ -302,7 +321,7 @@ def test_new_fields_are_empty_until_a_key_is_put_again() -> None:
     assert finished(
         found(index, b"common (@n:[1 1] | @p:[0 0 9 km] | @g:{al*} | @v:[VECTOR_RANGE 9 $q])").ranking(9)
     ) == [b"a"]
-    assert [index.sort_value(each, index.field_ids[b"n"]) for each in index.documents.values()] == [None, 1.0]
+    assert [index.sort_value(each, index.field_ids[b"n"]) for each in index.by_number] == [None, 1.0]
     index.put(b"b", {b"t": values[b"t"]})
     assert finished(found(index, b"ismissing(@g)").ranking(9)) == [b"b"]
 

@@ -112,7 +112,7 @@ def test_a_query_pauses_while_it_hides_expired_fields(pauses: Pauses) -> None:
     pauses.other.pipeline(*(("HPEXPIRE", f"h:{number}", 10, "FIELDS", 1, "kind") for number in range(12)))
     pauses.time.pass_ms(11)
     assert pauses.bench.server.search is not None
-    documents = list(pauses.bench.server.search.followers[b"i"].index.documents.values())
+    documents = list(pauses.bench.server.search.followers[b"i"].index.by_number)
     client = pauses.begin(KEYS)
     assert 0 < sum(document.is_current for document in documents) < 12
     assert pauses.reply(client) == [0]
