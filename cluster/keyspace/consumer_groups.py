@@ -126,7 +126,8 @@ class PendingList:
             block = bisect_left(last_ids, entry_id)
             position = bisect_left(self._ids[block], entry_id)
         entries, ids = self._entries[block], self._ids[block]
-        self._earliest_ms[block] = min(self._earliest_ms[block], pending.delivered_ms)
+        if pending.delivered_ms < self._earliest_ms[block]:  # noqa: PLR1730  (``min`` would slow each delivery.)
+            self._earliest_ms[block] = pending.delivered_ms
         if position < len(ids) and ids[position] == entry_id:
             entries[position] = pending
             return
@@ -185,9 +186,8 @@ class PendingList:
 
     def set_time(self, pending: Pending, delivered_ms: int) -> None:
         """Set the delivery time of an entry of this list."""
-        if delivered_ms < pending.delivered_ms:
-            block = bisect_left(self._last_ids, pending.entry_id)
-            self._earliest_ms[block] = min(self._earliest_ms[block], delivered_ms)
+        block = bisect_left(self._last_ids, pending.entry_id)
+        self._earliest_ms[block] = min(self._earliest_ms[block], delivered_ms)
         pending.delivered_ms = delivered_ms
 
     def oldest(self, exists: Callable[[StreamId], bool], latest_ms: int, most: int) -> list[Pending]:

@@ -162,3 +162,12 @@ def test_finding_the_oldest_entries_reads_one_block(entries_per_ms):
         pending.add(Pending(entry_id, b"", entry_id // entries_per_ms))
     pending._entries[1:] = map(Unreadable, pending._entries[1:])
     assert [each.entry_id for each in pending.oldest(bool, 10**6, 2)] == [1, 2]
+
+
+def test_an_entry_that_is_deleted_added_and_delivered_again_can_be_claimed():
+    group = Group(0)
+    consumer = group.add_consumer(b"c", 0)
+    pending = group.deliver(1, consumer, 10)
+    assert group.pending.oldest(lambda _: False, 20, 1) == []
+    group.deliver(1, consumer, 30)
+    assert group.pending.oldest(bool, 40, 1) == [pending]
