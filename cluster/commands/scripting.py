@@ -105,7 +105,8 @@ def script_show(client: Session, argv: list[bytes]) -> bytes:
 def script_flush(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3 or (len(argv) == 3 and argv[2].lower() not in (b"sync", b"async")):
         raise CommandError(b"ERR SCRIPT FLUSH only support SYNC|ASYNC option")
-    client.server.scripting.flush()
+    lazily = argv[2].lower() == b"async" if len(argv) == 3 else client.server.settings.lazyfree_lazy_user_flush
+    client.server.scripting.flush(lazily=lazily)
     return OK
 
 

@@ -45,11 +45,11 @@ class LinkedDict(Generic[V]):
 
     def move_to_end(self, key: bytes) -> None:
         """Make a key the last one, if it exists."""
-        if key in self._links and key != self._last:
-            link = self._links[key]
+        last = self._last
+        if key != last and last is not None and (link := self._links.get(key)) is not None:
             self._join(link.earlier, link.later)
-            self._join(self._last, key)
-            self._join(key, None)
+            self._links[last].later = self._last = key
+            link.earlier, link.later = last, None
 
     def remove(self, key: bytes) -> bool:
         """Remove a key; return False if it is missing."""

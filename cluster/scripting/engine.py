@@ -55,6 +55,7 @@ _COMPILE_FACTOR: Final = 32
 _STEP_KB: Final = 4
 """A step of the garbage collector for each library. Without it, many libraries leave as much garbage as they need."""
 _LITTLE_BYTES: Final = 32 * 1024
+_FREEING_STEP_KB: Final = 32
 _QUICK_SWEEP_BYTES: Final = 2 << 20
 _REFERENCES: Final = (7900, 1000)
 """Number of values that a function called from Lua can receive. lupa's table for them is grown in advance."""
@@ -296,6 +297,10 @@ class LuaEngine:
         while self._used() < before_bytes:  # Each collection only halves Lua's buffer and its table of strings.
             before_bytes = self._used()
             self._runtime.gccollect()
+
+    def collect_some(self) -> bool:
+        """Do a short step of garbage collection, and return whether it has ended a cycle."""
+        return self._collect_garbage(b"step", _FREEING_STEP_KB)
 
     def _make_room_for(self, size: int) -> bool:
         if self.has_room_for(size):

@@ -14,7 +14,7 @@ import enum
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.keyspace.block_dict import GrowingDict, with_room
+from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
 from cluster.keyspace.glob import Matcher, matcher, matches, may_begin_with, text_within
 from cluster.resp.encode import bulk, bulk_array, integer
 from cluster.sessions.session import Session
@@ -115,7 +115,7 @@ class ChannelTable:
     def __init__(self) -> None:
         self.subscribers: dict[ChannelKind, GrowingDict[bytes, Subscribers]] = {kind: {} for kind in ChannelKind}
         self._channels, self._patterns, self._shard_channels = self.subscribers.values()
-        self._texts: dict[bytes, str] = {}
+        self._texts: BlockDict[bytes, str] = BlockDict({})
         """For each pattern, a text that every matching channel contains. Python searches in ``str`` much faster than in
         ``bytes``."""
         self._slots: dict[int, GrowingDict[bytes, None]] = {}
@@ -135,18 +135,21 @@ class ChannelTable:
         if held is None:
             held = client.subscriptions = Subscriptions()
             held.is_anonymous = is_anonymous
-        if name in held.names[kind]:
+        own = held.names[kind]
+        if name in own:
             return
         if kind is not ChannelKind.PATTERN:
-            held.names[kind] = with_room(held.names[kind])
-        held.names[kind][name] = None
+            own = held.names[kind] = with_room(own)
+        own[name] = None
         held.text_bytes += _text_bytes(kind, name)
         if held.is_anonymous:
             return
         table = self.subscribers[kind]
         if name not in table:
-            table = self.subscribers[kind] = with_room(table)
-            self._channels, self._patterns, self._shard_channels = self.subscribers.values()
+            table = with_room(table)
+            if table is not self.subscribers[kind]:
+                self.subscribers[kind] = table
+                self._channels, self._patterns, self._shard_channels = self.subscribers.values()
             table[name] = {}
             self.keyspace_names += _may_hear_keyspace(kind, name)
             self.unheard_events.clear()
@@ -209,7 +212,7 @@ class ChannelTable:
 
     def has_subscribers(self) -> bool:
         """Return whether any channel or pattern has a subscriber."""
-        return len(self._channels) > 0 or len(self._texts) > 0
+        return len(self._channels) > 0 or len(self._patterns) > 0
 
     def publish(self, channel: bytes, payload: bytes) -> int:
         """Deliver a message to the subscribers on this node; return the number of subscriptions it matched."""
@@ -217,10 +220,10 @@ class ChannelTable:
         subscribers = self._channels.get(channel)
         if subscribers is not None:
             receivers += _deliver(subscribers, [b"message", channel, payload])
-        if not self._texts:
+        if not len(self._patterns):
             return receivers
         name = channel.decode("latin-1")
-        for pattern in [pattern for pattern, text in self._texts.items() if text in name]:
+        for pattern in [pattern for block in self._texts.blocks for pattern, text in block.items() if text in name]:
             if (channel or not pattern) and matches(pattern, channel):  # An empty channel does not match ``*``.
                 receivers += _deliver(self._patterns[pattern], [b"pmessage", pattern, channel, payload])
         return receivers

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.acl.key_names import Grant, grants_of, is_narrowed, may_access, may_read, reads_all_keys
 from cluster.acl.users import User
-from cluster.keyspace.block_dict import BlockDict
+from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
 from cluster.keyspace.database import Database
 from cluster.resp.encode import RESP2, RESP3, bulk, bulk_array, integer
 from cluster.sessions.key_positions import keys_of
@@ -109,7 +109,7 @@ class TrackingTable:
         self.item_count = 0
         """Number of ids in ``keys``."""
         self._key_bytes = 0
-        self.prefixes: dict[bytes, _Broadcast] = {}
+        self.prefixes: GrowingDict[bytes, _Broadcast] = {}
         self._prefix_lengths: dict[int, int] = {}
         """The number of prefixes of each length. A changed key needs one lookup per length, not one per prefix."""
         self._changed_prefixes: set[bytes] = set()
@@ -137,6 +137,7 @@ class TrackingTable:
         client.tracking = wanted
         for prefix in wanted.prefixes:
             if prefix not in self.prefixes:
+                self.prefixes = with_room(self.prefixes)
                 self.prefixes[prefix] = _Broadcast()
                 self._prefix_lengths[len(prefix)] = self._prefix_lengths.get(len(prefix), 0) + 1
             self.prefixes[prefix].clients[client] = None
@@ -239,7 +240,7 @@ class TrackingTable:
 
     def key_changed(self, database: Database, key: bytes) -> None:
         """Invalidate a changed key for its clients (trackingInvalidateKey). This is the observer of the keyspace."""
-        if self.prefixes and not (database.keyspace.hidden.has_key(key) and key in database.table):
+        if self._prefix_lengths and not (database.keyspace.hidden.has_key(key) and key in database.table):
             # As in Redis, broadcasting clients are told of changes by their own scripts, even with NOLOOP.
             has_no_changer = database.keyspace.is_housekeeping or self._server.scripting.current is not None
             changer = None if has_no_changer else self._current

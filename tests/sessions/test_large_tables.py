@@ -2,8 +2,10 @@
 
 import pytest
 
+from cluster import clock
 from cluster.keyspace import block_dict
 from cluster.keyspace.block_dict import BlockDict
+from cluster.keyspace.reclaim import RECLAIMER
 from cluster.sessions.channels import ChannelKind
 from cluster.slots.hashing import key_slot
 from tests.support.sessions import ServerHarness
@@ -37,6 +39,7 @@ def test_subscriptions(bench, channel_kind, subscribe, publish):
     assert has_blocks(channels.subscribers[channel_kind])
     assert list(held) == NAMES if channel_kind is ChannelKind.PATTERN else has_blocks(held)
     assert channel_kind is not ChannelKind.SHARD or has_blocks(channels._slots[key_slot(b"a")])
+    assert channel_kind is not ChannelKind.PATTERN or has_blocks(channels._texts)
     assert {other.ask(publish, name, "x") for name in NAMES} == {b":1\r\n"}
     listener.ask("RESET")
     assert {other.ask(publish, name, "x") for name in NAMES} == {b":0\r\n"}
@@ -52,6 +55,17 @@ def test_watched_keys(bench, change):
     other.ask(*change)
     assert client.pipeline(("MULTI",), ("EXEC",)) == b"+OK\r\n*-1\r\n"
     assert bench.server.watches.key_count == 0
+
+
+def test_broadcast_prefixes(bench):
+    listener, other, tracking = bench.connect(), bench.connect(), bench.server.tracking
+    listener.ask("HELLO", 3)
+    listener.ask("CLIENT", "TRACKING", "ON", "BCAST", *[word for name in NAMES for word in ("PREFIX", name + b":")])
+    assert has_blocks(tracking.prefixes)
+    other.ask("SET", NAMES[-1] + b":k", "x")
+    assert NAMES[-1] + b":k" in listener.read()
+    listener.ask("CLIENT", "TRACKING", "OFF")
+    assert not tracking.prefixes
 
 
 def test_awaited_keys(bench):
@@ -100,3 +114,16 @@ def test_cached_scripts(bench):
     blocks = scripting.cache.blocks + scripting._scripts.blocks
     client.ask("SCRIPT", "FLUSH")
     assert not any(blocks) and not scripting.cache
+
+
+def test_an_asynchronous_flush_frees_many_scripts_in_steps(bench):
+    client, scripting = bench.connect(), bench.server.scripting
+    client.pipeline(*[("SCRIPT", "LOAD", b"return '%b'" % (name * 5000)) for name in NAMES])
+    scripts_bytes = 5000 * len(b"".join(NAMES))
+    assert client.ask("SCRIPT", "FLUSH", "ASYNC") == b"+OK\r\n"
+    assert not scripting.cache and scripting.eval_bytes() > scripts_bytes
+    assert client.ask("EVAL", "return 1", 0) == b":1\r\n"
+    RECLAIMER.drain(10**9)
+    for _ in range(100):
+        bench.server.timers.run_due(clock.monotonic_ms() + 1)
+    assert not scripting._cycles_left and scripting.eval_bytes() < scripts_bytes / 4

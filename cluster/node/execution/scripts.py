@@ -22,6 +22,7 @@ from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
 from cluster.keyspace.linked_dict import LinkedDict
+from cluster.keyspace.reclaim import RECLAIMER
 from cluster.keyspace.strings import INT64_MIN
 from cluster.late_imports import POLL_S
 from cluster.node.execution.busy_request import BusyRequest
@@ -87,6 +88,8 @@ class Scripting:
         self._evictable: LinkedDict[bytes] = LinkedDict()
         """The SHA1s of the scripts that may leave the cache, the least recently used first."""
         self._evictable_bytes = 0
+        self._cycles_left = 0
+        """The cycles of Lua's garbage collector that a lazy flush still needs."""
         self._encoders = encoders_of(server.settings.compat_mode)
         self._calls = ScriptCalls(server)
         self.call = self._calls.call
@@ -110,15 +113,31 @@ class Scripting:
             self._engine = LuaEngine(self, settings=self._server.settings)
         return self._engine
 
-    def flush(self) -> None:
-        """Empty the cache, and free the memory of its scripts. Scripts leave nothing else behind."""
-        for mapping in (self.cache, self._scripts):
-            for block in mapping.blocks if isinstance(mapping, BlockDict) else [mapping]:
-                block.clear()  # At once, so that Lua can free the functions.
+    def flush(self, *, lazily: bool) -> None:
+        """Empty the cache, and free the memory of its scripts. Scripts leave nothing else behind.
+
+        A large cache is freed in steps if ``lazily`` is set, unless the next scripts may need its memory.
+        """
+        in_steps = lazily and isinstance(self.cache, BlockDict) and not self.engine.is_low_on_memory(0)
+        if not in_steps:
+            for mapping in (self.cache, self._scripts):
+                for block in mapping.blocks if isinstance(mapping, BlockDict) else [mapping]:
+                    block.clear()
         self.cache, self._scripts, self._evictable = {}, {}, LinkedDict()
         self._cached_bytes = self._evictable_bytes = 0
-        if self._engine is not None:
+        if in_steps:
+            if not self._cycles_left:
+                self._server.timers.call_at(clock.monotonic_ms() + 1, self._collect_flushed)
+            self._cycles_left = 2  # A cycle that is under way may have marked the scripts already.
+        elif self._engine is not None:
             self._engine.free_unused()
+
+    def _collect_flushed(self) -> None:
+        """Let Lua free some flushed scripts, once lazy freeing has dropped the references to them."""
+        if self.current is None and not RECLAIMER and self.engine.collect_some():
+            self._cycles_left -= 1
+        if self._cycles_left:
+            self._server.timers.call_at(clock.monotonic_ms() + 1, self._collect_flushed)
 
     def load(self, body: bytes, *, for_eval: bool = False) -> CachedScript:
         """Return the cached script with this source; compile and cache it if it is new. Raises CommandError."""
