@@ -49,8 +49,6 @@ if TYPE_CHECKING:
 EVENTS_MAX: Final = 256
 ITERATION_NS: Final = 2_000_000
 """The time budget of an event-loop iteration. Clients that were not served go first in the next one."""
-GROUP_AFTER_NS: Final = 50_000
-"""After a shorter iteration, so few requests have arrived that another poll costs more than it saves."""
 TIME_SLICE_NS: Final = 5_000_000
 """How long event-loop iterations may run back to back before the reactor yields to other trio tasks.
 
@@ -331,41 +329,10 @@ class Reactor:
             events.reverse()
         left = self._input.serve(events, ends_ns)
         self._served_fd = events[-1][0] if events else -1
-        if not left and (server.aof.buffer_bytes or server.event_loop.feed.has_news_for_replicas()):
-            if began_ns and GROUP_AFTER_NS < clock.monotonic_ns() - began_ns < ITERATION_NS // 2:
-                left = self._serve_latecomers(ends_ns)
         if left:
             self.output.retry_replicas()
         self._in_iteration = False
         self.output.flush()
-        return left
-
-    def _serve_latecomers(self, ends_ns: int) -> list[tuple[int, int]]:
-        """Serve the clients that became ready during this iteration; return the events for which there was no time.
-
-        Their writes share the iteration's write to the AOF and to each replica, which costs as much as ten requests
-        (group commit). A client with unsent replies waits for the next iteration: its input may have ended, and
-        reading that end would drop the replies.
-
-        All clients wait if something else must be seen first: a master's stream, a stall of this process, or a client
-        that may have left. For example, if A closes during BLPOP and B then pushes, B's element must not go to A.
-        """
-        if self.watched or self._run_queue.has_clients or self._time_slices.is_over or self._server.event_loop.is_idle:
-            return []
-        events: list[tuple[int, int]] = []
-        for fd, mask in self.poller.poll(0, EVENTS_MAX):
-            client = self._clients.get(fd) or self._tls_clients.get(fd)
-            if client is None or client.replica is not None:
-                continue
-            if client.blocked is not None or mask & ~(READ | WRITE):
-                return []
-            if mask == READ and not client.write_scheduled:
-                events.append((fd, mask))
-        if not events or clock.monotonic_ns() > ends_ns:
-            return []
-        self._server.keyspace.now_ms = clock.unix_ms()
-        left = self._input.serve(events, ends_ns)
-        self._served_fd = events[-1][0]
         return left
 
     def _is_replica(self, fd: int) -> bool:
