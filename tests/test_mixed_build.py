@@ -1,8 +1,10 @@
 """Tests of .ci/make-mixed-build. All but the last one use a package whose C extension has a single constant."""
 
 import os
+import shlex
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -24,6 +26,7 @@ PyMODINIT_FUNC PyInit_kernel(void) { return PyModule_Create(&module); }
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
+    root = tmp_path / "my clone"
     files = {
         SCRIPT: (REPOSITORY / SCRIPT).read_text(),
         "tools/redis_cluster_cli.py": "",
@@ -34,11 +37,11 @@ def checkout(tmp_path: Path) -> Path:
         "cluster/native/module.c": KERNEL,
     }
     for name, text in files.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
-    done = make(tmp_path)
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    done = make(root)
     assert (done.returncode, done.stderr) == (0, "")
-    return tmp_path
+    return root
 
 
 def make(checkout: Path, build: Path = Path("build/mixed"), **variables: str) -> subprocess.CompletedProcess[str]:
@@ -84,7 +87,7 @@ def test_other_changes_reach_the_copy_without_a_compiler(checkout: Path) -> None
     [("#error broken", "broken"), (KERNEL + "extern int absent; int *used = &absent;", "undefined symbol: absent")],
     ids=["does not compile", "does not load"],
 )
-def test_a_failure_prints_one_line_and_leaves_no_old_library(checkout: Path, source: str, logged: str) -> None:
+def test_a_failure_prints_one_line_and_spares_running_nodes(checkout: Path, source: str, logged: str) -> None:
     (checkout / "cluster/native/module.c").write_text(source)
 
     done = make(checkout)
@@ -93,7 +96,20 @@ def test_a_failure_prints_one_line_and_leaves_no_old_library(checkout: Path, sou
     assert done.returncode == 1
     assert line.startswith("Using the Python build") and line.endswith("build/mixed.log.")
     assert logged in (checkout / "build/mixed.log").read_text()
-    assert not (checkout / "build/mixed").exists()
+    assert kernel_in(checkout / "build/mixed") == "first"
+
+
+def test_examples_that_start_together_share_one_compilation(checkout: Path) -> None:
+    (checkout / "cluster/native/kernel.h").write_text('#define TEXT "later"\n')
+    calls = checkout / "calls"
+    compiler = f"""sh -c 'echo >> "$0"; exec cc "$@"' {shlex.quote(str(calls))}"""
+
+    with ThreadPoolExecutor(3) as pool:
+        results = list(pool.map(lambda _: make(checkout, CC=compiler), range(3)))
+
+    assert [(done.returncode, done.stderr) for done in results] == [(0, "")] * 3
+    assert len(calls.read_text().splitlines()) == 2  # One call compiles, and one links.
+    assert kernel_in(checkout / "build/mixed") == "later"
 
 
 @pytest.mark.release
