@@ -34,7 +34,7 @@ from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
 from hashslot.control_port import ControlPort
 from hashslot.errors import ReplyError, Unsupported, UnusedFault
-from hashslot.listening import with_addresses
+from hashslot.listening import lacks_password, with_addresses
 from hashslot.local_commands import command_of
 from hashslot.persistent import PersistentCluster, PersistentNode, PersistentSentinel, PersistentShard
 from hashslot.ports import BUS_PORT_OFFSET, PortsTaken
@@ -293,6 +293,8 @@ class Keeper:
         status = {"kind": self.kind, **ports, "environment": environment, "nodes": nodes, "faults": faults}
         if isinstance(self.servers, Cluster) and self.servers._has_open_bus:
             status["has_open_bus"] = True
+        if lacks_password(self.options):
+            status["lacks_password"] = True
         return status
 
     def serve(self, listener: socket.socket) -> None:

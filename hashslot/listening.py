@@ -12,6 +12,8 @@ import re
 import socket
 from typing import Any, Final
 
+from hashslot.directives import word_of
+
 LOOPBACK: Final = "127.0.0.1"
 
 
@@ -21,7 +23,8 @@ def with_addresses(kind: str, options: dict[str, Any], bind: str, announce: str 
         address = ipaddress.ip_address(bind)
     except ValueError:
         raise ValueError(f"--bind needs an IP address, such as 0.0.0.0, not {bind!r}.") from None
-    if not address.is_loopback:
+    # An empty password is not enough to do without one, because it may come from a shell variable that is not set.
+    if not address.is_loopback and word_of(options["directives"], "protected-mode") != "no":
         if not options["password"]:
             raise ValueError(f"--bind {bind} needs --password, because other machines can then connect.")
         if kind == "sentinel" and not options["sentinel_password"]:
@@ -42,6 +45,12 @@ def with_addresses(kind: str, options: dict[str, Any], bind: str, announce: str 
         elif kind != "single" and own != host:
             raise ValueError(f"With --{kind}, --announce needs an address on which the servers listen.")
     return {**options, "host": host, "directives": {**directives, **options["directives"]}}
+
+
+def lacks_password(options: dict[str, Any]) -> bool:
+    """Return whether other machines can connect to a set with these options, and one of its passwords is missing."""
+    passwords = [options[name] for name in ("password", "sentinel_password") if name in options]
+    return not ipaddress.ip_address(options["bind"]).is_loopback and not all(passwords)
 
 
 def _own_address(name: str, version: int) -> str | None:

@@ -80,7 +80,7 @@ def run_up(context: Context, arguments: argparse.Namespace) -> bool:
                 hint=f"Stop it with: {_program()} down --port {arguments.port}\nOr choose another --port.",
             )
         status = _ask(arguments, "up")
-    _warn_of_open_bus(context.console, status)
+    _warn_of_open_ports(context.console, status)
     _show(context.console, {"do": "up"}, status, arguments.json)
     if context.console.is_terminal and not arguments.json and "control_port" in status:
         context.console.line(f"  Control port: {status['control_port']}")
@@ -91,7 +91,7 @@ def run_program(context: Context, arguments: argparse.Namespace) -> bool:
     """Run a program while a set is up, and exit with the program's status."""
     request = _request(_given_options(arguments), arguments.port)
     with _refusals(), background.new_keeper(request, stays=False) as status, contextlib.ExitStack() as files:
-        _warn_of_open_bus(context.console, status)
+        _warn_of_open_ports(context.console, status)
         environment = {**os.environ, **status["environment"], "HASHSLOT_PORT": str(status["port"])}
         if request["tls"]:
             file = files.enter_context(tempfile.NamedTemporaryFile(prefix="hashslot-", suffix=".crt"))
@@ -219,7 +219,12 @@ def _warn(console: Console, status: dict[str, Any]) -> None:
         console.complain(f"[WARNING] {text[0].upper()}{text[1:]}.")
 
 
-def _warn_of_open_bus(console: Console, status: dict[str, Any]) -> None:
+def _warn_of_open_ports(console: Console, status: dict[str, Any]) -> None:
+    if status.get("lacks_password"):
+        console.complain(
+            "[WARNING] These servers accept other machines without a password. Anyone who can reach their ports can "
+            "read and change all data, and stop them. Use them only for tests, in a network that you trust."
+        )
     if status.get("has_open_bus"):
         console.complain(
             "[WARNING] These servers have no cluster token, and the password does not protect the cluster bus. Anyone "

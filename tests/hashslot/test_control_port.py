@@ -18,7 +18,7 @@ from cluster.admin.command_table import COMMANDS
 from hashslot.access import Login
 from hashslot.control_port import MAX_CLIENTS, MAX_REQUEST_BYTES, MAX_WORDS, PORT_COMMANDS, ControlPort
 from hashslot.errors import ReplyError
-from hashslot.listening import with_addresses
+from hashslot.listening import lacks_password, with_addresses
 from hashslot.local_commands import request_of
 from hashslot.ports import BUS_PORT_OFFSET, lease_ports
 from hashslot.resp import Reader, pack
@@ -200,6 +200,26 @@ def test_clients_beyond_the_limit_are_refused_until_one_leaves(port: Port) -> No
 def test_refused_addresses(servers: str, password: str | None, bind: str, announce: str | None, error: str) -> None:
     with pytest.raises(ValueError, match=error):
         with_addresses(servers, {"password": password, "sentinel_password": None, "directives": {}}, bind, announce)
+
+
+def test_only_protected_mode_no_waives_the_password() -> None:
+    options = {"password": "", "directives": {"protected-mode": "no"}}
+    assert with_addresses("cluster", options, "0.0.0.0", "127.0.0.1")["directives"]["bind"] == "0.0.0.0"
+    with pytest.raises(ValueError, match="needs --password"):
+        with_addresses("cluster", {**options, "directives": {"protected-mode": "yes"}}, "0.0.0.0", "127.0.0.1")
+
+
+@pytest.mark.parametrize(
+    ("options", "warns"),
+    [
+        ({"bind": "0.0.0.0", "password": ""}, True),
+        ({"bind": "0.0.0.0", "password": "secret"}, False),
+        ({"bind": "0.0.0.0", "password": "secret", "sentinel_password": None}, True),
+        ({"bind": "127.0.0.2", "password": None}, False),
+    ],
+)
+def test_a_missing_password_is_a_warning_beyond_loopback(options: dict[str, Any], warns: bool) -> None:
+    assert lacks_password(options) is warns
 
 
 @contextlib.contextmanager
