@@ -12,16 +12,14 @@ COPY --from=build /wheels /wheels
 RUN pip install --no-cache-dir --no-index /wheels/*.whl && rm -rf /wheels && install -d -o 999 -g 999 /data
 USER 999:999
 
-# With --target test-cluster: six nodes for tests on 7000 to 7005, and their control port on 7100. All need the password
-# HASHSLOT_PASSWORD. HASHSLOT_ANNOUNCE is the name or address under which clients reach the container.
+# With --target test-cluster: six nodes for tests. test-cluster.sh describes the ports and variables.
 FROM installed AS test-cluster
+COPY --chown=999:999 examples/containers/test-cluster.sh /
 ENV HASHSLOT_ANNOUNCE=127.0.0.1
 EXPOSE 7000-7005 7100
 # The control port opens when the cluster is ready, and stays open whatever faults a test injects.
 HEALTHCHECK --interval=2s --start-period=2m CMD ["python", "-c", "import socket; socket.create_connection(('127.0.0.1', 7100), 2)"]
-# The program that `run` starts waits until the control port closes, so DOWN stops the container.
-CMD ["sh", "-c", "exec redis-cluster-cli run --cluster --port 7000 --control-port 7100 --bind 0.0.0.0 --announce \"$HASHSLOT_ANNOUNCE\" --password=\"${HASHSLOT_PASSWORD:?}\" -- python -c \"$0\"", \
-     "import os, socket, hashslot.resp; port = socket.create_connection(('127.0.0.1', 7100)); port.sendall(hashslot.resp.pack([b'AUTH', os.environb[b'HASHSLOT_PASSWORD']])); port.makefile().read()"]
+CMD ["sh", "/test-cluster.sh"]
 
 # The default target: one node.
 FROM installed AS node
