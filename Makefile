@@ -246,6 +246,17 @@ simulated-examples: $(VENV)/.testing
 release-wheels: | $(BIN)/python
 	@.ci/make-wheels --release $(BIN)/python $(MORE_PYTHONS)
 
+# Build and run both images of the Dockerfile. With Docker they stay, as hashslot:VERSION and hashslot-test-cluster:VERSION.
+images: $(VENV)/.testing
+	$(BIN)/python -m checks.images
+
+# Build and check all that goes to PyPI, in dist/; REPOSITORY_URL=https://github.com/OWNER/NAME
+dist: | $(BIN)/python
+	$(if $(REPOSITORY_URL),,$(error make dist needs REPOSITORY_URL, for the links of the README on PyPI))
+	@.ci/make-wheels --release $(BIN)/python $(MORE_PYTHONS)
+	@MORE_PYTHONS="$(MORE_PYTHONS)" .ci/test-wheels
+	@.ci/make-sdists dist/*.whl
+
 # Run tests/interop and tests/chaos against the optimised compiled build.
 test-compiled: $(VENV)/.development redis $(COMPILED)/.done
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) --only-servers tests/interop tests/chaos $(PYTEST_ARGS)

@@ -22,10 +22,11 @@ BUILDING_PYTHON = """
 case "$*" in
     *SOABI*) echo cpython-311-x86_64-linux-gnu ;;
     *MULTIARCH*) echo 3.11 none kit ;;
+    tools/readme_for_pypi.py*) echo "links to $2" ;;
     "-m pip wheel"*)
         echo "${0##*/} ${SETUPTOOLS_EXT_SUFFIX:-native} ${HASHSLOT_OPTIMIZE:-cheap}" >>calls
         while [ "$1" != --wheel-dir ]; do shift; done
-        touch "$2/new-musllinux_1_2_x86_64.whl" ;;
+        cp "$3/README.md" "$2/new-musllinux_1_2_x86_64.whl" ;;
 esac
 """
 TRYING_PYTHON = """
@@ -111,6 +112,14 @@ def test_only_make_wheels_uses_a_compiler_for_arm_with_musl(checkout: Path, word
     status, calls, output = run(checkout, "make-wheels", *words, ARM_MUSL_STATUS="0")
     assert status == 0, output
     assert ("first .cpython-311-aarch64-linux-musl.so cheap" in calls) is is_built
+
+
+@pytest.mark.slow
+def test_only_the_readme_in_the_wheel_gets_the_repositorys_address(checkout: Path) -> None:
+    status, _, output = run(checkout, "make-wheels", "first", REPOSITORY_URL="https://example.org/a/b")
+    assert status == 0, output
+    assert (checkout / "dist" / "new-musllinux_1_2_x86_64.whl").read_text() == "links to https://example.org/a/b\n"
+    assert (checkout / "README.md").read_text() == ""
 
 
 @pytest.mark.slow

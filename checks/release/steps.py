@@ -73,10 +73,11 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
     """Return the steps in the order in which they start. ``minutes`` is the length of each random search."""
     wheels = f"dist/hashslot-{__version__}-*manylinux*_x86_64.whl dist/hashslot_kit-{__version__}-*.whl"
     more_wheels = f".ci/make-wheels {more_pythons} && MORE_PYTHONS='{more_pythons}' " if more_pythons else ""
+    check_distributions = f".ci/test-wheels {wheels} && .ci/make-sdists {wheels}"
     without_groups = _without((*_PYTHON_BUILD_GROUPS, *_WHEEL_GROUPS))
     fuzz = f"PYTHONPATH=build/wheel:. {_PYTHON} -P -m tests.fuzz --minutes {minutes:g}"
     return [
-        Step("wheel", f"{_WITH_WHEEL}{more_wheels}.ci/test-wheels {wheels}", ("README.md",)),
+        Step("wheel", f"{_WITH_WHEEL}{more_wheels}{check_distributions}", ("README.md",)),
         _check("routines", f"routines --minutes {2 * minutes:g} --seed {seed}"),  # Routines mostly wait.
         _check("chaos", f"chaos --minutes {minutes:g} --seed {seed} --only {_CHAOS_SETUPS}"),
         _check("backups", "backups"),
@@ -85,6 +86,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         Step("spurious-elections", f".ci/install-packages nftables && {_PYTHON} -m checks.busy_moments", _CHECKS),
         _check("upgrade", "upgrade"),
         Step("kubernetes", "make test-kubernetes", ("checks/", "docs/how-to/run-in-containers.md")),
+        Step("images", "make images", ("checks/images/", "README.md")),
         *(_tests(group, _RELEASE_TIER) for group in _PYTHON_BUILD_GROUPS),
         *(_tests(group, _ON_WHEEL) for group in _WHEEL_GROUPS),
         Step("tests-other", f"make docs && {_RELEASE_TIER} {without_groups}", _ALL_TESTS),
