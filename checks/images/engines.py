@@ -25,6 +25,8 @@ HOSTNAME: Final = "redis"
 _PYTHON: Final = "python3,python3-pip,python-is-python3"
 _BASE_IMAGES: Final = {"python:3.11": f"{_PYTHON},python3-dev,gcc,libc6-dev", "python:3.11-slim": _PYTHON}
 """The Debian packages of each stand-in. Debian 12 has Python 3.11."""
+_STORAGE: Final = ("--storage-driver=overlay", "--storage-opt=overlay.skip_mount_home=true")
+"""Without the second option, a mount would stay behind and keep the storage from being removed."""
 _AUTHORITIES: Final = "/etc/ssl/certs/ca-certificates.crt"
 
 
@@ -78,8 +80,7 @@ class Buildah:
         self._directory = directory
         self._network = network
         self._client = network.add_machine()
-        # The driver vfs also works inside a container, and leaves no mounts behind.
-        self._buildah = ["buildah", f"--root={directory}/root", f"--runroot={directory}/run", "--storage-driver=vfs"]
+        self._buildah = ["buildah", f"--root={directory}/root", f"--runroot={directory}/run", *_STORAGE]
 
     def make_base_image(self, image: str, packages: str) -> None:
         """Make a Debian system in which pip installs as in the official image, and trusts what this machine trusts."""
@@ -121,7 +122,9 @@ def best_engine() -> Iterator[Engine]:
         yield Docker()
         return
     subprocess.run([REPOSITORY / ".ci" / "install-packages", "buildah", "mmdebstrap", "iproute2"], check=True)
-    with tempfile.TemporaryDirectory(prefix="hashslot-images-") as directory, Network() as network:
+    build = REPOSITORY / "build"  # Inside a container, /tmp is an overlay itself, and cannot hold another.
+    build.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="images-", dir=build) as directory, Network() as network:
         buildah = Buildah(Path(directory), network)
         for image, packages in _BASE_IMAGES.items():
             print(f"No Docker engine answers. Making a stand-in for {image}.", flush=True)
