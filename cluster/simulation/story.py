@@ -85,7 +85,8 @@ class Outcome(NamedTuple):
 
     def __str__(self) -> str:
         lost = ", ".join(f"{count} in the window {name!r}" for name, count in self.lost.items()) or "none"
-        text = f"{self.duration_ms / 1000:.1f} virtual seconds, {self.writes} writes acknowledged, lost: {lost}"
+        text = f"{self.duration_ms / 1000:.1f} virtual seconds, {self.writes} writes acknowledged"
+        text += f", times that a key lost writes: {lost}"
         return text + "".join(f"\n  {step!r} matched no machine and did nothing" for step in self.skipped)
 
 
