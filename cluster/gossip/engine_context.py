@@ -35,7 +35,7 @@ class Hooks:
     """Functions that failover adds to gossip's steps. At each event all functions of its list are called in order."""
 
     on_header: list[Callable[[Node, Header], None]] = field(factory=list)
-    """Called after the header of a known sender was read, except for publications, on which no rule can depend."""
+    """Called after the header of a known sender was read, except for publications. See ``Node.data_received_ms``."""
     on_unknown_ping: list[Callable[[Header], None]] = field(factory=list)
     """Called for a PING of a node that knows this one, and is not known here."""
     on_config: list[Callable[[Node, Header], None]] = field(factory=list)

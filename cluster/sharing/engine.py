@@ -161,7 +161,7 @@ class SharingEngine:
         return self.peers.get(node.node_id) or self.peers.setdefault(node.node_id, Peer())
 
     def hear(self, node: Node, now_ms: int) -> bool:
-        """Note any message of a peer, before gossip clears a suspicion. Return whether messages may be due."""
+        """Note a header of a peer, before gossip clears a suspicion. Return whether messages may be due."""
         peer = self._peer(node)
         is_back = not peer.heard_ms or (node.is_suspected and now_ms - peer.heard_ms > RETRY_MS)
         was_partitioned = is_back and self._is_partitioned()
@@ -226,7 +226,7 @@ class SharingEngine:
             for node, peer in self._sharing_peers()
             if peer.copied_ms < self.away_ms
             and waited_ms < CATCH_UP_MS_MAX
-            and (peer.heard_ms >= self.away_ms or (waited_ms < UNRESPONSIVE_PEER_MS and not _is_down(node)))
+            and (node.data_received_ms >= self.away_ms or (waited_ms < UNRESPONSIVE_PEER_MS and not _is_down(node)))
         ]
 
     def take_messages(self, now_ms: int, *, is_tick: bool) -> list[tuple[Link, SharingMessage]]:
