@@ -48,19 +48,21 @@ def test_a_replica_keeps_the_keys_that_a_master_from_an_older_volume_lacks(files
 
 
 @pytest.mark.ci
-def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
-    """The master's files look like those of a crash, but the replica has much more than their last moment."""
+@pytest.mark.parametrize(("writes", "state", "missing"), [(3, State.QUIET, 0), (30, State.MISSING, 30)])
+def test_the_snapshot_of_a_running_volume_is_older_too(writes: int, state: State, missing: int) -> None:
+    """The master's files look like those of a crash. The alarm needs more writes than the AOF's bounds allow."""
     scene = Scene.of_replication()
     master, replica = scene.shard
     master.command("SET", "{b}unrecorded", "x")
     backup = master.disk.files(DIR)
-    scene.fill("new", 10)
+    scene.fill("new", writes)
     master.kill()
     master.disk.replace_files(DIR, backup)
 
     master.start()
 
-    assert only_file(scene, replica).missing == 10
+    file = only_file(scene, replica)
+    assert (file.state, file.missing) == (state, missing)
 
 
 @pytest.mark.ci
