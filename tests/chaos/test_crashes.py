@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from cluster.gossip.failure_detection.crashes import IN_SYNC_MS
 from tests.support.clusters import ClusterFixture, key_slot, nodes_seen_by
 from tests.support.history import assert_failover
 from tests.support.sentinels import NAME, SentinelGroup
@@ -40,7 +41,8 @@ def test_writes_go_on_before_the_node_timeout_after_a_master_was_killed() -> Non
         slots = cluster.view_of(master, on=master).slots
         keys = [key for key in (f"key:{number}" for number in range(1000)) if key_slot(key.encode()) in slots][:50]
         with ContinuousWriter([node.port for node in others], keys, key_slot, timeout=1.0, pause=0.001) as writer:
-            writer.wait_for_writes(200)
+            # A replica is not elected early just after its full sync, and each write takes at least a millisecond.
+            writer.wait_for_writes(2 * IN_SYNC_MS)
             master.kill9()
             writer.wait_for_writes(200)
         assert cluster.is_master(cluster.nodes[MASTERS])
