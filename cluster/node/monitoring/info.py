@@ -20,7 +20,7 @@ from cluster.compat.wording import calls_itself_valkey
 from cluster.keyspace.field_expiry import expiring_hashes
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
-from cluster.native import kernel
+from cluster.native.choice import build_name
 from cluster.node.execution import dispatch
 from cluster.node.memory.overview import overview
 from cluster.persistence.child import ChildKind
@@ -44,12 +44,6 @@ _SHOWN: Final[dict[str, CompatModes]] = {
 }
 """The sections, and the fields of a Sentinel, that only some compatibility modes have."""
 _SCALES: Final = [10**places for places in range(7)]
-
-
-def _build() -> str:
-    if not kernel.IS_COMPILED:
-        return "plain"
-    return "mixed" if str(dispatch.__file__).endswith(".py") else "compiled"
 
 
 def is_shown(name: str, server: Server) -> bool:
@@ -146,7 +140,7 @@ def _server(server: Server, text: list[str]) -> None:
             text.append(f"listener1:name=unix,bind={settings.unixsocket}\r\n")
         if settings.tls_port:
             text.append(f"listener2:name=tls{addresses},port={settings.tls_port}\r\n")
-    text.append(f"hashslot_version:{__version__}\r\nhashslot_build:{_build()}\r\n")
+    text.append(f"hashslot_version:{__version__}\r\nhashslot_build:{build_name(dispatch)}\r\n")
     if settings.cluster_plain_port:
         text.append(
             f"hashslot_plain_port:{settings.cluster_plain_port}\r\n"
