@@ -586,12 +586,15 @@ def test_nodes_without_the_directive_are_left_alone() -> None:
     perform(world, "set node2 cluster-share-functions yes; start nodes; check")
     without, sharing, other_kind = world.nodes
     began_ms = world.now_ms
+    received = without.state.statistics.messages_received
+    at_start = received[MessageType.MODULE]
+    assert at_start <= 1  # A request can leave on the new link before the first header shows the changed directive.
 
     assert ask(sharing, ["AUTH", "old"], ["ACL", "SETUSER", "app"]) == b"OK"
 
     assert world.now_ms - began_ms < 100
     assert not has_user(without, b"app") and not has_user(other_kind, b"app")
-    assert without.state.statistics.messages_received[MessageType.MODULE] == 0
+    assert received[MessageType.MODULE] == at_start
     assert without.disk.read(USERS_FILE) is None and without.disk.read(NODES_CONF)
 
 
