@@ -15,7 +15,7 @@ from cluster.failover import vote_denials
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
-from cluster.gossip.failure_detection.failure_detector import is_down
+from cluster.gossip.failure_detection.failure_detector import clear_suspicion, is_down
 from cluster.gossip.nodes import Node
 from cluster.gossip.ownership.slot_config import newer_owner
 from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageFlags, MessageType
@@ -41,6 +41,10 @@ def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> N
         vote_denials.inform_candidate(ctx, candidate, header)
         return
     assert candidate.master is not None
+    if candidate.is_fail:
+        # A master that returns with a backup can win before its first PONG arrives. As a master it would stay FAIL, and
+        # its replica would be elected at once.
+        clear_suspicion(ctx, candidate)
     state.last_vote_epoch = state.current_epoch
     candidate.master.voted_ms = ctx.now_ms
     candidate.master.voted_for = candidate.node_id

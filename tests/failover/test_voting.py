@@ -186,3 +186,12 @@ def test_a_vote_survives_a_restart() -> None:
     bench.restart()
 
     assert denial(bench.request(from_=bench.find("r"), current_epoch=7)) == "already voted for epoch 7"
+
+
+def test_a_vote_clears_the_fail_flag_of_the_candidate() -> None:
+    """Otherwise the winner would be a failed master, and its replica would replace it at once."""
+    bench = Voter()
+    bench.candidate.flags |= NodeFlags.FAIL
+
+    assert receivers(bench.request(), MessageType.FAILOVER_AUTH_ACK) == {bench.candidate}
+    assert not bench.candidate.is_fail

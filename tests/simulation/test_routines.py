@@ -46,7 +46,7 @@ def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
 
 def test_a_late_failback_after_a_crash_is_found_even_without_a_fail_flag(monkeypatch: pytest.MonkeyPatch) -> None:
     story = f"""
-        set appendonly no; {PAIR}; send node0 SAVE; copy-folder node0; {UNSAVED}; wait 80; send node0 SAVE
+        set appendonly no; {PAIR}; send node0 SAVE; copy-folder node0; {UNSAVED}; send node0 SAVE
         kill node0; put-back node0 data; expect node3 master 4000
     """
     monkeypatch.setattr(roles, "_has_flagged", lambda *_: False)
