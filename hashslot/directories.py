@@ -31,6 +31,12 @@ def is_own(directory: Path) -> bool:
     return names[:3] in _FIRST_DIRECTIVES and _FURTHER_DIRECTIVES.issubset(names)
 
 
+def keep_own(directory: Path) -> None:
+    """Mark a directory of an early version, which a change of its redis.conf would otherwise make foreign."""
+    if is_own(directory):
+        (directory / _MARK).write_text(_MARK_TEXT)
+
+
 def contents(directory: Path) -> list[Path]:
     """Return the entries of a directory, without the marker. A missing directory has none."""
     return [path for path in directory.iterdir() if path.name != _MARK] if directory.is_dir() else []

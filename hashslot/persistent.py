@@ -156,6 +156,7 @@ class PersistentSentinel(_PersistentSet, Sentinel):
 
     def _update_addresses(self, node: Server) -> None:
         """Make a server listen as the current options say, and look for the others there."""
+        directories.keep_own(node.directory)
         path = node.directory / "redis.conf"
         ports = {str(other.port) for other in self.nodes}
         lines: list[str] = []
