@@ -31,6 +31,9 @@ PREFIX: Final = "value:"
 """It makes a value easy to find in a file."""
 PAUSE_MS: Final = 1500
 """The time that the operator takes. Crash detection replaces a master sooner, but Redis does not."""
+RECORD_MS: Final = 200
+"""The time between the last write and the stop. A master records the length of its AOF ten times a second, and takes a
+more recent backup for what a crash has left."""
 TIMEOUT_MS: Final = {"in time": 6000, "late": 1000}
 """The node timeout, or ``down-after-milliseconds``, for each kind of start. A late one follows the failover."""
 
@@ -143,6 +146,7 @@ class Case(NamedTuple):
         """Return the outcome on servers that have just been set up."""
         change, (order, how) = CHANGES[self.change], STOPS[self.stop]
         backups = self._write_and_back_up(servers)
+        servers.wait(RECORD_MS)
         for name in order.split():
             servers.stop(name, how)
         if self.start == "late":

@@ -77,7 +77,7 @@ def test_an_empty_master_keeps_its_role_and_its_replica_writes_a_safety_snapshot
     world.run_while(lambda: convergence.why_not_converged(world))
 
     assert a.is_master and not b.key_count
-    assert b"kept_file0:" in b.command("INFO", "persistence")
+    world.run_until(lambda: b"kept_file0:" in b.command("INFO", "persistence"))  # A child process writes it.
 
 
 def test_a_durable_shard_refuses_it() -> None:

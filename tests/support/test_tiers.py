@@ -31,10 +31,17 @@ open("imported", "w").close()
 @pytest.mark.parametrize("number", range(40))
 def test_sampled(number): pass
 """,
+    "tests/test_sizes.py": """
+import pytest, subprocess
+from tests.support.examples import scaled
+
+@pytest.mark.ci
+@pytest.mark.scaled
+def test_size(): subprocess.run(["echo", f"size {scaled(1000)}"])
+""",
     "tests/test_units.py": """
 import hypothesis, pytest, subprocess, time
 from hypothesis import strategies
-from tests.support.examples import scaled
 from tests.support.servers import OurNode
 
 def test_unit(): pass
@@ -52,10 +59,6 @@ def test_property(nothing): print(f"{hypothesis.settings().max_examples} example
 
 @pytest.mark.ci
 def test_skipped(): pytest.skip("no program")
-
-@pytest.mark.ci
-@pytest.mark.scaled
-def test_size(): subprocess.run(["echo", f"size {scaled(1000)}"])
 
 @pytest.mark.release
 def test_release(): pass
