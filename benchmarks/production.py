@@ -89,7 +89,7 @@ def measure(scale: float, progress: Progress) -> Section:
     return Section(
         command=(
             f"alternating turns; a busy node finds a pipeline of 11 web requests on each of {CONNECTIONS} connections "
-            "at once, and the one client of a lightly loaded node pauses "
+            "at once, because it is suspended while they are sent; the one client of a lightly loaded node pauses "
             f"{LIGHT_PAUSE_SECONDS * 1000:.0f} ms after each `GET` or `SET`"
         ),
         unit="µs",
