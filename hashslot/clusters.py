@@ -382,6 +382,8 @@ class Cluster(ServerSet):
         if self._is_durable:
             self._elect_in_shards(lost, nodes)
         views = views_of(nodes)
+        masters = [node for node in nodes if views[node].slots]
+        serving = [node for node in masters if fields(node.call("CLUSTER", "INFO"))["cluster_state"] == "ok"]
         if not self._mark_lost(lost, views) or self._is_durable:
             return
         replaced = set()
@@ -400,8 +402,8 @@ class Cluster(ServerSet):
 
         # Wait for the new master, because many clients refresh once immediately and then not for a second.
         self.wait_for(are_replaced, f"a replica to take over from {', '.join(map(repr, lost))}", _ELECTION_S)
-        # In the first two seconds after its start, a new master would answer CLUSTERDOWN.
-        self._debug_fault([node for node in nodes if views[node].master in replaced], "TRUST")
+        # In the first two seconds after its start, a master that has seen the cluster fail would answer CLUSTERDOWN.
+        self._debug_fault([node for node in nodes if node in serving or views[node].master in replaced], "TRUST")
 
     def _mark_lost(self, lost: list[Server], views: dict[Server, View]) -> bool:
         """Have servers mark others as failed (FAIL), and return True, if a majority of the masters is among them.

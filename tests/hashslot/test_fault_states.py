@@ -79,6 +79,15 @@ def test_a_client_has_its_full_time_for_an_ask_after_a_fault_of_the_target(clust
     assert migrations.time_to_wait(migrations.plan(3300, target), cluster.nodes) is None
 
 
+@pytest.mark.ci
+def test_a_master_that_has_just_restarted_serves_when_the_kill_of_another_returns():
+    with hashslot.Cluster() as cluster:
+        cluster.kill("master-1")
+        cluster.reset()
+        cluster.kill("master-2")
+        assert cluster.node("master-1").call("GET", KEYS[0]) is None
+
+
 @pytest.mark.parametrize("end", ["master-1", "master-2"])
 @pytest.mark.parametrize("fault", ["kill", "fail_over"])
 def test_an_open_slot_outlasts_a_failover_until_heal(cluster, fault, end):
