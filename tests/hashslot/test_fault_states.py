@@ -80,10 +80,13 @@ def test_a_client_has_its_full_time_for_an_ask_after_a_fault_of_the_target(clust
 
 
 @pytest.mark.ci
-def test_a_master_that_has_just_restarted_serves_when_the_kill_of_another_returns():
+def test_a_master_that_has_just_started_serves_when_the_kill_of_another_returns(monkeypatch):
     with hashslot.Cluster() as cluster:
-        cluster.kill("master-1")
-        cluster.reset()
+        cluster.kill("master-1", noticed=False)
+        with monkeypatch.context() as patch:  # As on a busy machine, it serves before the set can tell it to.
+            patch.setattr(cluster, "_debug_fault", lambda *_: None)
+            cluster.restart("master-1")
+            cluster.wait_until_ok()
         cluster.kill("master-2")
         assert cluster.node("master-1").call("GET", KEYS[0]) is None
 
