@@ -1,4 +1,4 @@
-"""Tests of .ci/make-wheels and .ci/test-wheels: a release loses no wheel, and leaves none untried.
+"""Tests of .ci/make-wheels, test-wheels and make-sdists: a release loses no wheel, and leaves none untried.
 
 Scripts stand in for Python, the compilers and apt. They record their calls in the file `calls`.
 """
@@ -35,6 +35,13 @@ case "$*" in
     "-m venv"*) /bin/mkdir "$4/bin" && /bin/cp "$0" "$4/bin/python" ;;
     "-m pip"*) echo "install with $CC" >>calls && exit "${PIP_STATUS:-0}" ;;
     -I*) echo "check $3 ${HASHSLOT_SERVER##*/}" >>calls && exit "${CHECK_STATUS:-0}" ;;
+esac
+"""
+PYTHON_WITHOUT_ENSUREPIP = """
+case "$*" in
+    "-m venv --without-pip"*) mkdir -p "$4/bin" && for name in python pip twine; do cp "$0" "$4/bin/$name"; done ;;
+    "-m venv"*) exit 1 ;;
+    check*) echo "${0##*/} $*" >>calls ;;
 esac
 """
 NATIVE, MUSL, ARM = "native 2", ".cpython-311-x86_64-linux-musl.so cheap", ".cpython-311-aarch64-linux-gnu.so cheap"
@@ -166,6 +173,14 @@ def test_no_wheel_is_a_failure(checkout: Path) -> None:
     status, _, output = run(checkout, "test-wheels")
     assert status == 1
     assert "dist/ has no wheel" in output
+
+
+@pytest.mark.slow
+def test_twine_checks_the_distributions_without_debians_python3_venv(checkout: Path) -> None:
+    (checkout / ".venv/bin/python").write_text(f"#!/bin/sh{PYTHON_WITHOUT_ENSUREPIP}")
+    subprocess.run(["git", "init", "--quiet", checkout], check=True)
+    status, calls, output = run(checkout, "make-sdists", OWN_WHEEL)
+    assert (status, calls) == (0, [f"twine check --strict dist/*.tar.gz {OWN_WHEEL}"]), output
 
 
 @pytest.mark.release
