@@ -33,7 +33,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 75
     container:
-      image: debian:12
+      # Both images are Debian 12. The action setup-python cannot add the second Python, because it supports only Ubuntu.
+      image: ${{ matrix.step == 'pythons' && 'python:3.13-bookworm' || 'debian:12' }}
       # The steps mount small file systems and create network namespaces. --init reaps orphaned processes.
       options: --privileged --init
     env:
@@ -46,11 +47,9 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Install a second Python
+      - name: Install Debian's Python beside that of the image
         if: matrix.step == 'pythons'
-        uses: actions/setup-python@v6
-        with:
-          python-version: "3.13"
+        run: .ci/install-packages python3-dev
       - name: Install Node.js
         if: matrix.step == 'clients'
         uses: actions/setup-node@v5
