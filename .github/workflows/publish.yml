@@ -33,12 +33,16 @@ jobs:
 
   pypi:
     needs: distributions
+    strategy:
+      fail-fast: false
+      matrix: {project: [hashslot, hashslot_kit]}
     runs-on: ubuntu-24.04
-    environment: pypi
+    environment: pypi-${{ matrix.project }} # PyPI lets one environment of a workflow create only one project.
     permissions: {id-token: write}
     steps:
       - uses: actions/download-artifact@v5
-        with: {pattern: dist-*, merge-multiple: true, path: dist}
+        with: {pattern: dist-*, merge-multiple: true, path: all}
+      - run: mkdir dist && mv all/${{ matrix.project }}-* dist
       - uses: pypa/gh-action-pypi-publish@release/v1
 
   images:
