@@ -50,6 +50,14 @@ _GRACEFUL: Final = f"""
     # With its own files, a lender becomes a replica.
     {_PAIR}; stop node0; hurry 300; {_RETURN}; expect-no-loss; expect node3 master
 """
+_BACKUP: Final = f"""
+    # With a backup, a master that has handed over takes its role back.
+    {_SNAPSHOTS}; {_PAIR}; restore-snapshot node0 1500
+"""
+_BACKUP_NOW: Final = f"""
+    # A master that has announced its stop has not crashed.
+    {_PAIR}; restore-snapshot node0 1500 NOW
+"""
 _EMPTY: Final = f"""
     # A master without keys serves only after it has heard its replicas.
     {_CACHE}; {_PAIR}; stop node0 NOW; {_RETURN}; freeze node3; hurry 2500; wait 2500; expect-no-loss
@@ -140,6 +148,8 @@ SCENARIOS: Final = {
     ),
     "restart-at-once": _fixed("a master crashes, and returns at once with an old snapshot", _QUICK_RETURN),
     "restart-graceful": _fixed("a master hands over its role and returns", _GRACEFUL),
+    "restart-backup": _fixed("a master hands over its role and returns with a backup", _BACKUP),
+    "restart-backup-now": _fixed("a master stops without a successor and returns with a backup", _BACKUP_NOW),
     "restart-empty": _fixed("a master returns empty, and its replica may hang for a moment", _EMPTY, _EMPTY_AT_ONCE),
     "restart-emptied": _fixed("a master returns without keys, because clients have deleted them", _EMPTIED),
     "restart-empty-no-votes": _fixed(
