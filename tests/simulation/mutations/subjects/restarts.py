@@ -109,7 +109,7 @@ MUTATIONS = [
         "(has_keys and loaded.is_deliberate)",
         "has_keys",
         "a master of a cluster that returns with older keys wipes its replica",
-        seed=3,
+        seed=30,
     ),
     Mutation(
         "own-snapshot-is-backup",
