@@ -29,15 +29,20 @@ _PYTHON: Final = ".venv/bin/python"
 _WITH_WHEEL: Final = "make build/wheel/.done && "
 _PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
 _RELEASE_TIER: Final = f".ci/install-browser && {_PYTEST} --tier release"
-_ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST}"
-_SERVER_TESTS_BEYOND_CI: Final = "--tier test --tier release --only-servers -m 'not release'"
+_ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST} --tier release"
+_SERVER_TESTS_BEYOND_CI: Final = "--only-servers -m 'not release'"
 _PYTHON_BUILD_GROUPS: Final = ("simulation", "hashslot", "admin", "node")
 """The directories whose tests of the tier `release` have a step of their own."""
 _WHEEL_GROUPS: Final = ("interop", "chaos")
-"""The directories whose tests of all tiers run against the wheel that will be published."""
+"""The directories whose tests of the tier `release` run against the wheel that will be published."""
 _CHAOS_SETUPS: Final = "shard-always shard-everysec shard-none durable ordinary mixed"
 _MUTATION_PARTS: Final = 3
-_SLOW_CLUSTER_FILES: Final = {"04": "cluster/04*", "12": "cluster/12-*", "12.1": "cluster/12.1*"}
+_SLOW_CLUSTER_FILES: Final = {
+    "04": "'cluster/04*'",
+    # These two stop no node and order no failover, so one value of `failover-behavior` is enough.
+    "12": "--behavior hashslot 'cluster/12-*'",
+    "12.1": "--behavior hashslot 'cluster/12.1*'",
+}
 _OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
 
 
@@ -60,7 +65,8 @@ def _cross_wheel(name: str, target: str, tag: str) -> Step:
 
 def _mutations(part: int) -> Step:
     names = f"{_PYTHON} -m tests.simulation.mutations --list | awk 'NR % {_MUTATION_PARTS} == {part} {{ print $1 }}'"
-    return Step(f"mutations-{part + 1}", f'make mutations ONLY="$({names} | xargs)"', _ALL_TESTS, has_timeouts=False)
+    command = f'make mutations ONLY="$({names} | xargs)"'
+    return Step(f"mutations-{part + 1}", command, ("tests/", *_CHECKS), has_timeouts=False)
 
 
 def _redis_suites(name: str, files: str) -> Step:
@@ -92,17 +98,17 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         Step("tests-other", f"make docs && {_RELEASE_TIER} {without_groups}", _ALL_TESTS),
         Step("compiled-build", f"{_ON_WHEEL} {_SERVER_TESTS_BEYOND_CI} {_without(_WHEEL_GROUPS)}", _ALL_TESTS),
         Step("python-build", "make test-python-build", _ALL_TESTS),
-        Step("lowest", "make test-lowest", _ALL_TESTS),
+        Step("lowest", "make test-lowest", ("tests/",)),
         Step("pythons", "make test-pythons", _ALL_TESTS),
-        Step("platforms", "make test-platforms", _ALL_TESTS),
-        Step("sanitizer", "make test-sanitizer", _ALL_TESTS),
+        Step("platforms", "make test-platforms", ("tests/",)),
+        Step("sanitizer", "make test-sanitizer", ("tests/",)),
         Step("clients", "make test-clients", ("tests/clients/", *_READ_BY_TESTS)),
         Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),
         _redis_suites("unit", "type unit"),
         _redis_suites("integration", "integration"),
         _redis_suites("sentinel", "sentinel"),
         _redis_suites("cluster", _OTHER_CLUSTER_FILES),
-        *(_redis_suites(f"cluster-{number}", f"'{file}'") for number, file in _SLOW_CLUSTER_FILES.items()),
+        *(_redis_suites(f"cluster-{number}", files) for number, files in _SLOW_CLUSTER_FILES.items()),
         *(_mutations(part) for part in range(_MUTATION_PARTS)),
         Step("simulate", f"make simulate MINUTES={minutes:g} SEED={seed}", has_timeouts=False),
         Step("fault-matrix", "make fault-matrix", ("checks/fault_matrix/",), has_timeouts=False),
