@@ -12,9 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
-from typing import Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
 
 from cluster.keyspace.reclaim import RECLAIMER
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -25,6 +28,12 @@ _DICT_BITS: Final = 16
 """A dict places its entries by the lowest bits of their hashes, so the entries of a block must not share those."""
 
 
+def _block_bits(key: object, mask: int) -> int:
+    code: i64 = hash(key)  # As an int, every other hash would need the compiled build's arithmetic of long integers.
+    return (code >> _DICT_BITS) & mask
+
+
+@final
 class BlockDict(Generic[K, V]):
     """A part of the interface of a dict. The hashes of the keys must be random in all bits, as those of bytes are."""
 
@@ -88,9 +97,10 @@ class BlockDict(Generic[K, V]):
             RECLAIMER.free_later(self.blocks)
 
     def block_of(self, key: object) -> dict[K, V]:
+        """Return the block for a key. The caller may replace values in it, but neither add nor remove a key."""
         if not self._mask:
             return self.blocks[0]
-        index = (hash(key) >> _DICT_BITS) & self._mask
+        index = _block_bits(key, self._mask)
         return self.blocks[index if index < len(self.blocks) else index & (self._mask >> 1)]
 
     def _split(self) -> None:
@@ -101,7 +111,7 @@ class BlockDict(Generic[K, V]):
         staying: dict[K, V] = {}
         moving: dict[K, V] = {}
         for key, value in self.blocks[old].items():
-            (moving if (hash(key) >> _DICT_BITS) & mask == new else staying)[key] = value
+            (moving if _block_bits(key, mask) == new else staying)[key] = value
         self.blocks.append(moving)  # A MemoryError up to here changes nothing.
         self.blocks[old], self._mask = staying, mask
 

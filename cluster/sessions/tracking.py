@@ -221,22 +221,27 @@ class TrackingTable:
         record = client.tracking
         if record is None or not record.remembers() or command.flags & Flag.PUBSUB:
             return
-        client_id = client.id
-        table = self.keys
-        for key in keys_of(command, argv):
-            holders = table.get(key)
-            if holders is None:
-                table[key] = client_id
-                self._key_bytes += len(key)
-            elif isinstance(holders, set):
-                if client_id in holders:
-                    continue
-                holders.add(client_id)
-            elif holders != client_id:
-                table[key] = {holders, client_id}
-            else:
-                continue
-            self.item_count += 1
+        if command.single_key:
+            self._remember_key(argv[1], client.id)
+        else:
+            for key in keys_of(command, argv):
+                self._remember_key(key, client.id)
+
+    def _remember_key(self, key: bytes, client_id: int) -> None:
+        block = self.keys.block_of(key)
+        holders = block.get(key)
+        if holders is None:
+            self.keys[key] = client_id
+            self._key_bytes += len(key)
+        elif isinstance(holders, set):
+            if client_id in holders:
+                return
+            holders.add(client_id)
+        elif holders != client_id:
+            block[key] = {holders, client_id}
+        else:
+            return
+        self.item_count += 1
 
     def key_changed(self, database: Database, key: bytes) -> None:
         """Invalidate a changed key for its clients (trackingInvalidateKey). This is the observer of the keyspace."""
