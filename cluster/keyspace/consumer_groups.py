@@ -24,7 +24,7 @@ from typing import Final
 from cluster.keyspace.block_dict import GrowingDict, with_room
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
 from cluster.keyspace.stream_ids import MAX_ID, StreamId
-from cluster.keyspace.strings import INT64_MAX
+from cluster.keyspace.strings import INT64_MAX, as_int64
 
 ENTRIES_READ_UNKNOWN: Final = -1
 """SCG_INVALID_ENTRIES_READ."""
@@ -46,7 +46,7 @@ _PENDING_BYTES: Final = 165
 
 def valid_entries_read(count: int) -> int:
     """Return a group's counter, or ENTRIES_READ_UNKNOWN if XGROUP could not carry it to a replica."""
-    return count if 0 <= count <= INT64_MAX else ENTRIES_READ_UNKNOWN
+    return count if 0 <= count == as_int64(count) else ENTRIES_READ_UNKNOWN
 
 
 class Pending:
@@ -114,21 +114,30 @@ class PendingList:
     def add(self, pending: Pending) -> None:
         """Add an entry, or replace the entry with the same id."""
         entry_id, last_ids = pending.entry_id, self._last_ids
-        if not last_ids:
-            self._entries.append([])
-            self._ids.append([])
-            self._earliest_ms.append(pending.delivered_ms)
-            last_ids.append(-1)
-        if entry_id > last_ids[-1]:
-            block = len(last_ids) - 1
-            position, last_ids[block] = len(self._ids[block]), entry_id
+        if last_ids and entry_id <= last_ids[-1]:
+            self._insert(pending)
+            return
+        if last_ids and len(self._ids[-1]) < BLOCK_ENTRIES:
+            self._entries[-1].append(pending)
+            self._ids[-1].append(entry_id)
+            last_ids[-1] = entry_id
+            if pending.delivered_ms < self._earliest_ms[-1]:  # noqa: PLR1730  (``min`` would slow each delivery.)
+                self._earliest_ms[-1] = pending.delivered_ms
         else:
-            block = bisect_left(last_ids, entry_id)
-            position = bisect_left(self._ids[block], entry_id)
+            self._entries.append([pending])
+            self._ids.append([entry_id])
+            self._earliest_ms.append(pending.delivered_ms)
+            last_ids.append(entry_id)
+        self._count += 1
+
+    def _insert(self, pending: Pending) -> None:
+        """Add or replace an entry whose id is not above the greatest. A block that becomes too large is split."""
+        entry_id, last_ids = pending.entry_id, self._last_ids
+        block = bisect_left(last_ids, entry_id)
         entries, ids = self._entries[block], self._ids[block]
-        if pending.delivered_ms < self._earliest_ms[block]:  # noqa: PLR1730  (``min`` would slow each delivery.)
-            self._earliest_ms[block] = pending.delivered_ms
-        if position < len(ids) and ids[position] == entry_id:
+        position = bisect_left(ids, entry_id)
+        self._earliest_ms[block] = min(self._earliest_ms[block], pending.delivered_ms)
+        if ids[position] == entry_id:
             entries[position] = pending
             return
         entries.insert(position, pending)
