@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final, final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
-from cluster.keyspace.block_dict import BlockDict, GrowingDict, with_room
+from cluster.keyspace.block_dict import BlockDict
 from cluster.keyspace.linked_dict import LinkedDict
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.keyspace.strings import INT64_MIN
@@ -82,8 +82,8 @@ class Scripting:
         self._session: Session | None = None
         self.debugging = ScriptDebugging(server, self)
         self._cached_bytes = 0
-        self.cache: GrowingDict[bytes, CachedScript] = {}
-        self._scripts: GrowingDict[bytes, CachedScript] = {}
+        self.cache: BlockDict[bytes, CachedScript] = BlockDict({})
+        self._scripts: BlockDict[bytes, CachedScript] = BlockDict({})
         """The cached scripts by their source: this lookup is faster than computing the SHA1."""
         self._evictable: LinkedDict[bytes] = LinkedDict()
         """The SHA1s of the scripts that may leave the cache, the least recently used first."""
@@ -118,12 +118,11 @@ class Scripting:
 
         A large cache is freed in steps if ``lazily`` is set, unless the next scripts may need its memory.
         """
-        in_steps = lazily and isinstance(self.cache, BlockDict) and not self.engine.is_low_on_memory(0)
+        in_steps = lazily and len(self.cache.blocks) > 1 and not self.engine.is_low_on_memory(0)
         if not in_steps:
-            for mapping in (self.cache, self._scripts):
-                for block in mapping.blocks if isinstance(mapping, BlockDict) else [mapping]:
-                    block.clear()
-        self.cache, self._scripts, self._evictable = {}, {}, LinkedDict()
+            for block in (*self.cache.blocks, *self._scripts.blocks):
+                block.clear()
+        self.cache, self._scripts, self._evictable = BlockDict({}), BlockDict({}), LinkedDict()
         self._cached_bytes = self._evictable_bytes = 0
         if in_steps:
             if not self._cycles_left:
@@ -157,7 +156,6 @@ class Scripting:
         except CompileError as failure:
             raise CommandError(b"ERR Error compiling script (new function): " + failure.message) from None
         sha = sha1_hex(body)
-        self.cache, self._scripts = with_room(self.cache), with_room(self._scripts)
         script = self.cache[sha] = self._scripts[body] = CachedScript(sha, body, flags, function)
         self._cached_bytes += len(body) + _ENTRY_BYTES
         if for_eval:
