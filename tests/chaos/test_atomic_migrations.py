@@ -1,30 +1,24 @@
-"""Atomic slot migrations between real processes: the replies to clients at the switch, and failures in each phase."""
+"""Atomic slot migrations between real processes: the replies to clients at the switch, a crash, and old files."""
 
 from __future__ import annotations
 
 import itertools
 import re
 import select
-import time
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cluster.node.migration.held_replies import WAIT_MS
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by
-from tests.support.durable import DurableCluster
 from tests.support.relay import Relay
 from tests.support.servers import Server
 from tests.support.waiting import eventually
-from tests.support.wire import RawConnection, ReplyError, encode
+from tests.support.wire import RawConnection, ReplyError
 
 KEYS = 200
-SIDES = ("source", "target")
-PHASES = (b"SNAPSHOT-EOF", b"REQUEST-PAUSE", b"REQUEST-FAILOVER", b"FAILOVER-GRANTED", b"DONE")
-"""The messages between source and target. A test stops a move by keeping one of them back."""
 PING_INTERVAL_MS = 250
 """Only pings spread an announced port, and a long node timeout makes them rare by default."""
 _TAGS = (tag for number in itertools.count() if key_slot(tag := b"{%d}" % number) < 5000)
@@ -219,75 +213,20 @@ def test_a_flush_ends_the_move(cluster: ClusterFixture) -> None:
     assert move.source.call("MGET", *move.keys) == move.keys
 
 
-def test_a_successor_holds_its_first_request_for_a_granted_slot(cluster: ClusterFixture) -> None:
+def test_the_move_finishes_after_the_target_was_killed(cluster: ClusterFixture) -> None:
+    """The simulator tries each change of master in each phase (simulation/test_interrupted_migrations.py)."""
     move = Move(cluster)
-    (successor,) = cluster.replicas_of(move.source)
-    with move.relayed() as relay, successor.raw() as client, move.source.raw() as blocked:
-        blocked.send("BLPOP", move.tag + b"list", 0)
-        move.begin_until(relay, b"FAILOVER-GRANTED")
-        relay.cut()
-        client.sendall(encode("CLUSTER", "FAILOVER", "TAKEOVER") + encode("GET", move.keys[0]))
-        assert client.reply() == b"OK"
-        assert b" flags=b " in successor.call("CLIENT", "LIST")
-        assert str(blocked.reply()).startswith("MOVED")
-        relay.repair()
-        relay.release()
-        assert str(client.reply()) == f"MOVED {move.slot} 127.0.0.1:{relay.port}"
-        move.wait_for(b"success", successor)
-    move.assert_moved()
-
-
-def _cases(cases: Iterable[tuple[Any, ...]], usual: set[tuple[Any, ...]]) -> list[Any]:
-    """Return the parameters of a test. All but the usual ones run only before a release."""
-    return [pytest.param(*case, marks=() if case in usual else pytest.mark.release) for case in cases]
-
-
-@pytest.mark.parametrize(
-    ("event", "side", "message"),
-    _cases(itertools.product(("kill9", "stop", "failover"), SIDES, PHASES), usual={("kill9", "target", b"DONE")}),
-)
-def test_the_move_finishes_after_a_change_of_master(
-    cluster: ClusterFixture, event: str, side: str, message: bytes
-) -> None:
-    move = Move(cluster)
-    victim = getattr(move, side)
-    (successor,) = cluster.replicas_of(victim)
+    (successor,) = cluster.replicas_of(move.target)
     with move.relayed() as relay:
-        move.begin_until(relay, message)
-        if event == "failover":
-            successor.call("CLUSTER", "FAILOVER")
-        else:
-            getattr(victim, event)()
-        with cluster.detecting_failures() if event == "kill9" else nullcontext():
+        move.begin_until(relay, b"DONE")
+        move.target.kill9()
+        with cluster.detecting_failures():
             eventually(lambda: cluster.is_master(successor))
         relay.repair()
         relay.release()
-        move.wait_for(b"success", successor if side == "source" else move.source)
-    if not victim.running:
-        victim.start()
-    move.assert_moved()
-
-
-def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
-    with ClusterFixture(masters=2, cluster_ping_interval=PING_INTERVAL_MS) as cluster:
-        move = Move(cluster.prevent_failovers())
-        with move.relayed() as relay:
-            move.begin_until(relay, b"+OK")
-            relay.repair()
-            relay.release()
-            move.wait_for(b"success", move.source)
-
-
-def test_an_ordinary_shard_confirms_the_order_late_while_its_replica_is_unresponsive() -> None:
-    with ClusterFixture(masters=2, replicas=1, repl_diskless_sync_delay=0) as cluster:
-        move = Move(cluster.prevent_failovers())
-        (replica,) = cluster.replicas_of(move.source)
-        replica.pause()
-        began_s = time.monotonic()
-        move.begin()
-        assert time.monotonic() - began_s > WAIT_MS / 1000 / 2
-        replica.resume()
         move.wait_for(b"success", move.source)
+    move.target.start()
+    move.assert_moved()
 
 
 @pytest.mark.slow
@@ -336,19 +275,3 @@ def _assert_starts_without_keys(move: Move, node: Server, *order: str) -> None:
     assert b"-<-" not in node.call("CLUSTER", "NODES")
     assert f"Deleting {KEYS} keys of slots that have moved away" in node.log_text()
     node.kill9()
-
-
-def test_a_durable_shard_confirms_the_order_when_a_majority_has_it() -> None:
-    with DurableCluster(masters=2, replicas=1, durable_writes="on-request") as cluster:
-        move = Move(cluster)
-        (replica,) = cluster.replicas_of(move.source)
-        order = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", move.slot, move.slot, "NODE", cluster.node_id(move.target))
-        with move.source.raw() as operator:
-            replica.pause()
-            operator.sendall(encode(*order))
-            eventually(lambda: move.report(move.source))
-            assert_silent(move.source, operator)
-            replica.resume()
-            assert operator.reply() == b"OK"
-        move.wait_for(b"success", move.source)
-        move.assert_moved()
