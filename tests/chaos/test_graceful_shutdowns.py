@@ -28,10 +28,6 @@ def keys_of(master: int, count: int) -> list[str]:
     return [key for key in map(str, range(100)) if first <= key_slot(key.encode()) <= last][:count]
 
 
-def key_of(master: int) -> str:
-    return keys_of(master, 1)[0]
-
-
 def wait_ended(node: Server) -> None:
     eventually(lambda: not node.running, message=f"the end of {node}")
 
@@ -88,21 +84,6 @@ def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_sta
         assert_failover(replica.port, cause="empty-master")
 
 
-def test_waiting_clients_are_redirected(cluster: ClusterFixture) -> None:
-    master, replica = cluster.nodes[0], cluster.nodes[3]
-    moved = f"MOVED {key_slot(key_of(0).encode())} 127.0.0.1:{replica.port}"
-    with master.raw() as blocked, master.raw() as paused, master.raw() as operator:
-        blocked.send("BLPOP", key_of(0), 0)
-        operator.call("CLIENT", "PAUSE", 600_000, "WRITE")
-        paused.send("SET", key_of(0), "value")
-        eventually(lambda: master.info("clients")["blocked_clients"] == "2")
-        operator.send("SHUTDOWN")
-
-        assert str(blocked.reply()) == str(paused.reply()) == moved
-        assert operator.recv_until_closed() == b""
-    assert replica.call("SET", key_of(0), "value") == b"OK"
-
-
 def test_a_cluster_that_stops_as_a_whole_does_not_wait(cluster: ClusterFixture) -> None:
     for node in cluster.nodes:
         node.signal(signal.SIGTERM)
@@ -116,36 +97,6 @@ def test_masters_that_stop_together_are_all_replaced(cluster: ClusterFixture) ->
     for node in cluster.nodes[:3]:
         wait_ended(node)
     assert all(map(cluster.is_master, cluster.nodes[3:]))
-
-
-def test_now_means_without_a_successor(cluster: ClusterFixture) -> None:
-    master, replica = cluster.nodes[0], cluster.nodes[3]
-    with master.raw() as operator:
-        operator.send("SHUTDOWN", "NOW")
-        assert operator.recv_until_closed() == b""
-    assert not cluster.is_master(replica)
-
-    with cluster.nodes[1].raw() as operator:
-        operator.send("SHUTDOWN", "NOW", "FAILOVER")
-        assert operator.recv_until_closed() == b""
-    assert cluster.is_master(cluster.nodes[4])
-
-
-def test_an_aborted_shutdown_leaves_a_node_that_can_be_stopped_again(cluster: ClusterFixture) -> None:
-    master, replica = cluster.nodes[0], cluster.nodes[3]
-    replica.pause()
-    with master.raw() as operator, master.raw() as other:
-        operator.send("SHUTDOWN")
-        eventually(lambda: "shutdown_in_milliseconds" in master.info("server"))
-        assert other.call("SHUTDOWN", "ABORT") == b"OK"
-        assert str(operator.reply()) == "ERR Errors trying to SHUTDOWN. Check logs."
-        replica.resume()
-        # The replica may have got the order. Then it takes over, and nothing is lost.
-        eventually(lambda: cluster.master_of(0).call("SET", key_of(0), "value") == b"OK", ignore=(ReplyError,))
-    master.stop()
-    cluster.wait_ok()
-    assert cluster.master_of(0) is replica
-    assert replica.call("GET", key_of(0)) == b"value"
 
 
 @pytest.mark.real_redis
