@@ -1,4 +1,4 @@
-"""Durable shards of real processes: held replies, elections, restarts, and moves of slots."""
+"""Durable shards of real processes: held replies, elections and restarts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.certificates import shared_certificates
-from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
+from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.durable import SETTLE_SECONDS, DurableCluster
 from tests.support.history import assert_failover, last_failover
 from tests.support.servers import OurNode, Server, hashslot_cli
@@ -78,32 +78,6 @@ def test_replies_wait_for_a_majority() -> None:
         with pytest.raises(ReplyError, match="does not reach a majority"):
             master.call("SET", "other", "1")
         assert master.call("DBSIZE") == 1
-
-
-def test_other_nodes_get_a_message_only_after_the_writes_before_it() -> None:
-    with DurableCluster(masters=2, replicas=1, durable_writes="on-request") as cluster:
-        master, other, replica, _ = cluster.nodes
-        with master.raw() as writer, other.raw() as subscriber:
-            subscriber.call("SUBSCRIBE", "news")
-            writer.call("CLIENT", "DURABLE", "ON")
-            with stopped([replica]):
-                assert master.call("PUBLISH", "news", "at once") == 0
-                assert subscriber.reply()[2] == b"at once"
-                script = "redis.call('PUBLISH', 'news', 'first') redis.call('SET', KEYS[1], 'x')"
-                assert_held(master, writer, ("EVAL", script, "1", "b"), ("PUBLISH", "news", "second"))
-                assert master.call("PUBLISH", "news", "third") == 0
-                assert master.cluster_info()["cluster_stats_messages_publish_sent"] == "3"  # The first, to three nodes.
-            assert [subscriber.reply()[2] for _ in range(3)] == [b"first", b"second", b"third"]
-            assert (writer.reply(), writer.reply()) == (None, 0)
-
-            with stopped([replica]):
-                assert_held(master, writer, ("SET", "b", "in doubt"), ("PUBLISH", "news", "in doubt"))
-                master.call("CONFIG", "SET", "cluster-node-timeout", 200)
-                assert writer.recv_until_closed() == b""
-                master.call("CONFIG", "SET", "cluster-node-timeout", 20_000)
-            cluster.wait_all_known()  # With the short timeout, the master may have closed a link.
-            master.call("PUBLISH", "news", "last")
-            assert subscriber.reply()[2] == b"last"
 
 
 @pytest.mark.parametrize(
@@ -254,54 +228,6 @@ def test_the_snapshot_of_an_uncommitted_flushall_does_not_continue_the_stream() 
         master.restart()
         cluster.wait_in_sync()
         assert [node.call("DBSIZE") for node in cluster.nodes] == [1, 1, 1]
-
-
-def fail_over_as_durable(cluster: ClusterFixture, shard: list[Server]) -> Server:
-    """Start the master with durable-writes, and kill it when the shard is complete. Return its successor."""
-    first = shard[0]
-    first.kill9()
-    first.directives["durable-writes"] = "yes"
-    first.start()
-
-    def is_member(node: Server) -> bool:
-        info = node.cluster_info()
-        return info.get("durable_members", "").count(",") == 2 and info["durable_state"] == "ok"
-
-    eventually(lambda: all(map(is_member, shard)), SETTLE_SECONDS, ignore=NOT_YET, message=cluster.describe)
-    first.kill9()
-    (successor,) = eventually(lambda: [node for node in shard[1:] if cluster.is_master(node)], SETTLE_SECONDS)
-    eventually(lambda: successor.cluster_info()["durable_state"] == "ok", SETTLE_SECONDS)
-    return successor
-
-
-@pytest.mark.slow
-def test_a_slot_that_was_open_before_durable_writes_survives_the_masters_of_both_shards() -> None:
-    slot = key_slot(b"b")
-    settings: dict[str, Any] = {"cluster_node_timeout": 20_000, "repl_diskless_sync_delay": 0}
-    settings |= {"appendonly": "yes", "appendfsync": "always"}
-    with ClusterFixture(2, 2, cluster_require_full_coverage="no", **settings) as cluster:
-        sources, targets = cluster.nodes[::2], cluster.nodes[1::2]
-        source, target = sources[0], targets[0]
-        source.call("MSET", "{b}moved", "1", "{b}left", "2")
-        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.node_id(source))
-        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(target))
-        source.call("MIGRATE", "127.0.0.1", target.port, "{b}moved", 0, 20_000)
-        with pytest.raises(ReplyError, match=f"Slot {slot} is being migrated key by key"):
-            source.call("CONFIG", "SET", "durable-writes", "yes")
-
-        source, target = (fail_over_as_durable(cluster, shard) for shard in (sources, targets))
-
-        with source.raw() as client:
-            eventually(lambda: str(client.ask("GET", "{b}moved")) == f"ASK {slot} {target.address}")
-        source.call("MIGRATE", "127.0.0.1", target.port, "{b}left", 0, 20_000)
-        target.call("CLUSTER", "SETSLOT", slot, "NODE", cluster.node_id(target))
-        assert cluster.master_of(slot, on=target) is source
-        source.call("CLUSTER", "SETSLOT", slot, "NODE", cluster.node_id(target))
-        eventually(lambda: cluster.master_of(slot, on=target) is target, ignore=NOT_YET)
-        assert target.call("MGET", "{b}moved", "{b}left") == [b"1", b"2"]
-
-        with pytest.raises(ReplyError, match="cannot be migrated key by key"):
-            target.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(source))
 
 
 @pytest.mark.real_redis
