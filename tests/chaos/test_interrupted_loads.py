@@ -60,30 +60,3 @@ def test_a_replica_is_not_promoted_before_its_load_is_over(kind: Kind) -> None:
         eventually(lambda: master.call("ROLE")[0] == b"slave", ignore=(Exception,))
         cluster.wait_in_sync()
         assert master.call("DBSIZE") == replica.call("DBSIZE") == KEYS
-
-
-def test_a_failover_does_not_interrupt_the_loads_of_other_replicas(kind: Kind) -> None:
-    """The promoted replica continues the replication history. So a loading replica only needs the newer commands."""
-    with ClusterFixture(masters=3, replicas=2, kind=kind) as cluster:
-        master, successor, loading = cluster.nodes[0], cluster.nodes[3], cluster.nodes[6]
-        fill(master, cluster)
-        cluster.wait_in_sync()
-        loading.directives |= {"key-load-delay": LOAD_DELAY_US, "cluster-replica-no-failover": "yes"}
-        loading.kill9()
-        (loading.directory / "dump.rdb").unlink(missing_ok=True)
-        before = loads(loading)
-        loading.restart(wait=False)  # With wait=True, this would wait for the end of the load.
-        eventually(lambda: loads(loading) > before, message="the load")
-        assert successor.info("replication")["master_link_status"] == "up"
-        master.kill9()
-
-        wait_master_with_all(cluster, successor)
-        eventually(
-            lambda: loading.info("replication")["master_link_status"] == "up" and loading.call("DBSIZE") == KEYS,
-            2 * PATIENCE,
-            ignore=(Exception,),
-            message=lambda: f"{loading} to follow {successor}\n{cluster.describe()}",
-        )
-        assert int(loading.info("replication")["master_port"]) == successor.port
-        assert loads(loading) == before + 1
-        assert successor.info("stats")["sync_full"] == "0"

@@ -39,15 +39,3 @@ def test_an_empty_replica_becomes_master_after_four_node_timeouts(cluster: Clust
     assert_failover(replica.port, cause="crash", loss="incomplete-copy", without_master_ms=None)
     cluster.nodes[0].restart()
     eventually(lambda: cluster.replicas_of(replica) == [cluster.nodes[0]])
-
-
-def test_an_operator_need_not_wait(cluster: ClusterFixture) -> None:
-    replica = cluster.nodes[3]
-    with cluster.detecting_failures():
-        eventually(lambda: "fail" in cluster.view_of(cluster.nodes[0], on=replica).flags)
-
-    assert replica.call("CLUSTER", "FAILOVER", "FORCE") == b"OK"
-
-    eventually(lambda: cluster.is_master(replica))  # This wait is shorter than four long node timeouts.
-    assert "Forced failover user request accepted." in replica.log_text()
-    assert_failover(replica.port, cause="command", command="CLUSTER FAILOVER FORCE", loss="incomplete-copy")

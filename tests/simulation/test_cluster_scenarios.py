@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.gossip.causes import Cause, Loss
+from cluster.history.events import EventKind, decode_all
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import Node
 from cluster.simulation.story import perform
@@ -97,6 +99,51 @@ def test_a_replica_that_loads_when_its_master_dies_takes_over_with_the_whole_dat
     master.start()
     world.check()
     assert replica_of(world, successor) is master
+
+
+@pytest.mark.release
+def test_a_failover_does_not_interrupt_the_loads_of_other_replicas() -> None:
+    """The promoted replica continues the replication history. So a loading replica only needs the newer commands."""
+    world = World(1, appendonly=False, save="")
+    perform(world, "cluster 3 1 1")
+    master, _, _, successor, loading = world.nodes
+    master.command("SET", tag_of(0), "value")
+    loading.directives["cluster_replica_no_failover"] = True
+    perform(world, "wait 100; kill node4; erase node4 data; load-time node4 4000; start node4")
+
+    def loads() -> int:
+        return sum("MASTER <-> REPLICA sync: Loading DB in memory" in line for line in loading.log)
+
+    before = loads()
+    world.run_until(lambda: loads() > before)
+    master.kill()
+    world.run_until(lambda: successor.serves(0))
+    assert loading.is_loading
+
+    world.run_until(lambda: loading.master is successor and loading.replication.state.link_up)
+    assert loading.key_count == successor.key_count == 1
+    assert loads() == before + 1
+    assert b"sync_full:0\r\n" in successor.command("INFO", "stats")
+
+
+@pytest.mark.release
+def test_an_operator_need_not_wait_for_the_empty_replica_of_a_lost_cache() -> None:
+    """By itself, the replica takes over only after four node timeouts."""
+    world = given_cluster(appendonly=False, save="")
+    master, replica = world.nodes[0], world.nodes[3]
+    master.command("SET", tag_of(0), "lost")
+    perform(world, "wait 100; kill node3 node0; erase node3 data; start node3; until node3 ready")
+    world.run_until(lambda: replica.state.nodes[master.node_id].is_fail, 2 * TIMEOUT_MS)
+    assert not replica.is_master
+
+    assert replica.command("CLUSTER", "FAILOVER", "FORCE") == b"OK"
+
+    perform(world, "expect node3 master 500; wait 200")
+    assert replica.has_logged("Forced failover user request accepted.")
+    events = decode_all(replica.server.events.journal.lines())
+    (failover,) = (event for event in events if event.kind is EventKind.FAILOVER)
+    assert (failover.cause, failover.command) == (Cause.COMMAND, "CLUSTER FAILOVER FORCE")
+    assert failover.loss is Loss.INCOMPLETE_COPY
 
 
 def test_a_master_stopped_for_longer_than_the_node_timeout_serves_nothing_when_it_wakes() -> None:
