@@ -12,7 +12,7 @@ import pytest
 from cluster import clock
 from cluster.search.index import Index
 from cluster.search.loading import Loader
-from tests.support.costs import counted_calls, traced_memory
+from tests.support.costs import allocated_bytes, counted_calls, traced_memory
 from tests.support.fake_clock import FakeClock
 from tests.support.replay import replayed, without_replay  # noqa: F401
 from tests.support.sessions import HarnessClient, ServerHarness
@@ -327,12 +327,14 @@ def test_a_large_hash_is_returned_whole_and_a_write_reads_only_the_schema(
     client: HarnessClient, has_times: bool
 ) -> None:
     ask(client, CREATE)
-    client.ask("HSET", "d:1", "t", "y", *range(4000))
+    client.ask("HSET", "d:1", "t", "y", *range(8000))
     if has_times:
         ask(client, "HEXPIRE d:1 1000 FIELDS 1 0")
-    with counted_calls(1000):  # The hash has twice as many fields. A new field's cost would depend on the hash seed.
-        ask(client, "HSET d:1 t x")
-    assert len(decode(ask(client, "FT.SEARCH i @t:{x}"))[2]) == 4002
+    with counted_calls(1000):  # The hash has 4,001 fields. A new field's cost would depend on the hash seed.
+        ask(client, "HSET d:1 t z")
+    # Copying the fields needs few calls, but over 200 KB. The client's buffer takes 64 KB.
+    assert allocated_bytes([lambda: ask(client, "HSET d:1 t x")]) < 120_000
+    assert len(decode(ask(client, "FT.SEARCH i @t:{x}"))[2]) == 8002
 
 
 def test_the_filter_chooses_documents(client: HarnessClient) -> None:
