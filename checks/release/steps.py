@@ -112,6 +112,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         *(_mutations(part) for part in range(_MUTATION_PARTS)),
         Step("simulate", f"make simulate MINUTES={minutes:g} SEED={seed}", has_timeouts=False),
         Step("fault-matrix", "make fault-matrix", ("checks/fault_matrix/",), has_timeouts=False),
+        Step("models", ".ci/install-packages spin && checks/models/verify", ("checks/models/",), has_timeouts=False),
         _cross_wheel("wheel-musl", "x86_64-linux-musl", "musllinux*_x86_64"),
         _cross_wheel("wheel-arm", "aarch64-linux-gnu", "manylinux*_aarch64"),
     ]
