@@ -34,7 +34,7 @@ _SERVER_TESTS_BEYOND_CI: Final = "--only-servers -m 'not release'"
 _PYTHON_BUILD_GROUPS: Final = ("simulation", "hashslot", "admin", "node")
 """The directories whose tests of the tier `release` have a step of their own."""
 _WHEEL_GROUPS: Final = ("interop", "chaos")
-"""The directories whose tests of the tier `release` run against the wheel that will be published."""
+"""The directories whose tests run against the wheel that will be published, except those that CI runs compiled."""
 _CHAOS_SETUPS: Final = "shard-always shard-everysec shard-none durable ordinary mixed"
 _MUTATION_PARTS: Final = 3
 _SLOW_CLUSTER_FILES: Final = {
@@ -94,7 +94,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         Step("kubernetes", "make test-kubernetes", ("checks/", "docs/how-to/run-in-containers.md")),
         Step("images", "make images", ("checks/images/", "README.md")),
         *(_tests(group, _RELEASE_TIER) for group in _PYTHON_BUILD_GROUPS),
-        *(_tests(group, _ON_WHEEL) for group in _WHEEL_GROUPS),
+        *(_tests(group, f"{_ON_WHEEL} --tier test") for group in _WHEEL_GROUPS),
         Step("tests-other", f"make docs && {_RELEASE_TIER} {without_groups}", _ALL_TESTS),
         Step("compiled-build", f"{_ON_WHEEL} {_SERVER_TESTS_BEYOND_CI} {_without(_WHEEL_GROUPS)}", _ALL_TESTS),
         Step("python-build", "make test-python-build", _ALL_TESTS),
