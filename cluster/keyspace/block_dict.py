@@ -23,7 +23,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 BLOCK_ENTRIES: Final = 1024
-"""The most entries that the average block has."""
+"""The number of entries for which the mapping adds a block."""
 _DICT_BITS: Final = 16
 """A dict places its entries by the lowest bits of their hashes, so the entries of a block must not share those."""
 
@@ -37,12 +37,14 @@ def _block_bits(key: object, mask: int) -> int:
 class BlockDict(Generic[K, V]):
     """A part of the interface of a dict. The hashes of the keys must be random in all bits, as those of bytes are."""
 
-    def __init__(self, first_block: dict[K, V]) -> None:
+    def __init__(self, first_block: dict[K, V], first_split: int = 0) -> None:
+        """With ``first_split``, the mapping keeps its single block, which is quicker, up to so many entries."""
         self.blocks = [first_block]
         """A split moves entries only to a new last block. A reader who takes one block after the other therefore
         misses no entry, even if the mapping grows meanwhile."""
         self._mask = 0
         self._count = len(first_block)
+        self._first_split = self._next_split = first_split or BLOCK_ENTRIES
 
     def __del__(self) -> None:
         self._free_in_steps()
@@ -64,7 +66,7 @@ class BlockDict(Generic[K, V]):
         before = len(block)
         block[key] = value
         self._count += len(block) - before
-        if self._count > BLOCK_ENTRIES * len(self.blocks):
+        if self._count > self._next_split:
             self._split()
 
     def __delitem__(self, key: K) -> None:
@@ -90,10 +92,10 @@ class BlockDict(Generic[K, V]):
 
     def clear(self) -> None:
         self._free_in_steps()
-        self.blocks, self._mask, self._count = [{}], 0, 0
+        self.blocks, self._mask, self._count, self._next_split = [{}], 0, 0, self._first_split
 
     def _free_in_steps(self) -> None:
-        if len(self.blocks) > 1:
+        if len(self.blocks) > 1 or self._count > BLOCK_ENTRIES:
             RECLAIMER.free_later(self.blocks)
 
     def block_of(self, key: object) -> dict[K, V]:
@@ -114,6 +116,8 @@ class BlockDict(Generic[K, V]):
             (moving if _block_bits(key, mask) == new else staying)[key] = value
         self.blocks.append(moving)  # A MemoryError up to here changes nothing.
         self.blocks[old], self._mask = staying, mask
+        # After a late first split, the splits that are overdue must not all fall into one command.
+        self._next_split = max(BLOCK_ENTRIES * len(self.blocks), self._count + BLOCK_ENTRIES // 4)
 
 
 GrowingDict = dict[K, V] | BlockDict[K, V]

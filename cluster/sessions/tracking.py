@@ -36,6 +36,8 @@ _REDIRECTED: Final = RESP2.push_header(3) + bulk(b"message") + bulk(b"__redis__:
 _EVICTIONS_PER_ROUND: Final = 100
 _CANDIDATES: Final = 128
 _ITEM_BYTES: Final = 90
+_FIRST_SPLIT: Final = 25_000
+"""Every tracked read uses the table, and blocks cost it a twentieth more. A dict of this size still grows quickly."""
 
 
 class Tracking:
@@ -104,7 +106,7 @@ class TrackingTable:
         self._server = server
         self._keyspace = server.keyspace
         self.clients: dict[Session, None] = {}
-        self.keys: BlockDict[bytes, int | set[int]] = BlockDict({})
+        self.keys: BlockDict[bytes, int | set[int]] = BlockDict({}, _FIRST_SPLIT)
         """Remembered keys with the ids of the clients that may have cached them. A single id needs no set."""
         self.item_count = 0
         """Number of ids in ``keys``."""

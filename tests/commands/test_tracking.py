@@ -296,6 +296,21 @@ def test_caching_has_its_conditions(bench: ServerHarness) -> None:
 # The table --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("count", [1, 2, 3])
+def test_each_reader_of_a_key_is_told_once(bench: ServerHarness, count: int) -> None:
+    readers = [tracking_client(bench) for _ in range(count)]
+    for reader in readers * 2:
+        reader.ask("GET", "k")
+    readers[0].ask("GET", "other")
+    assert bench.server.tracking.item_count == count + 1
+    writer = bench.connect()
+    writer.ask("SET", "k", "v")
+    assert [reader.read() for reader in readers] == [invalidated("k")] * count
+    writer.ask("SET", "other", "v")
+    assert [reader.read() for reader in readers] == [invalidated("other")] + [b""] * (count - 1)
+    assert bench.server.tracking.item_count == 0
+
+
 @pytest.mark.slow
 def test_the_table_is_kept_to_its_limit(bench: ServerHarness) -> None:
     table = bench.server.tracking

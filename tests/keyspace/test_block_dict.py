@@ -1,6 +1,7 @@
 """Tests of the mapping that grows one block at a time."""
 
 import random
+from itertools import pairwise
 
 import pytest
 
@@ -61,3 +62,14 @@ def test_a_large_mapping_without_references_is_freed_in_steps():
 
 def test_a_small_mapping_stays_a_dict():
     assert type(filled(BLOCK_ENTRIES)) is dict
+
+
+def test_after_a_late_first_split_the_others_catch_up_one_at_a_time():
+    mapping, split_at = BlockDict({}, 4 * BLOCK_ENTRIES), []
+    for number in range(6 * BLOCK_ENTRIES):
+        mapping[b"%d" % number] = number
+        if len(mapping.blocks) > len(split_at) + 1:
+            split_at.append(number)
+    assert (split_at[0], len(mapping.blocks)) == (4 * BLOCK_ENTRIES, 6)
+    assert min(later - earlier for earlier, later in pairwise(split_at)) >= BLOCK_ENTRIES // 4
+    assert all(mapping[b"%d" % number] == number for number in range(6 * BLOCK_ENTRIES))

@@ -16,6 +16,7 @@ NAMES = [b"{a}%d" % number for number in range(40)]
 @pytest.fixture
 def bench(monkeypatch):
     monkeypatch.setattr(block_dict, "BLOCK_ENTRIES", 4)
+    monkeypatch.setattr("cluster.sessions.tracking._FIRST_SPLIT", 12)
     with ServerHarness() as harness:
         yield harness
 
@@ -55,6 +56,21 @@ def test_watched_keys(bench, change):
     other.ask(*change)
     assert client.pipeline(("MULTI",), ("EXEC",)) == b"+OK\r\n*-1\r\n"
     assert bench.server.watches.key_count == 0
+
+
+def test_tracked_keys(bench):
+    reader, tracking = bench.connect(), bench.server.tracking
+    reader.ask("HELLO", 3)
+    reader.ask("CLIENT", "TRACKING", "ON")
+    reader.ask("MGET", *NAMES[:12])
+    assert not has_blocks(tracking.keys)
+    reader.ask("MGET", *NAMES)
+    assert has_blocks(tracking.keys)
+    bench.connect().ask("SET", NAMES[0], "x")
+    assert NAMES[0] in reader.read()
+    bench.server.settings.tracking_table_max_keys = 1
+    assert reader.ask("PING").count(b"invalidate") == len(NAMES) - 2
+    assert len(tracking.keys) == tracking.item_count == 1
 
 
 def test_broadcast_prefixes(bench):
