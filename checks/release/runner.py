@@ -88,7 +88,7 @@ class Runner:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
-                start_new_session=True,
+                process_group=0,  # In a session of its own, Linux's autogroup scheduling would ignore `nice`.
             )
         deadline = time.monotonic() + self._timeout_s
         while (status := process.poll()) is None:
