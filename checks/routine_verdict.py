@@ -73,9 +73,16 @@ def _is_restore_after_a_restart(routine: Routine, _ours: Outcome, write: Write) 
     return routine.has("swap-snapshot") and _precedes_flush(routine, write)
 
 
+def _may_lack_persistence(routine: Routine) -> bool:
+    return routine.persistence[routine.shard] == "none" or routine.has("persistence-off")
+
+
+def _is_restore_of_the_last_save(routine: Routine, _ours: Outcome, write: Write) -> bool:
+    return _may_lack_persistence(routine) and routine.has("put-snapshot-back") and _precedes_flush(routine, write)
+
+
 def _is_undone_flush(routine: Routine, _ours: Outcome, write: Write) -> bool:
-    may_lack_files = routine.persistence[routine.shard] == "none" or routine.has("persistence-off")
-    return may_lack_files and not routine.has("back-up") and _precedes_flush(routine, write)
+    return _may_lack_persistence(routine) and not routine.has("back-up") and _precedes_flush(routine, write)
 
 
 def _is_failback(routine: Routine, ours: Outcome, write: Write) -> bool:
@@ -93,6 +100,7 @@ def _is_write_before_yield(routine: Routine, ours: Outcome, write: Write) -> boo
 TRADE_OFFS: Final[Mapping[str, Callable[[Routine, Outcome, Write], bool]]] = {
     "directory-restore": _is_directory_restore,
     "restore-after-a-restart": _is_restore_after_a_restart,
+    "restore-of-the-last-save": _is_restore_of_the_last_save,
     "undone-flush": _is_undone_flush,
     "failback": _is_failback,
     "writes-before-a-yield": _is_write_before_yield,

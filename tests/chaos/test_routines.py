@@ -69,6 +69,13 @@ def test_the_last_writes_before_crashes_may_be_lost_about_as_often_as_on_redis(h
     assert (verdict.losses, bool(verdict.failure)) == ({LAST_WRITES: here}, fails)
 
 
+@pytest.mark.parametrize(("persistence", "name"), [("none", "restore-of-the-last-save"), ("rdb", ONLY_HERE)])
+def test_a_snapshot_that_is_put_back_may_lose_only_without_save_points(persistence, name) -> None:
+    steps = [wait(500), step("back-up", 0), step("flush", 0), step("shutdown", 0), step("put-snapshot-back", 0)]
+    routine = routine_of(steps)._replace(persistence=(persistence, "rdb"))
+    assert judge(routine, outcome((0,), (0,)), outcome((0,))).losses == {name: 1}
+
+
 def test_a_crash_may_not_lose_a_write_that_waitaof_has_confirmed() -> None:
     routine = routine_of([wait(1), step("crash", 0)], "operator-standalone")
     assert judge(routine, outcome((0, 1), (1,), is_synced=True), outcome((0, 1), (1,))).failure
