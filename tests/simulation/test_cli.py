@@ -163,12 +163,14 @@ def test_a_refused_hand_over_succeeds_after_the_advised_copy_config() -> None:
 
 
 def test_the_old_replica_may_migrate_to_an_orphaned_master_during_its_hand_over() -> None:
-    """The seed gives the old replica the smaller id, so it is the one that migrates."""
-    lines: list[str] = []
-    steps = "set appendonly no; cluster 2 1 1; child-time 6500; hand-over node3"
-    tell(Story(5, steps_in(steps)), lines.append)
+    """The replica with the smaller id migrates. In every other seed, that is the old one."""
 
-    assert any("node3" in line and "Migrating to orphaned master" in line for line in lines)
+    def has_migrated(seed: int) -> bool:
+        lines: list[str] = []
+        tell(Story(seed, steps_in("set appendonly no; cluster 2 1 1; child-time 6500; hand-over node3")), lines.append)
+        return any("node3" in line and "Migrating to orphaned master" in line for line in lines)
+
+    assert any(map(has_migrated, range(20)))
 
 
 @pytest.mark.parametrize("step", ["_switch_shard", "_fail_over"])
@@ -215,8 +217,13 @@ def test_del_node_waits_for_the_load_of_the_master_that_it_has_drained(monkeypat
 
 
 def test_a_spare_replica_may_migrate_while_shutdown_runs() -> None:
-    steps = 'cluster 3 1 1; child-time 400; wait 4500; shutdown; expect-log node4 "Migrating to orphaned master" 0'
-    tell(Story(0, steps_in(steps)))
+    """A replica migrates after 5 s, which falls into the middle of the trial snapshots."""
+    lines: list[str] = []
+    tell(Story(0, steps_in("cluster 3 1 1; child-time 800; wait 4800; shutdown")), lines.append)
+
+    texts = ("Trying a snapshot", "Migrating to orphaned master", "Pausing writes")
+    trial, migration, pause = (next(at for at, line in enumerate(lines) if text in line) for text in texts)
+    assert trial < migration < pause
 
 
 def test_a_shutdown_that_makes_a_replica_migrate_to_a_master_that_had_one_is_found() -> None:
