@@ -28,13 +28,14 @@ _ALL_TESTS: Final = ("tests/", *_READ_BY_TESTS)
 _PYTHON: Final = ".venv/bin/python"
 _WITH_WHEEL: Final = "make build/wheel/.done && "
 _PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
-_RELEASE_TIER: Final = f".ci/install-browser && {_PYTEST} --tier release"
 _ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST} --tier release"
-_SERVER_TESTS_BEYOND_CI: Final = "--only-servers -m 'not release'"
-_PYTHON_BUILD_GROUPS: Final = ("simulation", "hashslot", "admin", "node")
-"""The directories whose tests of the tier `release` have a step of their own."""
-_WHEEL_GROUPS: Final = ("interop", "chaos")
-"""The directories whose tests run against the wheel that will be published, except those that CI runs compiled."""
+"""The nodes run the wheel that will be published. The step `python-build` tests those of the Python build."""
+_TEST_GROUPS: Final = {
+    "simulation": f".ci/install-browser && {_PYTEST} --tier release",
+    **dict.fromkeys(("hashslot", "admin", "node"), f".ci/install-browser && {_ON_WHEEL}"),
+    **dict.fromkeys(("interop", "chaos"), f"{_ON_WHEEL} --tier test"),  # These have the stories of `make test`.
+}
+"""The command for each directory of tests that has a step of its own."""
 _CHAOS_SETUPS: Final = "shard-always shard-everysec shard-none durable ordinary mixed"
 _MUTATION_PARTS: Final = 3
 _SLOW_CLUSTER_FILES: Final = {
@@ -48,10 +49,6 @@ _OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
 
 def _tests(group: str, command: str) -> Step:
     return Step(f"tests-{group}", f"{command} tests/{group}", (f"tests/{group}/", *_READ_BY_TESTS))
-
-
-def _without(groups: tuple[str, ...]) -> str:
-    return " ".join(f"--ignore=tests/{group}" for group in groups)
 
 
 def _check(name: str, arguments: str) -> Step:
@@ -80,7 +77,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
     wheels = f"dist/hashslot-{__version__}-*manylinux*_x86_64.whl dist/hashslot_kit-{__version__}-*.whl"
     more_wheels = f".ci/make-wheels {more_pythons} && MORE_PYTHONS='{more_pythons}' " if more_pythons else ""
     check_distributions = f".ci/test-wheels {wheels} && .ci/make-sdists {wheels}"
-    without_groups = _without((*_PYTHON_BUILD_GROUPS, *_WHEEL_GROUPS))
+    without_groups = " ".join(f"--ignore=tests/{group}" for group in _TEST_GROUPS)
     fuzz = f"PYTHONPATH=build/wheel:. {_PYTHON} -P -m tests.fuzz --minutes {minutes:g}"
     return [
         Step("wheel", f"{_WITH_WHEEL}{more_wheels}{check_distributions}", ("README.md",)),
@@ -93,10 +90,8 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         _check("upgrade", "upgrade"),
         Step("kubernetes", "make test-kubernetes", ("checks/", "docs/how-to/run-in-containers.md")),
         Step("images", "make images", ("checks/images/", "README.md")),
-        *(_tests(group, _RELEASE_TIER) for group in _PYTHON_BUILD_GROUPS),
-        *(_tests(group, f"{_ON_WHEEL} --tier test") for group in _WHEEL_GROUPS),
-        Step("tests-other", f"make docs && {_RELEASE_TIER} {without_groups}", _ALL_TESTS),
-        Step("compiled-build", f"{_ON_WHEEL} {_SERVER_TESTS_BEYOND_CI} {_without(_WHEEL_GROUPS)}", _ALL_TESTS),
+        *(_tests(group, command) for group, command in _TEST_GROUPS.items()),
+        Step("tests-other", f"make docs && .ci/install-browser && {_ON_WHEEL} {without_groups}", _ALL_TESTS),
         Step("python-build", "make test-python-build", _ALL_TESTS),
         Step("lowest", "make test-lowest", ("tests/",)),
         Step("pythons", "make test-pythons", _ALL_TESTS),
