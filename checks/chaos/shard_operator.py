@@ -84,7 +84,7 @@ class ShardOperator:
         master, *replicas = [self._new_node(sources) for _ in range(MEMBERS)]
         master.call("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1)
         for node in replicas:
-            self._join(node, master)
+            self._join(node, lambda: master)
         self.wait_until_healed()
 
     def _new_node(self, sources: Path | None = None) -> Member:
@@ -97,9 +97,16 @@ class ShardOperator:
         self.all_nodes.append(node)
         return node
 
-    def _join(self, node: Member, master: Member) -> None:
-        node.call("CLUSTER", "MEET", "127.0.0.1", master.port)
-        _insist(node, "CLUSTER", "REPLICATE", _id_of(master))
+    def _join(self, node: Member, master: Callable[[], Member]) -> None:
+        """Make a node a replica. Each attempt asks for the master anew, because a failover may be under way."""
+        node.call("CLUSTER", "MEET", "127.0.0.1", master().port)
+        eventually(
+            lambda: node.call("CLUSTER", "REPLICATE", _id_of(master())),
+            HEAL_SECONDS,
+            interval=0.1,
+            ignore=NOT_YET,
+            message=f"{node} becomes a replica",
+        )
 
     def master(self) -> Member:
         """Wait for a master that serves, and return it."""
@@ -188,8 +195,7 @@ class ShardOperator:
         old = self._rng.choice([node for node in self.nodes if node is not master or self._mode != "no"])
         if is_dead:
             self._remove(old)
-        master = self.master()
-        self._join(self._new_node(), master)
+        self._join(self._new_node(), self.master)
         if not is_dead:
             self.wait_until_healed()
             self._remove(old)
