@@ -47,12 +47,12 @@ def test_files_and_commands_that_fail_cost_no_write() -> None:
 
         # The replicas never get the hidden write, so RENAME fails there: alone, and then inside MULTI.
         rename = "redis.call('RENAME', KEYS[1], KEYS[2])"
-        for script, name in ((rename, "rename"), (f"{rename} redis.call('APPEND', KEYS[2], '')", "exec")):
+        for count, script in enumerate((rename, f"{rename} redis.call('APPEND', KEYS[2], '')"), 1):
             master.call("EVAL", HIDE, "1", "{k}hidden")
             with master.raw() as writer:
-                writer.sendall(encode("EVAL", script, "2", "{k}hidden", f"{{k}}{name}"))
+                writer.sendall(encode("EVAL", script, "2", "{k}hidden", f"{{k}}renamed{count}"))
                 for node in (first, second):
-                    eventually(lambda node=node, name=name: f"command '{name}' of my master" in node.log_text())  # type: ignore[misc]
+                    eventually(lambda node=node, count=count: node.log_text().count("'rename' of my master") == count)
             cluster.wait_in_sync()
             assert first.call("DBSIZE") == second.call("DBSIZE") == master.call("DBSIZE")
 
