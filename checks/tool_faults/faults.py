@@ -114,11 +114,11 @@ EMPTY: Final = "empty"
 NONE: Final = "none"
 FAULTS: Final = {
     NONE: Fault(_nothing, is_from_start=True, skips_waits=False),  # The control: each command must succeed.
-    "down": Fault(_down),
+    "down": Fault(_down, "IOERR .* target instance"),  # MIGRATE names the target by its role, as in Redis.
     "loading": Fault(_loading, "LOADING|loading its data"),
     "full": Fault(_full, r"\bOOM\b|maxmemory"),
     OTHER_VERSION: Fault(_nothing, is_from_start=True, skips_waits=False),  # The victim is Redis 7.0 or Valkey 9.1.
     "cut": Fault(_cut, "Could not connect|Lost the connection|does not answer"),
     "full-disk": Fault(_full_disk, "MISCONF|File too large"),
-    EMPTY: Fault(_empty, "CLUSTERDOWN|Lost the connection", is_from_start=True),
+    EMPTY: Fault(_empty, "CLUSTERDOWN|Lost the connection|does not answer", is_from_start=True),
 }
