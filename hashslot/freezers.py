@@ -79,7 +79,7 @@ class Freezer:
         self._library = self._library or _import_library()
         zone = datetime.timezone(datetime.timedelta(hours=1))  # With UTC, time-machine would change the variable TZ.
         moment = datetime.datetime(1970, 1, 1, 1, tzinfo=zone) + datetime.timedelta(microseconds=unix_us)
-        if self._block is not None and runs == self._setting.runs:
+        if runs == self._setting.runs and hasattr(self._handle, "move_to"):  # freezegun 1.2 moves only a stopped clock.
             self._handle.move_to(moment)
         else:
             self.release()

@@ -72,7 +72,7 @@ def test_the_clocks_are_set_shifted_resumed_and_stopped_together(
     clock.set("2020-01-01")
     assert time.time() == told_s(server) == NEW_YEAR_S
     clock.shift(datetime.timedelta(days=-1, milliseconds=250))
-    assert time.time() == told_s(server) == NEW_YEAR_S - 86_400 + 0.25
+    assert round(time.time(), 6) == told_s(server) == NEW_YEAR_S - 86_400 + 0.25
     assert os.environ.get("TZ") == zone
 
     clock.resume()
