@@ -33,6 +33,7 @@ _ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST} --tier 
 _TEST_GROUPS: Final = {
     "simulation": f".ci/install-browser && {_PYTEST} --tier release",
     **dict.fromkeys(("hashslot", "admin", "node"), f".ci/install-browser && {_ON_WHEEL}"),
+    "write_failures": f"{_PYTEST} --tier release",
     **dict.fromkeys(("interop", "chaos"), f"{_ON_WHEEL} --tier test"),  # These have the stories of `make test`.
 }
 """The command for each directory of tests that has a step of its own."""
@@ -48,7 +49,7 @@ _OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
 
 
 def _tests(group: str, command: str) -> Step:
-    return Step(f"tests-{group}", f"{command} tests/{group}", (f"tests/{group}/", *_READ_BY_TESTS))
+    return Step(f"tests-{group}".replace("_", "-"), f"{command} tests/{group}", (f"tests/{group}/", *_READ_BY_TESTS))
 
 
 def _check(name: str, arguments: str) -> Step:
