@@ -120,5 +120,5 @@ FAULTS: Final = {
     OTHER_VERSION: Fault(_nothing, is_from_start=True, skips_waits=False),  # The victim is Redis 7.0 or Valkey 9.1.
     "cut": Fault(_cut, "Could not connect|Lost the connection|does not answer"),
     "full-disk": Fault(_full_disk, "MISCONF|File too large"),
-    EMPTY: Fault(_empty, "CLUSTERDOWN|Lost the connection|does not answer", is_from_start=True),
+    EMPTY: Fault(_empty, "CLUSTERDOWN|Lost the connection", is_from_start=True),
 }

@@ -121,7 +121,7 @@ def _attempt(case: Case, steps: int, patience_s: float, real_sleeps: int) -> Out
         if not director.has_struck and ending.status == 0:
             return min(director.steps, moment.step - 1)
         director.heal()
-        problems = _check_output(ending, words, _cause(case, task, site[role]))
+        problems = _check_output(ending, words, _cause(case, task, site, role))
         problems += ["the command fails without a fault"] * (
             case.fault == NONE and ending.status != 0 and not task.refusal
         )
@@ -139,9 +139,10 @@ def _words(task: Task) -> list[str]:
     return [name, "--yes", *["--json"] * ("--json" in help_text([name])), *rest]
 
 
-def _cause(case: Case, task: Task, victim: Server) -> str:
+def _cause(case: Case, task: Task, site: Site, victim: str) -> str:
     """Return a pattern for the words that name the cause of a failure."""
-    return "|".join(filter(None, (rf":{victim.port}\b", FAULTS[case.fault].words, task.refusal)))
+    paused = f":{site['replica'].port} does not answer" if case.fault == EMPTY else ""
+    return "|".join(filter(None, (rf":{site[victim].port}\b", paused, FAULTS[case.fault].words, task.refusal)))
 
 
 def _check_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]:
