@@ -330,7 +330,7 @@ def test_a_large_hash_is_returned_whole_and_a_write_reads_only_the_schema(
     client.ask("HSET", "d:1", "t", "y", *range(8000))
     if has_times:
         ask(client, "HEXPIRE d:1 1000 FIELDS 1 0")
-    with counted_calls(1000):  # The hash has 4,001 fields. A new field's cost would depend on the hash seed.
+    with counted_calls(500):  # The hash has 4,001 fields. A new field's cost would depend on the hash seed.
         ask(client, "HSET d:1 t z")
     # Copying the fields needs few calls, but over 200 KB. The client's buffer takes 64 KB.
     assert allocated_bytes([lambda: ask(client, "HSET d:1 t x")]) < 120_000
