@@ -495,3 +495,12 @@ def test_the_mode_of_an_empty_node_is_no_promise_for_the_shard_that_it_joins() -
         kill node2; erase node2; start node2; until node2 ready; switch node2 on-request; wait 100
     """
     tell(Story(0, steps_in(steps)))
+
+
+def test_a_master_that_learns_of_a_forgotten_node_from_gossip_shares_the_senders_suspicion() -> None:
+    """The only master never finds node2 unresponsive itself, and its report is still a quorum."""
+    steps = """
+        cluster 3:yes; send all CONFIG SET cluster-blacklist-ttl 1
+        send node0 CLUSTER FORGET id:node2; wait 10; kill node2; wait 2500
+    """
+    tell(Story(0, steps_in(steps), {"compatible_with": "valkey-9.1"}))

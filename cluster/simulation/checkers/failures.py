@@ -32,10 +32,25 @@ class FailureQuorum(Rule):
         """The nodes that have ever done so."""
         self._masters: set[Node] = set()
         """The nodes that have ever been masters. A report still counts after its sender has become a replica."""
+        self._known_ids: dict[Node, set[str]] = defaultdict(set)
+        """The ids in each node's table after its last iteration."""
 
     def after_iteration(self, node: Node) -> None:
         if node not in self._masters and node.is_master:
             self._masters.add(node)
+        if node.in_cluster and node.state.nodes.keys() != self._known_ids[node]:
+            self._note_adopted_suspicions(node)
+
+    def _note_adopted_suspicions(self, node: Node) -> None:
+        """Count the flags that a node copies when it learns of a peer from gossip, as in Redis. It logs nothing then.
+
+        For example, A forgets C, and C crashes. After the ban, A learns of C again from B, which suspects it.
+        """
+        records = node.state.nodes
+        for node_id in records.keys() - self._known_ids[node]:
+            if records[node_id].is_suspected and self._reporters[node_id]:
+                self._reporters[node_id].add(node)
+        self._known_ids[node] = set(records)
 
     def on_log(self, node: Node, text: str) -> None:
         if found := _PFAIL.match(text) or _FAIL_RECEIVED.match(text):
