@@ -33,7 +33,7 @@ _ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST} --tier 
 _TEST_GROUPS: Final = {
     "simulation": f".ci/install-browser && {_PYTEST} --tier release",
     **dict.fromkeys(("hashslot", "admin", "node"), f".ci/install-browser && {_ON_WHEEL}"),
-    "write_failures": _ON_WHEEL,
+    "write_failures": f"{_ON_WHEEL} --dist load",  # One file takes nearly all the time.
     **dict.fromkeys(("interop", "chaos"), f"{_ON_WHEEL} --tier test"),  # These have the stories of `make test`.
 }
 """The command for each directory of tests that has a step of its own."""
