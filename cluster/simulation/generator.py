@@ -192,11 +192,11 @@ class _Generator:
             name = f"x{number}"
             is_nearby = number > 0 and fault.victim == ANY_VICTIM and self.rng.random() < _NEARBY_SHARE
             naming = f"name {'master-of-x0|replica-of-x0' if is_nearby else fault.victim} ={{x}}"
-            if {"blow", "tool-blow"}.intersection(fault.gives.split()):
+            if {"disruption", "tool-disruption"}.intersection(fault.gives.split()):
                 moment = operations[0].moments if self.rng.random() < 0.7 else ""
                 moment = moment or "wait 0..100|0..600; hurry 30 10; wait 2..20"
                 text = f"{moment}; {fault.begin}; wait {_DURATIONS}; {fault.end}".format(x=name)
-                if mates and "blow" in fault.gives.split():
+                if mates and "disruption" in fault.gives.split():
                     text = _beside(mates.pop(), name, text)
                 disruptive_faults.append(f"meanwhile {naming.format(x=name)}, {', '.join(steps_in(text))}")
             else:

@@ -72,7 +72,7 @@ def test_a_node_that_has_moved_away_from_my_entry_is_no_former_self() -> None:
     ("row", "node_info"),
     [
         pytest.param(None, empty("c"), id="an earlier entry"),
-        pytest.param(silent(replica("z", "a")), empty("n", at="z"), id="an heir"),
+        pytest.param(silent(replica("z", "a")), empty("n", at="z"), id="a replacement node"),
         pytest.param(replica("z", "a"), member("z", stage=Stage.JOINING), id="a node that joins"),
         pytest.param(replica("z", "a", master_id=""), member("z"), id="a member without a role in the table"),
         pytest.param(replica("z", "a"), empty("z"), id="an outdated answer"),

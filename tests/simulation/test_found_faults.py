@@ -56,8 +56,9 @@ def test_the_final_check_waits_for_a_failover_that_was_ordered_during_the_faults
 def test_all_nodes_follow_a_durable_master_after_many_elections_in_partitions() -> None:
     """With another order of messages, such faults can leave a master with a smaller epoch than its predecessor's."""
     election = """
-        name master0 =old; name replica0b =heir; partition old heir; wait 400; mend
-        partition old; send heir CLUSTER FAILOVER FORCE; until heir master; wait 0|2; partition heir; wait 3000; heal
+        name master0 =old; name replica0b =successor; partition old successor; wait 400; mend
+        partition old; send successor CLUSTER FAILOVER FORCE; until successor master; wait 0|2
+        partition successor; wait 3000; heal
     """
     steps = f"set cluster-require-full-coverage no; set appendfsync always; cluster 5:yes; clients log; {election * 4}"
     tell(Story(700936, steps_in(steps)))

@@ -57,7 +57,7 @@ def test_a_row_needs_all_its_words_and_one_of_each_choice(needs: str, is_drawn: 
 
 
 def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
-    stories = [generate(seed, ["replication", "log", "no-chore", "kill"], GeneratorOptions()) for seed in range(20)]
+    stories = [generate(seed, ["replication", "log", "no-operation", "kill"], GeneratorOptions()) for seed in range(20)]
 
     assert all("servers 2|3" in steps and "clients log" in steps for steps in stories)
     assert all("kill x" in step for steps in stories for step in steps if step.startswith("meanwhile name any-master"))
@@ -78,7 +78,9 @@ def test_only_a_script_with_files_ends_by_reading_them() -> None:
 
 
 def test_a_mate_is_down_from_before_a_disruptive_fault_until_after_it() -> None:
-    steps = generate(1, ["replication", "no-chore", "freeze", "down-replica"], GeneratorOptions(), faults_at_once=(2,))
+    steps = generate(
+        1, ["replication", "no-operation", "freeze", "down-replica"], GeneratorOptions(), faults_at_once=(2,)
+    )
     parts = next(_parts_of(step) for step in steps if "=mate" in step)
 
     places = [parts.index(part) for part in ("stop|kill mate", "freeze x0", "thaw x0", "start mate")]

@@ -78,7 +78,7 @@ _STALE_FAIL_FLAGS: Final = """
 _LOST_CACHE: Final = f"""
     # An empty replica replaces the master of a cache if no node of the shard has data.
     {_CACHE}; cluster 2|3 1 1; {CLIENTS}
-    name replicas0 =heirs; kill node0 heirs; erase heirs data; wait 100..500; start heirs
+    name replicas0 =successors; kill node0 successors; erase successors data; wait 100..500; start successors
     expect-service slot0 8000
 """
 _HALF_LOST_CACHE: Final = f"""
@@ -95,7 +95,7 @@ _DISK_FULL: Final = """
 
 SCENARIOS: Final = {
     "rack-loss": Scenario(
-        "a rack loses power: a master and a replica", only="three-shards lone-third rack-loss no-chore"
+        "a rack loses power: a master and a replica", only="three-shards lone-third rack-loss no-operation"
     ),
     "switch-failure": Scenario("a rack is partitioned while its clients keep writing", (_SWITCH_FAILURE,)),
     "partial-partition": Scenario("a master reaches other replicas, but no majority of masters", (_PARTIAL_PARTITION,)),

@@ -32,9 +32,9 @@ _BOOTSTRAP: Final = tuple(
 _HEALING: Final = (
     """ # An empty master waits for its replica, which is away. It takes no slots, and founds no cluster.
     form 6 1; clients log; hurry 200; wait 300; check
-    name master0 =emptied; name replica0 =heir; stop heir; kill emptied; erase emptied; start emptied
+    name master0 =emptied; name replica0 =successor; stop successor; kill emptied; erase emptied; start emptied
     expect-log emptied "Cluster members: waiting for" 5000; wait 1500
-    start heir; expect-whole
+    start successor; expect-whole
     """,
     """ # A durable shard replaces a member that has lost its disk, also at another address and beside a crash.
     form 3 2; clients strings; meanwhile change-shared 1500; hurry 300; wait 100..400
@@ -82,7 +82,7 @@ _LOST_SHARD: Final = """ # The replacements of a lost shard form one shard, alth
 _IN_ZONES: Final = "; ".join(f"set node{index} availability-zone zone{index // 2}" for index in range(6))
 _UPDATE: Final = "; ".join(f"stop node{index}; start node{index}; wait 2500" for index in reversed(range(6)))
 _STOP_OF_ALL: Final = """form 6 1; clients log; hurry 200; wait 300; writes off; check
-    name master0 =late; name replica0 =heir; name master1 master2 replica1 replica2 =others"""
+    name master0 =late; name replica0 =successor; name master1 master2 replica1 replica2 =others"""
 _LATER_WRITES: Final = "expect late serving 10000; writes on; wait 300; writes off; wait 100"
 
 _UPDATES: Final = (
@@ -103,27 +103,27 @@ _UPDATES: Final = (
     *(
         f""" # After a stop of all nodes, a replica replaces a master that stays away.
         set cluster-stop-wait 60; {_STOP_OF_ALL}; {stop}; expect nodes not-running 3000
-        start heir others; expect heir serving 10000; start late; expect-no-loss
+        start successor others; expect successor serving 10000; start late; expect-no-loss
         """
         for stop in ("tool shutdown at:node0", "terminate nodes")
     ),
     f""" # A replica that has slept through later writes does not.
     {_STOP_OF_ALL}; tool shutdown at:node0; expect nodes not-running 3000
     start late others; {_LATER_WRITES}
-    kill late others; start heir others; wait 6000; expect heir not-master; start late; expect-no-loss
+    kill late others; start successor others; wait 6000; expect successor not-master; start late; expect-no-loss
     """,
     f""" # A second stop of all nodes does not make that replica current.
     set cluster-stop-wait 60; {_STOP_OF_ALL}; terminate nodes; expect nodes not-running 3000
     start late others; {_LATER_WRITES}
-    kill late; start heir; wait 2000; terminate heir others; expect nodes not-running 3000
-    start heir others; wait 6000; expect heir not-master; start late; expect-no-loss
+    kill late; start successor; wait 2000; terminate successor others; expect nodes not-running 3000
+    start successor others; wait 6000; expect successor not-master; start late; expect-no-loss
     """,
     f""" # Replicas that have slept too do not vouch for it when they become masters.
     {_STOP_OF_ALL}; name master1 master2 =voters; name replica1 =one; name replica2 =two
     tool shutdown at:node0; expect nodes not-running 3000; start late voters; {_LATER_WRITES}
-    kill late; start heir one two; wait 3000
+    kill late; start successor one two; wait 3000
     send one CLUSTER FAILOVER; expect one master 3000; send two CLUSTER FAILOVER; expect two master 3000
-    wait 4000; expect heir not-master; start late; expect-no-loss
+    wait 4000; expect successor not-master; start late; expect-no-loss
     """,
     f""" # An operator's failovers stay. The next node that starts evens the zones, also in a durable shard.
     list-members 6 2; {_IN_ZONES}; start nodes; expect-whole; clients log; hurry 200

@@ -101,7 +101,7 @@ _ROLLING: Final = f"""
 """
 
 _ROUTINES: Final = """
-    aof-everysec rare-snapshots no-files mixed-files log strings queue no-chore save restore-snapshot emptied-master
+    aof-everysec rare-snapshots no-files mixed-files log strings queue no-operation save restore-snapshot emptied-master
     kill sigterm shutdown shard-crash one-after-the-other locked-out-replica
 """
 _SHARDS: Final = "three-shards lone-third two-replicas"

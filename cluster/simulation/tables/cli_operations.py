@@ -2,7 +2,7 @@
 
 Each row (row.py) has a script, precondition tags (words.py) and a weight. In a script, ``a|b`` and ``1..4`` are random
 choices. ``ballast`` writes canary keys, ``hurry`` raises the client load, and ``mistakes`` checks that the CLI refuses
-commands that would lose data. Among the tags, ``!blow`` excludes faults that strike during the operation, and
+commands that would lose data. Among the tags, ``!disruption`` excludes faults that strike during the operation, and
 ``!absence`` those that last throughout it. ../operator/ implements the operator's steps.
 """
 
@@ -27,16 +27,16 @@ _OUTAGE: Final = (
     "wait 50; mistakes; send nodes CONFIG SET cluster-replica-no-failover no; start m; heal"
 )
 _NEW_SHARD: Final = "add-node; reshard newcomer"
-_KEY_BY_KEY: Final = "two-ordinary !blow !absence !aof-unsynced !counters !sessions"
+_KEY_BY_KEY: Final = "two-ordinary !disruption !absence !aof-unsynced !counters !sessions"
 """As in Redis, a key-by-key migration loses or revives keys if a master fails, or starts from older files. MIGRATE also
 makes each expiry time a little later.
 """
 _ALL_PRESENT: Final = "cluster !absence"
 _BY_HAND: Final = "cluster !listed"
 """Nodes with a list of members add and replace each other without the CLI."""
-_ALONE: Final = "!blow !tool-blow !absence"
+_ALONE: Final = "!disruption !tool-disruption !absence"
 """The operation has its own faults."""
-_ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
+_ONE_MORE_DOWN: Final = "!durable|aof-always|!disruption"
 """Without ``appendfsync always``, a durable shard needs a takeover after two of its members were down."""
 
 

@@ -22,7 +22,7 @@ def _absence(begin: str, end: str, *, needs: str = "", weight: float = 1, victim
 
     It meets no disruptive fault, which could take a node that the others need.
     """
-    return Fault(begin, end, victim, "absence", f"!blow {needs}", weight)
+    return Fault(begin, end, victim, "absence", f"!disruption {needs}", weight)
 
 
 def _witness(before: str, restart: str, needs: str = "", weight: float = 1) -> Fault:
@@ -31,7 +31,7 @@ def _witness(before: str, restart: str, needs: str = "", weight: float = 1) -> F
     steps = (
         f"name any-leader ={{x}}; name replica-of-{{x}} ={{x}}w; {before}; {lag}; {restart}; start {{x}}w; wait 1300"
     )
-    return Fault(steps, "mend", gives="blow loses-files", needs=f"durable {needs}", weight=weight)
+    return Fault(steps, "mend", gives="disruption loses-files", needs=f"durable {needs}", weight=weight)
 
 
 FAULTS: Final = {
@@ -67,7 +67,12 @@ FAULTS: Final = {
         weight=2,
     ),
     "down-replica": Fault(
-        _STOP, "wait 0|300|1500; start {x}", "replica-of-{x}", gives="blow mate", needs="blow !mate", weight=10
+        _STOP,
+        "wait 0|300|1500; start {x}",
+        "replica-of-{x}",
+        gives="disruption mate",
+        needs="disruption !mate",
+        weight=10,
     ),
     "clocks": Fault("shift-clock {x} -3000..3000; speed-clock {x} 0..60", "speed-clock {x} 0", weight=0.4),
     # The network
@@ -185,12 +190,12 @@ FAULTS: Final = {
         needs="files",
     ),
     "torn-file": Fault(
-        "kill {x}; tear-file {x} 1..30|1..300", "start {x}", gives="blow loses-files", needs="aof", weight=0.7
+        "kill {x}; tear-file {x} 1..30|1..300", "start {x}", gives="disruption loses-files", needs="aof", weight=0.7
     ),
     "torn-transaction": Fault(
         "fill-stream master-of-{x} 20; wait 5; kill {x}; tear-file {x} 1..120",
         "start {x}",
-        gives="blow loses-files",
+        gives="disruption loses-files",
         needs="aof",
         weight=2,
     ),
@@ -233,9 +238,9 @@ FAULTS: Final = {
         weight=4,
     ),
     # The CLI
-    "killed-tool": Fault("kill-tool 0..3|0..20", "wait 0", gives="tool-blow", needs="tool", weight=6),
-    "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-blow", needs="tool", weight=1.5),
-    "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-blow", needs="tool", weight=2.5),
+    "killed-tool": Fault("kill-tool 0..3|0..20", "wait 0", gives="tool-disruption", needs="tool", weight=6),
+    "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-disruption", needs="tool", weight=1.5),
+    "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-disruption", needs="tool", weight=2.5),
     "lagging-replicas": Fault("hold-back masters stream 300|900", "wait 0", needs="tool", weight=8),
     # The master has acknowledged the CLI's commands, and its replicas never get them.
     "unreplicated-orders": Fault(
@@ -284,13 +289,13 @@ FAULTS: Final = {
         needs="files ordinary !moving !move-keys !tool !lose-majority-after-reshard",
         weight=0.7,
     ),
-    "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", gives="blow loses-files", needs="files"),
+    "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", gives="disruption loses-files", needs="files"),
     # cluster-members, and shared users and functions
     # A shard needs TAKEOVER if it loses two disks or, if it is durable and does not sync, one disk beside a crash.
     "lost-disk": Fault(
         "kill|cut-power {x}; erase {x}",
         "start {x}",
-        needs="listed !lost-disk !lost-data !durable|aof-always|!blow",
+        needs="listed !lost-disk !lost-data !durable|aof-always|!disruption",
         weight=10,
     ),
     # The outage lasts longer than the empty node waits.
@@ -298,7 +303,7 @@ FAULTS: Final = {
         "name replicas-of-{x} ={x}r; kill {x}r {x}; erase {x}; start {x}; wait 1500; skip-time {x} 60000; wait 1000",
         "start {x}r",
         "any-ordinary-master",
-        needs="listed !durable files !blow !tool !moving",
+        needs="listed !durable files !disruption !tool !moving",
         weight=2,
     ),
     "away-without-disk": _absence(_LEAVE, "erase {x}; come-back {x}", needs="listed !absence", weight=3),

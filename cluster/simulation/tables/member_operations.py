@@ -7,9 +7,9 @@ from typing import Final
 from cluster.simulation.tables.row import Operation
 
 _IN_AN_UPDATE: Final = "wait 0..600|0..3000"
-_UPDATABLE: Final = "!absence !durable|aof-always|!blow"
+_UPDATABLE: Final = "!absence !durable|aof-always|!disruption"
 """A node that is away stays down. With weaker files, a durable shard needs a takeover after two members were down."""
-_RESIZABLE: Final = "listed !absence !plain-port !lost-disk !durable|aof-always|!blow"
+_RESIZABLE: Final = "listed !absence !plain-port !lost-disk !durable|aof-always|!disruption"
 """New members wait for each entry of the list, and a plain port needs one shard.
 
 A new shard has no replica at first, so it needs a takeover after a lost disk, or after a crash with weaker files.
@@ -18,12 +18,12 @@ A new shard has no replica at first, so it needs a takeover after a lost disk, o
 MEMBER_OPERATIONS: Final = {
     "rolling-update": Operation("update nodes", needs=f"listed {_UPDATABLE}", weight=0.4, moments=_IN_AN_UPDATE),
     # A failover after the update may leave the zones uneven.
-    "update-in-zones": Operation("update nodes; expect-even-zones", needs="zones !blow !absence", weight=0.4),
+    "update-in-zones": Operation("update nodes; expect-even-zones", needs="zones !disruption !absence", weight=0.4),
     # Another fault could stop the last node with the data, or the majority for which it waits.
     "update-beside-missing-partner": Operation(
         "name master-of-any-replica =last; name replica-of-last =missing; send last CONFIG SET cluster-stop-wait 10;"
         "stop|kill missing; meanwhile update last; hurry 2000 200; wait 2000; expect last serving; start missing",
-        needs="listed !blow !absence",
+        needs="listed !disruption !absence",
         weight=0.4,
     ),
     # A node that loses its records may be the only one that knew the `user` line. The user may then remain.
@@ -38,7 +38,7 @@ MEMBER_OPERATIONS: Final = {
     "stop-of-all-without-master": Operation(
         "name master-of-any-replica =late; tool shutdown at:late --allow-unsaved; expect-status 0; until nodes exit;"
         "start-others late; until nodes ready; leave late; come-back late",
-        needs="votes files !durable !blow !tool-blow !absence",
+        needs="votes files !durable !disruption !tool-disruption !absence",
         weight=0.7,
     ),
     # A durable shard needs a takeover after that, and so does a cluster that loses the disks of two masters.

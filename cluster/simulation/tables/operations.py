@@ -23,7 +23,7 @@ _MOVED: Final = "until-move end 3000"
 _SLOWED: Final = "until-move export:snapshotting; hold-back source moves 200..600"
 _STAYING: Final = "cluster-allow-replica-migration no"
 _MODE: Final = "yes|yes|on-request"
-_MUST_YIELD: Final = "snapshots !blow !absence !redis-failovers"
+_MUST_YIELD: Final = "snapshots !disruption !absence !redis-failovers"
 _OUTDATED_MASTER: Final = Operation(
     f"name {FOLLOWED_MASTER} =m; until m no-child; send m SAVE; hurry 300 30; wait 300; writes off|off|off|on;"
     "wait 20; kill|kill|cut-power m; wait 0|200; start m; wait 1500; writes on",
@@ -41,7 +41,7 @@ def _move(steps: str, needs: str = "", weight: float = 1) -> Operation:
 OPERATIONS: Final = {
     **CLI_OPERATIONS,
     **MEMBER_OPERATIONS,
-    "no-chore": Operation("wait 300..800", weight=3),
+    "no-operation": Operation("wait 300..800", weight=3),
     "reshard-in-a-state": _move("reshard", weight=3),
     "failover": Operation(
         "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
@@ -61,7 +61,7 @@ OPERATIONS: Final = {
     "uneven-replicas": Operation(
         "name any-replica =behind; name master-of-behind =m; cut m behind; wait 10; fill-stream m 10; wait 1200;"
         "cut-power m; wait 20; expect-best-heir m",
-        needs="siblings !blow !absence !mixed-files !silence-timeout",
+        needs="siblings !disruption !absence !mixed-files !silence-timeout",
         weight=12,
     ),
     "other-master": Operation(
@@ -89,7 +89,7 @@ OPERATIONS: Final = {
         f"name {FOLLOWED_MASTER} =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
         "send m PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; wait 20; until m no-child; kill|stop|cut-power m; start m;"
         "wait 0|300; start stale; let-in stale; wait 1500; writes on",
-        needs="!blow files ordinary",
+        needs="!disruption files ordinary",
         weight=5,
     ),
     # Two rows, so that consecutive seeds soon try both implementations.
@@ -99,18 +99,18 @@ OPERATIONS: Final = {
     "late-replicas": Operation(
         "name masters =m; name replicas =late; stop late; kill m; erase m data; start m; hurry 300; wait 3500;"
         "start late; wait 2500",
-        needs="!blow !absence files sentinels",
+        needs="!disruption !absence files sentinels",
         weight=4,
     ),
     "failover-drill": Operation(
         f"name {FOLLOWED_MASTER} =m; name replica-of-m =successor; send m SAVE; hurry 300; wait 300; stop m NOSAVE;"
         "until successor master 4000; hurry 200; wait 200; start m; wait 1000",
-        needs="!blow snapshots ordinary votes|sentinels",
+        needs="!disruption snapshots ordinary votes|sentinels",
         weight=4,
     ),
     "disabled-user": Operation(
         "name replicas =others; wait 1100; disable-default-user masters 3000; expect others not-master",
-        needs="!blow !absence watched|watched-siblings",
+        needs="!disruption !absence watched|watched-siblings",
     ),
     # With a slow disk, clients that send WAITAOF keep an fsync running at all times.
     "continuous-fsyncs": Operation(
@@ -120,7 +120,7 @@ OPERATIONS: Final = {
         "restore-snapshot any-ordinary-master 0|200",
         # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
         # The step copies the snapshot at once, so the save must take no time.
-        needs="!blow !absence files ordinary !sentinels|patiently-watched !slow-syncs",
+        needs="!disruption !absence files ordinary !sentinels|patiently-watched !slow-syncs",
         weight=4,
     ),
     # Durable shards
@@ -208,7 +208,7 @@ OPERATIONS: Final = {
     "evicting-move": _move(f"migrate; {_SLOWED}; wait 100; evict source|target; {_MOVED}", "maxmemory", weight=10),
     "there-and-back": _move(f"migrate; {_MOVED}; hurry 200 60; wait 250; migrate back; {_MOVED}", weight=3),
     "cancelled-move": _move(f"migrate; {_IN_A_MOVE}; send source CLUSTER CANCELSLOTMIGRATIONS; {_MOVED}"),
-    "flushed-move": _move(f"migrate; {_IN_A_MOVE}; flush source|target; {_MOVED}", "!blow"),
+    "flushed-move": _move(f"migrate; {_IN_A_MOVE}; flush source|target; {_MOVED}", "!disruption"),
     # The source returns with its directory from before the move. At first it hears only its own shard.
     "forgotten-move": _move(
         "name master-of-any-replica =m; copy-folder m; migrate-from m; heal; stop m; put-back m;"
@@ -236,7 +236,8 @@ OPERATIONS: Final = {
     # MIGRATE also makes each expiry time a little later.
     "move-keys": Operation(
         "hurry 100 20; move-keys",
-        needs="shards !durable aof-always|no-files !blow !away-older-folder !older-folder-at-once !counters !sessions",
+        needs="shards !durable aof-always|no-files !disruption !away-older-folder !older-folder-at-once"
+        " !counters !sessions",
     ),
     "flush": Operation("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
     "flush-in-a-save": Operation(

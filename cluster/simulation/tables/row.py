@@ -49,14 +49,14 @@ class Operation(NamedTuple):
 class Fault(NamedTuple):
     """A row that hits the node ``{x}``.
 
-    It gives its kind: ``blow``, ``tool-blow``, ``mate`` or ``absence``. ``victim`` draws the node. Names such as
-    ``{x}r`` are further machines that the row's own steps name.
+    It gives its kind: ``disruption``, ``tool-disruption``, ``mate`` or ``absence``. ``victim`` draws the node. Names
+    such as ``{x}r`` are further machines that the row's own steps name.
     """
 
     begin: str
     end: str
     victim: str = ANY_VICTIM
-    gives: str = "blow"
+    gives: str = "disruption"
     needs: str = ""
     weight: float = 1
 

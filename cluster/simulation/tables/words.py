@@ -31,8 +31,8 @@ WORDS: Final = {
     "tool": "The operation runs redis-cluster-cli.",
     "moving": "The operation is an atomic slot migration, and faults wait for one of its states.",
     # Faults give these. The first four tell ../generator.py when the fault comes.
-    "blow": "The fault hits servers or the network during the first operation, for a random time.",
-    "tool-blow": "The fault has the same timing, but hits only the CLI.",
+    "disruption": "The fault hits servers or the network during the first operation, for a random time.",
+    "tool-disruption": "The fault has the same timing, but hits only the CLI.",
     "mate": "The fault encloses another fault, and hits a second node of that shard. `{x}` in `victim` is the first.",
     "absence": "The fault begins before the operations, and ends after them.",
     "loses-files": "The victim may start without writes that it has had.",

@@ -11,7 +11,7 @@ from cluster.simulation.scripts.durable import elections, files, members, return
 
 _SHAPES: Final = "one-durable-shard on-request-shard five-members two-durable-shards"
 _DENSE: Final = (
-    "one-durable-shard on-request-shard strings log pairs client-durable no-chore failover rewrite full-copy "
+    "one-durable-shard on-request-shard strings log pairs client-durable no-operation failover rewrite full-copy "
     "isolated-master takeover-beside-members pause-durable-writes forget-member reset-member"
 )
 """Many faults take long to heal. So the clusters and the values are small."""

@@ -41,8 +41,8 @@ _EPOCHS: Final = """# A master keeps its slots against its predecessor's config 
     mend; wait 500; expect node2 serving 1000"""
 
 _UNRESPONSIVE: Final = """# A master whose host is unresponsive is replaced early, and stops serving.
-    name replicas0 =heirs; name {lost} =lost; partition|mute|cut-power lost
-    expect-commits heirs 1500; expect node0 not-admitting 500"""
+    name replicas0 =successors; name {lost} =lost; partition|mute|cut-power lost
+    expect-commits successors 1500; expect node0 not-admitting 500"""
 _NO_ELECTION: Final = "expect-commits node0 1500; expect node0 in-first-term"
 _FALSE_ALARMS: Final = (
     f"""# A stalled switch replaces no master, even if the other members meet each other first.

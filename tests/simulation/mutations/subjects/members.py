@@ -12,7 +12,7 @@ MUTATIONS = [
         "members-in-time",
     ),
     Mutation(
-        "heir-takes-slots-of-replica",
+        "replacement-takes-slots-of-replica",
         "cluster/bootstrap/replacements.py",
         "    for row in shard.survivors:\n",
         "    for row in shard.survivors[:0]:\n",
@@ -28,11 +28,11 @@ MUTATIONS = [
         "members-healing",
     ),
     Mutation(
-        "heir-trusts-made-up-shard",
+        "replacement-trusts-made-up-shard",
         "cluster/bootstrap/assignments.py",
         "    return source._replace(rows=tuple(rows))",
         "    return source",
-        "the second heir of a shard becomes a master without slots",
+        "the second replacement node of a shard becomes a master without slots",
         "members-lost-shard",
     ),
     Mutation(
