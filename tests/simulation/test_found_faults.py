@@ -498,10 +498,17 @@ def test_the_mode_of_an_empty_node_is_no_promise_for_the_shard_that_it_joins() -
     tell(Story(0, steps_in(steps)))
 
 
-def test_a_master_that_learns_of_a_forgotten_node_from_gossip_shares_the_senders_suspicion() -> None:
-    """The only master never finds node2 unresponsive itself, and its report is still a quorum."""
-    steps = """
-        cluster 3:yes; send all CONFIG SET cluster-blacklist-ttl 1
-        send node0 CLUSTER FORGET id:node2; wait 10; kill node2; wait 2500
+@pytest.mark.parametrize(
+    ("shape", "pause"),
+    [
+        pytest.param("4:yes", "wait 1500", id="a replica counts its report"),
+        pytest.param("2 2", "freeze node0; wait 1500; thaw node0", id="it decides in the same iteration"),
+    ],
+)
+def test_a_master_that_learns_of_a_forgotten_node_from_gossip_shares_the_suspicion(shape: str, pause: str) -> None:
+    """node0 never finds node3 unresponsive itself, and still counts for the quorum."""
+    steps = f"""
+        cluster {shape}; send all CONFIG SET cluster-blacklist-ttl 1
+        send node0 CLUSTER FORGET id:node3; wait 10; kill node3; wait 900; {pause}; wait 1500
     """
-    tell(Story(0, steps_in(steps), {"compatible_with": "valkey-9.1"}))
+    tell(Story(2, steps_in(steps), {"compatible_with": "valkey-9.1"}))

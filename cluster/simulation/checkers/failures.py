@@ -57,6 +57,7 @@ class FailureQuorum(Rule):
             self._reporters[found["id"]].add(node)
             self.last_report_ms[found["id"]] = self.world.now_ms
         elif found := _FAIL_DECIDED.match(text):
+            self._note_adopted_suspicions(node)
             self.require_majority(node, found["id"])
 
     def require_majority(self, node: Node, failed_id: str) -> None:
