@@ -155,6 +155,7 @@ class AnyEngine(RuleBasedStateMachine):
         state.current_epoch = 4
 
     def _run(self, state_text: str) -> None:
+        self.has_loaded = False
         self.engine = ClusterEngine(
             parse(state_text, self.now_ms).state,
             self.settings,
@@ -275,7 +276,9 @@ class AnyEngine(RuleBasedStateMachine):
         self.data.offset = offset
         self.data.slots_with_keys = slots
         self.data.master_seen_ms = self.now_ms
-        self._do(self.engine.verify_config_with_data(self.now_ms))
+        if not self.has_loaded:  # A node makes this call once, at the end of its start.
+            self.has_loaded = True
+            self._do(self.engine.verify_config_with_data(self.now_ms))
 
     @rule(is_sharded=st.booleans())
     def publish(self, is_sharded: bool) -> None:
