@@ -136,6 +136,10 @@ def test_the_table_replaces_only_the_generated_part(tmp_path):
     assert "| b | not run on this source | | | |" in lines
 
 
+def test_the_table_has_no_colour_codes():
+    assert "| `a: PASSED` |" in results.table({"a": Result(PASSED, 1, "abc", "a: \x1b[32mPASSED\x1b[0m")})
+
+
 def test_each_file_of_the_cluster_suite_is_in_one_step():
     commands = [step.command for step in all_steps(5, 0, "") if step.name.startswith("redis-cluster")]
     patterns = [word.strip("'") for command in commands for word in command.split() if word.startswith("'cluster/")]
