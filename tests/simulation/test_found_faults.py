@@ -512,3 +512,9 @@ def test_a_master_that_learns_of_a_forgotten_node_from_gossip_shares_the_suspici
         send node0 CLUSTER FORGET id:node3; wait 10; kill node3; wait 900; {pause}; wait 1500
     """
     tell(Story(2, steps_in(steps), {"compatible_with": "valkey-9.1"}))
+
+
+def test_the_last_step_of_a_killed_command_causes_no_canary_write_during_the_next_command() -> None:
+    """The CLI dies as it sends a request, and `fix` starts in the same millisecond."""
+    steps = "cluster 2 1; ballast 80; meanwhile until-tool, until-step 3, kill-tool 1; reshard --key-by-key"
+    tell(Story(0, steps_in(steps)))

@@ -96,7 +96,8 @@ class Cli(Host):
             self.steps += 1
             self.world.check_waits()
             if act is not None:
-                self.scheduler.after(0, lambda: act(receiver, data))
+                # A killed command's last step gets no call during the next command, which would not expect its writes.
+                self.scheduler.after(0, lambda: act(receiver, data) if self.before_step is act else None)
 
     def has_printed(self, text: str) -> bool:
         return text in "\n".join(self.lines)
