@@ -518,3 +518,12 @@ def test_the_last_step_of_a_killed_command_causes_no_canary_write_during_the_nex
     """The CLI dies as it sends a request, and `fix` starts in the same millisecond."""
     steps = "cluster 2 1; ballast 80; meanwhile until-tool, until-step 3, kill-tool 1; reshard --key-by-key"
     tell(Story(0, steps_in(steps)))
+
+
+def test_the_step_of_0_5_repairs_a_shard_that_has_restarted_from_unsynced_files() -> None:
+    world = World(0)
+    perform(world, "set appendonly yes; set appendfsync everysec; cluster 3:yes; clients log; hurry 200; wait 200")
+
+    perform(world, "cut-power all; start node0 node1; repair-weak-shard node0 node1")
+
+    assert any(node.is_master and node.serves(0) for node in world.nodes)
