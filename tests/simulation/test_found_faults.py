@@ -527,3 +527,11 @@ def test_the_step_of_0_5_repairs_a_shard_that_has_restarted_from_unsynced_files(
     perform(world, "cut-power all; start node0 node1; repair-weak-shard node0 node1")
 
     assert any(node.is_master and node.serves(0) for node in world.nodes)
+
+
+def test_the_step_grow_adds_a_shard_although_a_replica_has_changed_its_master() -> None:
+    steps = """
+        form 6 1; send replica0 CLUSTER REPLICATE id:master1; heal
+        grow; heal; reshard master-of-grown; expect grown in-shard-with-slots
+    """
+    tell(Story(0, steps_in(steps)))

@@ -237,8 +237,20 @@ def _renew_lists(world: World) -> None:
         node.try_command("CONFIG", "SET", "cluster-members", entries)
 
 
+def _even_out_shards(world: World) -> None:
+    """Move surplus replicas to shards that lack one. New members would fill those first, and form no new shard."""
+    size = int(world.nodes[0].directives["cluster_replicas"]) + 1
+    shards = [world.shard_of(node) for node in world.present if node.is_master]
+    surplus = [replica for shard in shards for replica in shard[size:]]
+    vacancies = [shard[0] for shard in shards for _ in range(size - len(shard))]
+    for replica, master in zip(surplus, vacancies, strict=False):
+        replica.try_command("CLUSTER", "REPLICATE", master.node_id)
+        world.converge()
+
+
 def grow(world: World, _nodes: list[Node]) -> None:
     """Add one shard's nodes to ``cluster-members``, and start them. They get the name ``grown``."""
+    _even_out_shards(world)
     models = world.nodes[: int(world.nodes[0].directives["cluster_replicas"]) + 1]
     world.names["grown"] = [world.new_node(**model.directives) for model in models]
     world.network.names |= {node.name: node.ip for node in world.names["grown"]}
@@ -249,6 +261,7 @@ def grow(world: World, _nodes: list[Node]) -> None:
 
 def grow_again(world: World, _nodes: list[Node]) -> None:
     """Start the members of the last ``shrink`` on their old disks. The others get the long list at their next start."""
+    _even_out_shards(world)
     back, world.retired = world.retired, []
     world.nodes += back
     world.names["grown"] = list(back)

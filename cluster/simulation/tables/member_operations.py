@@ -49,7 +49,10 @@ MEMBER_OPERATIONS: Final = {
         weight=0.6,
     ),
     "grow": Operation(
-        "grow; heal; reshard master-of-grown; shrink grown", needs=_RESIZABLE, weight=0.2, moments="wait 0..700"
+        "grow; heal; reshard master-of-grown; shrink grown",
+        needs=f"{_RESIZABLE} !foreign-replica !only-foreign-replica",  # A new member would fill the replica's place.
+        weight=0.2,
+        moments="wait 0..700",
     ),
     "shrink-and-grow-again": Operation(
         "shrink grown; heal; grow-again; heal; shrink grown",
