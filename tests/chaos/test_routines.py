@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from checks.operated_set import STEPS, perform
-from checks.routine_clients import Write
-from checks.routine_steps import CRASHES, SCENARIOS, Routine, Shape, draw_routine, step, wait
-from checks.routine_verdict import BOTH, LAST_WRITES, ONLY_HERE, Outcome, judge
+from checks.routines.clients import Write
+from checks.routines.operated_set import STEPS, perform
+from checks.routines.steps import CRASHES, SCENARIOS, Routine, Shape, draw_routine, step, wait
+from checks.routines.verdict import BOTH, LAST_WRITES, ONLY_HERE, Outcome, judge
 
 DRILL = (wait(1), step("shutdown-nosave", 0), step("await-promotion", 0), wait(1), step("start", 0), wait(1))
 

@@ -12,8 +12,8 @@ from typing import Final
 
 import attrs
 
-from checks.routine_clients import Write
-from checks.routine_steps import Routine
+from checks.routines.clients import Write
+from checks.routines.steps import Routine
 
 NEAR_TIMEOUT: Final = (-1.1, 7.0)
 """If a master is away for the timeout plus a time in this range, chance decides whether it is replaced."""

@@ -5,7 +5,7 @@
     python -m checks.routines --minutes 10 --build ../old       the nodes of another checkout
 
 Hashslot performs a routine first. If it loses an acknowledged write or does not recover, redis-server performs the same
-routine, and routine_verdict.py compares the two.
+routine, and verdict.py compares the two.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from multiprocessing.pool import ThreadPool
 from pathlib import Path
 from typing import Final
 
-from checks.operated_set import perform
-from checks.routine_steps import SCENARIOS, Routine, draw_routine
-from checks.routine_verdict import Verdict, judge
+from checks.routines.operated_set import perform
+from checks.routines.steps import SCENARIOS, Routine, draw_routine
+from checks.routines.verdict import Verdict, judge
 from tests.support.processes import BUILD_VARIABLE
 from tests.support.real_servers import real_redis_missing
 from tests.support.servers import OurNode

@@ -14,9 +14,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from checks.routine_clients import LOGIN, Clients
-from checks.routine_steps import Routine, Step
-from checks.routine_verdict import Outcome
+from checks.routines.clients import LOGIN, Clients
+from checks.routines.steps import Routine, Step
+from checks.routines.verdict import Outcome
 from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Kind, Server, parse_info

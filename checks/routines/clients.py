@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from checks.routine_steps import Routine
+from checks.routines.steps import Routine
 from tests.support.clusters import key_slot, slot_ranges
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
