@@ -184,7 +184,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     # General
     _row("compatible-with", Choice(IN_ALL), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("strict-compatibility", _SWITCH, IMMUTABLE | HIDDEN | Flag.OWN),
-    _row("failover-behavior", Choice(("hashslot", "redis")), IMMUTABLE | HIDDEN | Flag.OWN),
+    _row("failover-behavior", Choice(("hashslot", "no-handover", "redis")), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("extended-redis-compatibility", _SWITCH, known=IN_VALKEY),
     _row("daemonize", _SWITCH, IMMUTABLE),
     _row("supervised", Choice(("upstart", "systemd", "auto", "no")), IMMUTABLE),

@@ -27,6 +27,7 @@ from tests.node.config.config_support import loaded
         ("cluster-enabled yes\ncluster-config-file dump.rdb", "dbfilename and cluster-config-file"),
         ("cluster-enabled yes\nfailover-behavior redis\ndurable-writes yes", "durable-writes cannot be used with"),
         ("cluster-enabled yes\nfailover-behavior redis\ncluster-members a:1", "cluster-members cannot be used with"),
+        ("cluster-enabled yes\nfailover-behavior no-handover\ncluster-members a:1", "failover-behavior no-handover"),
         ("appendonly yes\nappenddirname dump.rdb", "dbfilename and appenddirname"),
     ],
 )
