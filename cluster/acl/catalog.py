@@ -11,8 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+import attrs
+
 from cluster.compat.table import CompatMode
-from cluster.lazy_attrs import frozen
 
 CATEGORIES: Final = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo"),
@@ -27,7 +28,7 @@ ALL_COMMANDS: Final = (1 << 1024) - 1
 NO_COMMANDS: Final = 0
 
 
-@frozen
+@attrs.frozen
 class CatalogCommand:
     """One command or subcommand."""
 
@@ -43,7 +44,7 @@ class CatalogCommand:
     """True for commands that every user may run (NO_AUTH in Redis): AUTH, HELLO, QUIT and RESET."""
 
 
-@frozen
+@attrs.frozen
 class Category:
     """One category: ``members`` are its commands; ``reach`` adds the subcommands of its container commands."""
 

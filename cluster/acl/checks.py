@@ -11,10 +11,11 @@ import enum
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
+import attrs
+
 from cluster.acl.databases import used_databases
 from cluster.acl.selectors import READ, WRITE, Selector, c_string
 from cluster.acl.users import User
-from cluster.lazy_attrs import frozen
 
 if TYPE_CHECKING:
     from cluster.sessions.registry import Command
@@ -31,7 +32,7 @@ class Reason(enum.IntEnum):
     TLS_CERT = 5
 
 
-@frozen
+@attrs.frozen
 class Denial:
     """A refusal: the reason and the command or argument concerned."""
 

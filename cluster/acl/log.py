@@ -7,15 +7,16 @@ from __future__ import annotations
 
 from typing import Final
 
+import attrs
+
 from cluster.acl.checks import Reason
-from cluster.lazy_attrs import define
 
 GROUPING_MS: Final = 60_000
 _LOOKED_AT: Final = 10
 """Number of latest entries that are compared with a new refusal."""
 
 
-@define
+@attrs.define
 class LogEntry:
     """One refusal, or several equal ones."""
 

@@ -14,10 +14,11 @@ from __future__ import annotations
 import enum
 from typing import Final, TypeAlias
 
+import attrs
+
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.wire.messages import Message, MessageType
 from cluster.gossip.wire.publish import PublishLocal as PublishLocal  # noqa: PLC0414  # It is compiled.
-from cluster.lazy_attrs import frozen
 
 NEEDS_DISK: Final = frozenset({MessageType.FAILOVER_AUTH_REQUEST, MessageType.FAILOVER_AUTH_ACK, MessageType.MODULE})
 """Messages that are sent only after a save that succeeded: their sender must remember the epoch, to ask or vote in it
@@ -41,7 +42,7 @@ class LogLevel(enum.IntEnum):
 # -- local effects: performed at once, in the order given ------------------------------------------
 
 
-@frozen
+@attrs.frozen
 class Log:
     """One line for the log, in Redis's words where Redis logs the event."""
 
@@ -49,7 +50,7 @@ class Log:
     text: str
 
 
-@frozen
+@attrs.frozen
 class StartReplication:
     """Replicate the master at this address (replicationSetMaster). It replaces any link to another master."""
 
@@ -57,7 +58,7 @@ class StartReplication:
     port: int
 
 
-@frozen
+@attrs.frozen
 class StopReplication:
     """Stop replicating and keep the data, after a promotion or a reset (replicationUnsetMaster)."""
 
@@ -65,19 +66,19 @@ class StopReplication:
     """True after a handover that no operator has requested. The former master may have saved more than this node."""
 
 
-@frozen
+@attrs.frozen
 class PauseClients:
     """Hold back writes until ``until_ms`` (monotonic): a replica takes over soon (PAUSE_DURING_FAILOVER)."""
 
     until_ms: int
 
 
-@frozen
+@attrs.frozen
 class UnpauseClients:
     """End the pause of PauseClients. Other pauses stay."""
 
 
-@frozen
+@attrs.frozen
 class DeleteKeysInSlots:
     """Delete this master's remaining keys in these slots, which now belong to another master."""
 
@@ -86,7 +87,7 @@ class DeleteKeysInSlots:
     """True if it served the slots until now, so that the keys are current, and no migration has moved them."""
 
 
-@frozen
+@attrs.frozen
 class DropShardChannels:
     """End the subscriptions to shard channels of these slots, which left this shard.
 
@@ -96,7 +97,7 @@ class DropShardChannels:
     slots: tuple[int, ...]
 
 
-@frozen
+@attrs.frozen
 class EmptyDatabase:
     """Delete every key of every database, because a replica was reset."""
 
@@ -104,12 +105,12 @@ class EmptyDatabase:
     """True if the replica's link to a master was up, and that master works. It has the keys then."""
 
 
-@frozen
+@attrs.frozen
 class FinishIteration:
     """Finish an event-loop iteration soon, because a durable shard may have log markers or replies to send."""
 
 
-@frozen
+@attrs.frozen
 class RefuseReplicas:
     """Refuse PSYNC from all replicas, or from those at these addresses. This replaces any earlier RefuseReplicas."""
 
@@ -117,7 +118,7 @@ class RefuseReplicas:
     addresses: frozenset[tuple[str, int]] = frozenset()
 
 
-@frozen
+@attrs.frozen
 class SendFailoverCommand:
     """Send DBSIZE to the node ``node_id``, and then call ``peer_answered``.
 
@@ -127,7 +128,7 @@ class SendFailoverCommand:
     node_id: str
 
 
-@frozen
+@attrs.frozen
 class AskIfLoading:
     """Send PING to the client port of a node, and call ``peer_is_loading`` if it answers LOADING."""
 
@@ -153,7 +154,7 @@ LocalEffect: TypeAlias = (
 # -- durability ------------------------------------------------------------------------------------
 
 
-@frozen
+@attrs.frozen
 class SaveConfig:
     """Write nodes.conf as the state is now. With ``fsync`` it must be on disk before the next effect."""
 
@@ -163,7 +164,7 @@ class SaveConfig:
 # -- bus effects: performed in order, after the SaveConfig of the same list ------------------------
 
 
-@frozen
+@attrs.frozen
 class OpenLink:
     """Connect ``link`` to this address, and then call ``link_connected`` or ``link_failed``."""
 
@@ -172,14 +173,14 @@ class OpenLink:
     port: int
 
 
-@frozen
+@attrs.frozen
 class CloseLink:
     """Close the socket of ``link``, without calling ``link_closed``: the engine has forgotten the link."""
 
     link: Link
 
 
-@frozen
+@attrs.frozen
 class Send:
     """Queue ``message`` on each of ``links``, connected or still connecting. The adapter encodes it once."""
 

@@ -17,7 +17,6 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from cluster.gossip.causes import Cause, Loss
-from cluster.lazy_attrs import frozen
 
 TEXT_MAX: Final = 100
 """The maximum length of a name, an address, or a list of slots."""
@@ -51,7 +50,7 @@ class Party(NamedTuple):
         return self.address or self.node_id
 
 
-@frozen
+@attrs.frozen
 class Event:
     """An event as one node observed it."""
 

@@ -23,8 +23,9 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final
 
+import attrs
+
 from cluster.clock import monotonic_us
-from cluster.lazy_attrs import define
 from cluster.native import members
 from cluster.native.members import ABANDONED
 from cluster.native.table import Table
@@ -41,7 +42,7 @@ _SPARE_BYTES: Final = 4 << 20
 _NO_LIMIT_US: Final = 1 << 60
 
 
-@define
+@attrs.define
 class _Waiting:
     """A container in the queue."""
 

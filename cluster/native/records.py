@@ -1,7 +1,7 @@
 """The decorator for attrs classes whose fields compiled code reads directly: ``@record(auto_attribs=True)``.
 
 mypyc makes a C struct of an attrs class only if it sees ``attr.attrs`` and ``attr.attrib``, and if attrs does not
-replace the class by one with slots. So the type checker sees those names, and both builds run lazy_attrs.py.
+replace the class by one with slots. So the type checker sees those names, and both builds run ``attrs.define``.
 The Python build uses slots. In both builds, a record has no other attributes than its fields.
 """
 
@@ -11,8 +11,6 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from cluster import lazy_attrs
-
 __all__ = ["field", "record"]
 
 if TYPE_CHECKING:
@@ -20,4 +18,6 @@ if TYPE_CHECKING:
     from attr import attrs as record
 else:
     field = attrs.field
-    record = lazy_attrs.define_in_place
+
+    def record(**options):
+        return lambda declared: attrs.define(declared, slots="__mypyc_attrs__" not in vars(declared), **options)

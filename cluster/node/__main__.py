@@ -8,8 +8,6 @@ import signal
 import sys
 from typing import Final
 
-from cluster.node.process import imports
-
 _SECOND_START: Final = "HASHSLOT_SECOND_START"
 _ON_WINDOWS: Final = (
     "Hashslot does not run on Windows, because its servers need fork and Unix sockets. "
@@ -31,7 +29,6 @@ def main() -> None:
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during the imports: no traceback.
     gc.disable()  # Imports make little garbage.
-    imports.begin_start()
     from cluster.node.process.launch import run_process  # noqa: PLC0415 - From here on, Ctrl-C is quiet.
 
     sys.exit(run_process(sys.argv))

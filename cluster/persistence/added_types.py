@@ -14,7 +14,8 @@ import importlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from cluster.lazy_attrs import frozen
+import attrs
+
 from cluster.native.rdb_strings import encode_length
 from cluster.persistence import vector_set_layout
 from cluster.persistence.module_fields import DAMAGED, read_text
@@ -23,7 +24,7 @@ from cluster.persistence.rdb_format import ModuleOpcode, RdbType, module_id, mod
 from cluster.persistence.rdb_writer import string_pieces
 
 
-@frozen(eq=False, kw_only=True)
+@attrs.frozen(eq=False, kw_only=True)
 class AddedType:
     """The description of a type."""
 

@@ -23,7 +23,6 @@ import attrs
 from cluster.errors import HashslotError
 from cluster.files.text_files import normalized_text
 from cluster.keyspace.strings import atoll
-from cluster.lazy_attrs import frozen
 from cluster.resp.parser import split_inline
 from cluster.resp.quoting import needs_quotes, quote
 
@@ -61,7 +60,7 @@ class FileKind(enum.Enum):
     """Commands that were executed since then."""
 
 
-@frozen
+@attrs.frozen
 class AofFile:
     """A line of the manifest."""
 
@@ -77,7 +76,7 @@ class AofFile:
         return b"file %b seq %d type %b\n" % (shown, self.number, self.kind.value.encode())
 
 
-@frozen
+@attrs.frozen
 class Manifest:
     """All files of an append-only file."""
 

@@ -28,7 +28,6 @@ from typing import Final
 import attrs
 
 from cluster import clock, system
-from cluster.lazy_attrs import define, frozen
 from cluster.machine import MACHINE
 
 REPORT_INTERVAL_MS: Final = 1000
@@ -72,7 +71,7 @@ class _Report(enum.IntEnum):
     LOG = 3
 
 
-@frozen
+@attrs.frozen
 class ChildExit:
     """The way in which a child ended."""
 
@@ -90,7 +89,7 @@ class ChildExit:
         return self.signal == signal.SIGUSR1
 
 
-@define
+@attrs.define
 class ChildProcess:
     """The parent's record of a child process."""
 

@@ -23,7 +23,6 @@ from cluster import clock
 from cluster.compat.families import Family
 from cluster.files.atomic_files import write_all
 from cluster.keyspace.keyspace import Keyspace
-from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, saved_use, write_snapshot
@@ -35,7 +34,7 @@ BGSAVE_RETRY_DELAY_S: Final = 5
 """The time after a failed snapshot before a save point starts the next one."""
 
 
-@define
+@attrs.define
 class SnapshotScheduler:
     """The state of a server's snapshots."""
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import attrs
 import hiredis
 
 from cluster.errors import HashslotError
 from cluster.keyspace.keyspace import Keyspace
-from cluster.lazy_attrs import frozen
 from cluster.persistence.added_types import AddedType, added_type_of
 from cluster.persistence.aof_base_writer import write_table
 from cluster.persistence.slot_parts import parts_of_slots
@@ -32,7 +32,7 @@ def type_refusal(key: bytes, kind: AddedType) -> str:
     return f"Key '{key[:100].decode('utf-8', 'replace')}' is {kind.noun}, which Valkey cannot hold{remark}"
 
 
-@frozen
+@attrs.frozen
 class SlotSnapshotRequest:
     """The content of a snapshot."""
 

@@ -31,7 +31,6 @@ from cluster.keyspace.database import Database
 from cluster.keyspace.field_expiry import has_expiring_fields
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.packed import packing_limits
-from cluster.lazy_attrs import frozen
 from cluster.machine import MACHINE
 from cluster.persistence.added_types import TEXT_TYPES
 from cluster.persistence.collection_types import FAMILY_ENCODERS
@@ -65,7 +64,7 @@ SAVE_FIELD: Final = b"hashslot-save"
 AOF_FIELD: Final = b"hashslot-aof"
 
 
-@frozen
+@attrs.frozen
 class SnapshotOptions:
     """The contents of a snapshot and the way in which it is written."""
 

@@ -9,7 +9,6 @@ from typing import Final
 import attrs
 
 from cluster.errors import RdbError
-from cluster.lazy_attrs import frozen
 from cluster.machine import MACHINE
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import MAGIC, VALKEY_MAGIC, Opcode
@@ -18,7 +17,7 @@ HEAD_BYTES: Final = 4096
 _SIGNATURE_BYTES: Final = 9
 
 
-@frozen
+@attrs.frozen
 class SnapshotHead:
     """The metadata in the first bytes of a snapshot."""
 

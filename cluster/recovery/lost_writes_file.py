@@ -19,7 +19,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from cluster.lazy_attrs import frozen
+import attrs
 
 PREFIX: Final = "lost-writes-"
 """The beginning of the files' names."""
@@ -36,7 +36,7 @@ _HISTORY_LINE: Final = re.compile(rb"# history (\w+) (\d{1,19}) (\w+) (\d{1,20})
 _END: Final = b"# end "
 
 
-@frozen
+@attrs.frozen
 class History:
     """The failover that has lost the writes."""
 
@@ -58,7 +58,7 @@ class History:
         return info.get("repl_backlog_active") == "1" and first.isdecimal() and int(first) <= self.offset
 
 
-@frozen
+@attrs.frozen
 class LostKey:
     """A key with lost writes."""
 
@@ -74,7 +74,7 @@ class LostKey:
         return b"# key %d %b %d %b" % (self.database, quote(self.name), self.writes, state.encode())
 
 
-@frozen
+@attrs.frozen
 class LostWritesFile:
     """The content of a file."""
 

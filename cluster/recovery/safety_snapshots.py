@@ -17,7 +17,8 @@ import re
 import shlex
 from typing import Final
 
-from cluster.lazy_attrs import frozen
+import attrs
+
 from cluster.recovery.lost_writes_file import PREFIX
 
 SNAPSHOT_SUFFIX: Final = ".rdb"
@@ -71,7 +72,7 @@ class State(enum.Enum):
     """The file is only a precaution."""
 
 
-@frozen
+@attrs.frozen
 class SafetySnapshot:
     """A safety snapshot in the directory of a node."""
 

@@ -10,8 +10,6 @@ from typing import Final
 
 import attrs
 
-from cluster.lazy_attrs import define
-
 Command = list[bytes]
 Key = tuple[int, bytes]
 """A database and the name of a key in it."""
@@ -33,7 +31,7 @@ def touched_keys(database: int, command: Command, names: Sequence[bytes]) -> lis
     return [(database, key) for key in names]
 
 
-@define
+@attrs.define
 class ReplacedDatabases:
     """The databases in which commands such as FLUSHDB have changed all keys."""
 

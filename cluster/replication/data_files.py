@@ -5,7 +5,8 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-from cluster.lazy_attrs import frozen
+import attrs
+
 from cluster.replication.history import Order, ReplicationHistory, compare, contains
 
 
@@ -23,7 +24,7 @@ class Provenance(enum.Enum):
     """The node has no record, as in a directory of Redis."""
 
 
-@frozen
+@attrs.frozen
 class DataFiles:
     """The snapshot or the append-only file of a node. All fields after ``is_current`` describe a start."""
 

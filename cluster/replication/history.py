@@ -19,7 +19,7 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from cluster.lazy_attrs import frozen
+import attrs
 
 ANCESTORS_MAX: Final = 32
 """The maximum number of ids that a data set remembers. Each failover and each restart of a master adds one."""
@@ -54,7 +54,7 @@ class Span(NamedTuple):
         return f"{self.replid}:{self.offset}:{self.reach}"
 
 
-@frozen
+@attrs.frozen
 class ReplicationHistory:
     """The replication history of one data set."""
 

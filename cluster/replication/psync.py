@@ -8,7 +8,8 @@ See Redis 7.0 replication.c, masterTryPartialResynchronization.
 
 from __future__ import annotations
 
-from cluster.lazy_attrs import frozen
+import attrs
+
 from cluster.replication.backlog import Backlog
 from cluster.replication.effects import Log
 from cluster.replication.state import ReplicationState
@@ -17,7 +18,7 @@ FULL_RESYNC_ID = "?"
 """The id that a replica sends to request a full synchronisation."""
 
 
-@frozen
+@attrs.frozen
 class PartialResync:
     """The decision to continue: send ``reply``, then the stream from ``offset``."""
 
@@ -26,7 +27,7 @@ class PartialResync:
     log: tuple[Log, ...]
 
 
-@frozen
+@attrs.frozen
 class FullResync:
     """The decision to send a snapshot. The reply contains its offset, and must wait until it is taken."""
 

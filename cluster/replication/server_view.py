@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from cluster.lazy_attrs import frozen
+import attrs
+
 from cluster.replication.history import ReplicationHistory
 
 OPEN_SLOTS_FIELD: Final = b"cluster-slot-states"
@@ -36,7 +37,7 @@ class ReplicaSession(Protocol):
         """The pieces that contain these bytes."""
 
 
-@frozen
+@attrs.frozen
 class SaveInfo:
     """The position of a snapshot in the replication stream, as stored in its aux fields."""
 

@@ -17,9 +17,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
+import attrs
+
 from cluster.compat.wording import reworded
 from cluster.keyspace.strings import atoi
-from cluster.lazy_attrs import frozen
 from cluster.scripting.conversion import ScriptFailure
 from cluster.settings import Settings
 
@@ -72,7 +73,7 @@ HELP: Final = (
 )
 
 
-@frozen
+@attrs.frozen
 class _Wording:
     """The debugger texts that differ between compatibility modes."""
 

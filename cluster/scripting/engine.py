@@ -24,8 +24,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+import attrs
+
 from cluster.compat.wording import reworded
-from cluster.lazy_attrs import define, frozen
 from cluster.native.script_calls import load_functions
 from cluster.resp.doubles import short_double
 from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter
@@ -74,7 +75,7 @@ class _Failure(Exception):
 _FAILURE: Final = _Failure()
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class LuaFunction:
     """A compiled script, or a function of a library."""
 
@@ -83,14 +84,14 @@ class LuaFunction:
     """The number by which C finds it, from its first run on."""
 
 
-@define
+@attrs.define
 class Reply:
     """Result of a script that returned a table, as an encoded reply."""
 
     encoded: bytes
 
 
-@frozen
+@attrs.frozen
 class Failed:
     """Result of a script that failed."""
 
@@ -101,7 +102,7 @@ class Failed:
     is_counted: bool = False
 
 
-@frozen
+@attrs.frozen
 class FailedWithoutTable:
     """Result of a script that failed with an error that is not a table."""
 

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+import attrs
+
 from cluster.compat.table import CompatMode
-from cluster.lazy_attrs import frozen
 from cluster.resp.parser import split_inline
 
 
@@ -71,7 +72,7 @@ def read_script_header(body: bytes, compat_mode: CompatMode) -> tuple[int, int]:
     return flags, end
 
 
-@frozen
+@attrs.frozen
 class LibraryHeader:
     """The first line of a library: engine, name and length in bytes."""
 

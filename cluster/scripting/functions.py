@@ -16,7 +16,6 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.lazy_attrs import define, frozen
 from cluster.scripting.conversion import ScriptFailure, tostring
 from cluster.scripting.engine import MISSING, CompileError, LuaEngine, LuaFunction, LuaMissing, lua_type
 from cluster.scripting.flags import FLAG_NAMES, HeaderError, read_library_header
@@ -37,7 +36,7 @@ class LibraryError(Exception):
         self.message = message
 
 
-@frozen(eq=False)
+@attrs.frozen(eq=False)
 class Function:
     """One function of a library."""
 
@@ -47,7 +46,7 @@ class Function:
     flags: int
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class Library:
     """A loaded library."""
 
@@ -56,7 +55,7 @@ class Library:
     functions: dict[bytes, Function] = attrs.field(factory=dict)
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class Collection:
     """A set of libraries whose functions all have different names."""
 

@@ -23,7 +23,7 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Final
 
-from cluster.lazy_attrs import define
+import attrs
 
 _HEADER: Final = re.compile(rb"\x1bLua\x51\x00\x01\x04([\x04\x08])\x04\x08\x00")
 """Version 5.1, little-endian, the sizes of int, size_t, instruction and number, and that numbers are floating point."""
@@ -51,7 +51,7 @@ class TooComplex(Exception):
     """A rewritten function would exceed a limit of Lua. The text is the line of the function and Lua's message."""
 
 
-@define
+@attrs.define
 class _Function:
     """A function of a binary chunk. The parts that never change stay encoded."""
 

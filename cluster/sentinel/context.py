@@ -8,7 +8,6 @@ from functools import lru_cache
 
 import attrs
 
-from cluster.lazy_attrs import define
 from cluster.sentinel.effects import Effect, Event, Level, Log, LookUp, SaveConfig
 from cluster.sentinel.scripts import ScriptQueue
 from cluster.sentinel.state import Address, Instance, SentinelState, master_of, type_name
@@ -18,7 +17,7 @@ class AddressError(Exception):
     """An address that cannot be used; the text is Redis's."""
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class Context:
     """The state and the effects that the rules work on. The engine sets ``now_ms`` for each input."""
 

@@ -11,7 +11,6 @@ from typing import TypeAlias
 
 import attrs
 
-from cluster.lazy_attrs import frozen
 from cluster.sentinel.state import Address, Connection, Instance
 
 
@@ -47,7 +46,7 @@ class Request:
     """Of IS_MASTER_DOWN: the master's address in the question."""
 
 
-@frozen
+@attrs.frozen
 class SaveConfig:
     """Write the state into the configuration file, fsync it, then call ``config_saved``."""
 
@@ -61,7 +60,7 @@ class Event:
     text: str
 
 
-@frozen
+@attrs.frozen
 class Log:
     """A log line that is not published."""
 
@@ -69,14 +68,14 @@ class Log:
     text: str
 
 
-@frozen
+@attrs.frozen
 class LogDelay:
     """Log that the next failover of a master starts in ``wait_ms`` at the earliest."""
 
     wait_ms: int
 
 
-@frozen
+@attrs.frozen
 class Open:
     """Connect, then call ``connected`` or ``disconnected``. Commands sent earlier wait for the connection."""
 
@@ -87,14 +86,14 @@ class Open:
     """The configured host, for TLS to send as the server name."""
 
 
-@frozen
+@attrs.frozen
 class Close:
     """Close a connection, which the engine has already taken out of its link."""
 
     connection: Connection
 
 
-@frozen
+@attrs.frozen
 class Send:
     """Send a command. Pass its answer to ``answered``, together with ``request``."""
 
@@ -103,14 +102,14 @@ class Send:
     request: Request
 
 
-@frozen
+@attrs.frozen
 class LookUp:
     """Resolve a host name in the background, then call ``resolved``."""
 
     hostname: str
 
 
-@frozen
+@attrs.frozen
 class StartScript:
     """Start a script and call ``script_started``. When the script ends, call ``script_ended``."""
 
@@ -118,14 +117,14 @@ class StartScript:
     argv: tuple[str, ...]
 
 
-@frozen
+@attrs.frozen
 class KillScript:
     """Send SIGKILL to a script."""
 
     pid: int
 
 
-@frozen
+@attrs.frozen
 class Crash:
     """End the process at once with status 99, as SENTINEL SIMULATE-FAILURE requested."""
 

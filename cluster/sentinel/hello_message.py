@@ -8,7 +8,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from cluster.lazy_attrs import frozen
+import attrs
+
 from cluster.sentinel.numbers import leading_integer
 
 if TYPE_CHECKING:  # Every node parses these messages, and needs nothing else of Sentinel.
@@ -24,7 +25,7 @@ EPOCH_LIMIT: Final = 1 << 63
 _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f]")
 
 
-@frozen
+@attrs.frozen
 class Hello:
     """The fields of a hello message, in the order of the text."""
 

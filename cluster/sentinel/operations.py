@@ -20,7 +20,6 @@ import attrs
 from cluster.errors import CommandError
 from cluster.keyspace.glob import matches
 from cluster.keyspace.strings import parse_int64
-from cluster.lazy_attrs import frozen
 from cluster.net.hosts import is_announceable
 from cluster.sentinel import election, failover, instances
 from cluster.sentinel.context import AddressError, Context
@@ -35,7 +34,7 @@ _SCRIPTS_DENIED: Final = (
 )
 
 
-@frozen
+@attrs.frozen
 class MasterOpinion:
     """The answer to SENTINEL IS-MASTER-DOWN-BY-ADDR."""
 

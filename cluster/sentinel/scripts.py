@@ -16,8 +16,6 @@ from typing import Final
 
 import attrs
 
-from cluster.lazy_attrs import define
-
 QUEUE_MAX: Final = 256
 RUNNING_MAX: Final = 16
 TRIES_MAX: Final = 10
@@ -37,7 +35,7 @@ class Job:
     """For a running script, the time of its start. For a waiting one, the earliest time for its next start."""
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class ScriptQueue:
     """The scripts of one Sentinel, oldest first."""
 

@@ -17,7 +17,6 @@ from typing import Final
 
 import attrs
 
-from cluster.lazy_attrs import define, frozen
 from cluster.replication.history import ReplicationHistory
 
 ID_LENGTH: Final = 40
@@ -68,7 +67,7 @@ class ConnectionKind(enum.Enum):
     PUBSUB = "pubsub"
 
 
-@frozen
+@attrs.frozen
 class Address:
     """The address of an instance. ``hostname`` is the configured text, ``ip`` its address, or empty if unresolved."""
 
@@ -103,7 +102,7 @@ class Connection:
     """The instances to which hello messages are sent as soon as ``local_ip`` is known."""
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class Link:
     """The connections to one instance, and the times of its last answers."""
 
@@ -308,7 +307,7 @@ class Timings:
     script_retry_delay: int = 30_000
 
 
-@define
+@attrs.define
 class SentinelState:
     """The complete state of one Sentinel."""
 

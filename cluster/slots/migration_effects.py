@@ -16,7 +16,6 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 import attrs
 
-from cluster.lazy_attrs import define
 from cluster.slots.ledger import Entry
 
 # The messages, which are subcommands of CLUSTER SYNCSLOTS. These are Valkey's, in the order of a migration:
@@ -47,7 +46,7 @@ ABORT: Final = b"ABORT"
 _MESSAGES: Final = (SNAPSHOT_EOF, REQUEST_PAUSE, PAUSED, REQUEST_FAILOVER, FAILOVER_GRANTED, DONE, UNKNOWN)
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class Link:
     """A connection from the source to the client port of the target. Each end has its own object for it."""
 

@@ -21,7 +21,6 @@ from typing import Generic, Protocol, TypeVar
 import attrs
 
 from cluster.errors import CROSSSLOT, TRYAGAIN
-from cluster.lazy_attrs import frozen
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 
@@ -110,7 +109,7 @@ class Ask(Generic[NodeT_co]):
 Outcome = Serve | Refusal | Moved[NodeT] | Ask[NodeT]
 
 
-@frozen
+@attrs.frozen
 class Request:
     """The properties of a command, or of all commands of a transaction, that routing reads."""
 
@@ -128,7 +127,7 @@ class Request:
     """True for SSUBSCRIBE, SUNSUBSCRIBE and SPUBLISH, whose "keys" are channels."""
 
 
-@frozen
+@attrs.frozen
 class RoutingPolicy:
     """The settings cluster-allow-*."""
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import pytest
 
-from cluster import clock, lazy_attrs
+from cluster import clock
 from cluster.compat.table import COMPAT_MODES
 from cluster.machine import MACHINE
 from cluster.sessions.registry import load_command_table
@@ -57,8 +57,6 @@ class Trial:
             master.note_output()
             self._stream, self._aof, self._after = master.stream, master.aof, state_of(master)
             assert master.server.statistics.internal_errors == 0
-        # A class takes other steps once attrs has generated its methods. The run above has imported the late modules.
-        lazy_attrs.generate_all()
 
     @property
     def writes(self) -> bool:

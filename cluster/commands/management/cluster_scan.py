@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from typing import Final
 
+import attrs
+
 from cluster import errors
 from cluster.commands.management.cluster_shared import cluster_state, parse_slot
 from cluster.errors import CommandError
 from cluster.keyspace.database import Database
 from cluster.keyspace.glob import matcher
-from cluster.lazy_attrs import define
 from cluster.native.scan_order import POSITIONS, position_of
 from cluster.resp.encode import array, bulk, bulk_array
 from cluster.sessions.arguments import parse_integer
@@ -38,7 +39,7 @@ _MISPLACED: Final = {
 }
 
 
-@define
+@attrs.define
 class _Options:
     count: int = 10
     pattern: bytes = b"*"

@@ -6,13 +6,14 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
+import attrs
+
 from cluster import errors
 from cluster.acl.key_names import may_read
 from cluster.acl.selectors import READ
 from cluster.commands.management.cluster_shared import parse_slot
 from cluster.commands.management.top_keys import NAME_BYTES_MAX, TopKeys, is_truncated
 from cluster.errors import CommandError
-from cluster.lazy_attrs import define
 from cluster.resp.encode import OK, array, bulk, integer
 from cluster.sessions.arguments import parse_bounded
 from cluster.sessions.help import help_reply
@@ -47,7 +48,7 @@ _START_ARGUMENTS: Final = [
 _ONE_NODE: Final = ("request_policy:special",)
 
 
-@define
+@attrs.define
 class TrackingOptions:
     """The arguments of HOTKEYS START."""
 

@@ -15,7 +15,6 @@ import attrs
 
 from cluster import clock
 from cluster.errors import CommandError
-from cluster.lazy_attrs import define
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, integer
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Command, command
@@ -186,7 +185,7 @@ _ADVICE = {
 }
 
 
-@define
+@attrs.define
 class _Report:
     lines: list[str] = attrs.field(factory=list)
     advice: set[str] = attrs.field(factory=set)

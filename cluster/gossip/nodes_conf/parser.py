@@ -18,7 +18,6 @@ from cluster.gossip.nodes_conf.variables import BY_NAME, Variable
 from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.profiles import Profile, is_word
 from cluster.keyspace.strings import atoll
-from cluster.lazy_attrs import define, frozen
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import (
     ALL_SLOT_BITS,
@@ -40,7 +39,7 @@ _FIELDS_BEFORE_SLOTS: Final = 8
 _UINT64_MAX: Final = 2**64 - 1
 
 
-@frozen
+@attrs.frozen
 class LoadedConfig:
     """The state read from a nodes.conf, and warnings for the log."""
 
@@ -66,7 +65,7 @@ class _Damage(Exception):
     """A mistake for which a line is refused."""
 
 
-@define
+@attrs.define
 class _Reader:
     """Reader of the lines of a nodes.conf. It assigns masters and slots at the end, because lines name later nodes."""
 

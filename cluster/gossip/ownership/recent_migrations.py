@@ -19,10 +19,9 @@ from operator import itemgetter
 import attrs
 
 from cluster.gossip.nodes import Node
-from cluster.lazy_attrs import define
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class RecentMigrations:
     """The slots that this shard has imported or given away lately."""
 

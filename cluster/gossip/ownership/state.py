@@ -5,11 +5,12 @@ Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 
 from __future__ import annotations
 
-from cluster.lazy_attrs import define
+import attrs
+
 from cluster.slots.ranges import ALL_SLOT_BITS
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class LedgerSummary:
     """The migration ledger as the rules of the cluster bus need it. Written by failover/slot_owners.py.
 
@@ -29,7 +30,7 @@ class LedgerSummary:
     """The grants and imports that the data files may lack, serialised for nodes.conf for the same purpose."""
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class StaleKeys:
     """The slots that have left this shard, and in which this node may still have keys. Written by stale_keys.py.
 

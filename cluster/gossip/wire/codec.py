@@ -23,6 +23,8 @@ from functools import cache
 from struct import Struct
 from typing import Any, Final, final
 
+import attrs
+
 from cluster.errors import BusError
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.nodes import Condition, NodeFlags
@@ -47,7 +49,6 @@ from cluster.gossip.wire.messages import (
 )
 from cluster.gossip.wire.pong_table import PongTimes
 from cluster.gossip.wire.profiles import NO_PROFILE, TEXT_LENGTH_MAX, Profile
-from cluster.lazy_attrs import frozen
 from cluster.slots.ranges import NODE_ID_LENGTH
 
 SIGNATURE: Final = b"RCmb"
@@ -107,7 +108,7 @@ _node_flags: Final = cache(NodeFlags)
 _message_flags: Final = cache(MessageFlags)
 
 
-@frozen
+@attrs.frozen
 class Discarded:
     """A packet that was cut from the stream and is skipped. The link stays open."""
 

@@ -25,7 +25,6 @@ from cluster.gossip.wire.header import MessageType as MessageType
 from cluster.gossip.wire.pong_table import PongTimes
 from cluster.gossip.wire.profiles import NO_PROFILE, Profile
 from cluster.gossip.wire.publish import Publish as Publish
-from cluster.lazy_attrs import frozen
 
 SHARING_MODULE_ID: Final = int.from_bytes(b"HsShared")
 """The id in the MODULE messages that carry the traffic of cluster/sharing. Their type is the kind of records."""
@@ -69,7 +68,7 @@ class GossipEntry(NamedTuple):
     plain_port: int = 0
 
 
-@frozen
+@attrs.frozen
 class Gossip:
     """The body of PING, PONG and MEET."""
 
@@ -88,14 +87,14 @@ class Gossip:
     """The sender's replication history, for a node of its shard that has asked for it."""
 
 
-@frozen
+@attrs.frozen
 class Fail:
     """The body of FAIL: the sender has found that a majority of masters reports this node."""
 
     node_id: str
 
 
-@frozen
+@attrs.frozen
 class Update:
     """The body of UPDATE: the slots of a master, for a node whose slot table is outdated."""
 
@@ -104,7 +103,7 @@ class Update:
     slots: bytes = attrs.field(repr=False)
 
 
-@frozen
+@attrs.frozen
 class Module:
     """The body of MODULE, a message between modules. ``module_id`` is kept in wire order and has no meaning here."""
 
@@ -113,7 +112,7 @@ class Module:
     payload: bytes
 
 
-@frozen
+@attrs.frozen
 class Empty:
     """The empty body of FAILOVER_AUTH_REQUEST, FAILOVER_AUTH_ACK and MFSTART."""
 

@@ -26,7 +26,8 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.lazy_attrs import frozen
+import attrs
+
 from cluster.native.records import field
 
 UNIT_MS: Final = 10
@@ -36,7 +37,7 @@ ORIGIN_STEP: Final = 1 << 14
 FUTURE_TOLERANCE_MS: Final = 500
 
 
-@frozen
+@attrs.frozen
 class PongTimes:
     """The table as a message brings it."""
 
@@ -46,7 +47,7 @@ class PongTimes:
     times: int = field(repr=False)
 
 
-@frozen(eq=False)
+@attrs.frozen(eq=False)
 class Members:
     """The nodes in a table, in the order of their ids."""
 

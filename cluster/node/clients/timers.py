@@ -11,17 +11,17 @@ import heapq
 import itertools
 from collections.abc import Callable
 
+import attrs
 import trio
 
 from cluster import clock
-from cluster.lazy_attrs import define
 from cluster.node.clients.time_slices import TimeSlices
 
 _CANCELLED_MAX = 64
 """The number of cancelled timers that may always stay in the heap. More may stay while they are at most half of it."""
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class Timer:
     """A callback that is due at a certain time."""
 

@@ -12,8 +12,9 @@ import enum
 import os
 from collections.abc import Sequence
 
+import attrs
+
 from cluster import REDIS_VERSION
-from cluster.lazy_attrs import frozen
 from cluster.machine import MACHINE
 from cluster.resp.parser import split_inline
 from cluster.resp.quoting import quote
@@ -50,7 +51,7 @@ class Action(enum.Enum):
     HELP = "help"  # Print HELP on standard error and exit with 1, as redis-server does.
 
 
-@frozen
+@attrs.frozen
 class LaunchOptions:
     """The parsed command line."""
 

@@ -11,8 +11,9 @@ import enum
 import socket
 from typing import Final
 
+import attrs
+
 from cluster.compat.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
-from cluster.lazy_attrs import frozen
 from cluster.net.hosts import MEMBERS_MAX
 from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (
@@ -71,7 +72,7 @@ class Effect(enum.Enum):
     REFUSED = "refused"  # Only the value that turns the feature off is accepted.
 
 
-@frozen(eq=False, repr=False)
+@attrs.frozen(eq=False, repr=False)
 class Directive:
     """A row of the table."""
 

@@ -14,10 +14,11 @@ import os
 from collections.abc import Iterator
 from typing import Final
 
+import attrs
+
 from cluster.compat.table import COMPAT_MODES, REDIS_7_0, CompatMode
 from cluster.errors import ConfigError
 from cluster.files.text_files import normalized_text
-from cluster.lazy_attrs import frozen
 from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import shown_line
 from cluster.resp.parser import split_inline
@@ -29,7 +30,7 @@ _TRIMMED = b" \t\r\n"
 _READ_SIZE = 65_536
 
 
-@frozen(eq=False, repr=False)
+@attrs.frozen(eq=False, repr=False)
 class ConfigLine:
     """A line that holds a directive; ``arguments[0]`` is its name, in lower case."""
 

@@ -16,7 +16,6 @@ import attrs
 
 from cluster.compat import module_directives
 from cluster.files.atomic_files import Replacement, may_write_in_place, write_in_place
-from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.node.config.directives import BY_NAME
 from cluster.node.config.foreign_settings import is_foreign
@@ -28,7 +27,7 @@ _FILE_ONLY = frozenset((b"include", b"rename-command", b"user", b"loadmodule", b
 _BLANKS = b"\r\n\t "
 
 
-@define
+@attrs.define
 class ConfText:
     """A configuration file that is being rewritten."""
 

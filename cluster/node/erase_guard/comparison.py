@@ -10,10 +10,10 @@ import contextlib
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
+import attrs
 import trio
 
 from cluster import clock
-from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.rdb_entries import EntryParser
@@ -39,7 +39,7 @@ class Key(NamedTuple):
     expire_ms: int | None
 
 
-@define
+@attrs.define
 class Finding:
     """The outcome of a comparison."""
 

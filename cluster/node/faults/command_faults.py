@@ -8,9 +8,10 @@ from __future__ import annotations
 import enum
 from typing import TYPE_CHECKING, Final
 
+import attrs
+
 from cluster import clock
 from cluster.errors import CommandError
-from cluster.lazy_attrs import define
 from cluster.resp.encode import array, bulk_array
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
@@ -48,7 +49,7 @@ class Effect(enum.Enum):
     LOST_REPLY = b"lose-reply"
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class CommandFault:
     """A fault for the next ``count`` commands that have this name and key, as far as these are given."""
 

@@ -11,8 +11,9 @@ import os
 import termios
 from typing import TYPE_CHECKING, Final
 
+import attrs
+
 from cluster import clock
-from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.resp.encode import array, bulk, integer
 
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 FILE_NAME: Final = "commands.record"
 
 
-@define
+@attrs.define
 class _RoundTrip:
     """The requests that a client sends without waiting for a reply."""
 

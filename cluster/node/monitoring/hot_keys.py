@@ -9,9 +9,10 @@ from __future__ import annotations
 import resource
 from typing import TYPE_CHECKING, Final
 
+import attrs
+
 from cluster import clock
 from cluster.commands.management.top_keys import TopKeys, bounded_name
-from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.resp.encode import request_bytes
 from cluster.sessions.key_positions import keys_of
@@ -29,7 +30,7 @@ _TRUSTED_NS: Final = 50_000
 """Durations up to this count in full, because the CPU clock of some systems is coarse."""
 
 
-@define
+@attrs.define
 class Cost:
     """The total cost of some commands."""
 

@@ -14,7 +14,6 @@ from typing import Final
 import attrs
 
 from cluster import clock
-from cluster.lazy_attrs import define
 from cluster.sessions.statistics import Statistics
 from cluster.settings import Settings
 
@@ -22,7 +21,7 @@ SAMPLES_MAX: Final = 160  # LATENCY_TS_LEN
 _AOF_EVENTS: Final = frozenset({b"aof-write", b"aof-fsync-always"})
 
 
-@define
+@attrs.define
 class Spikes:
     """The samples of one event, oldest first: [Unix second, ms]."""
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
+import attrs
+
 from cluster import clock
-from cluster.lazy_attrs import frozen
 
 if TYPE_CHECKING:
     from cluster.sessions.session import Session
@@ -17,7 +18,7 @@ _NO_ADDRESS = "?:0"
 """The address in the entry of a command that a script calls. The script's own entry has its client's address."""
 
 
-@frozen
+@attrs.frozen
 class SlowEntry:
     """A logged request, shortened as in Redis."""
 

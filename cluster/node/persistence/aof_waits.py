@@ -12,8 +12,9 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+import attrs
+
 from cluster.errors import CommandError
-from cluster.lazy_attrs import frozen
 from cluster.replication.replica import ReplicaState
 from cluster.resp.encode import error
 from cluster.sessions.session import BlockedState, Session
@@ -26,7 +27,7 @@ _REPLY: Final = b"*2\r\n:%d\r\n:%d\r\n"
 _UNSYNCED_MAX: Final = 1024
 
 
-@frozen(eq=False)
+@attrs.frozen(eq=False)
 class AofWaiter:
     """A client in WAITAOF, with the numbers of files that must have its writes."""
 

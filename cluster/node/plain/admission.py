@@ -16,8 +16,9 @@ from collections import OrderedDict
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+import attrs
+
 from cluster import clock, errors
-from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.node.clients.accepting import ACCEPTS_MAX, MAX_CLIENTS, address_of
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
@@ -46,7 +47,7 @@ _NO_MASTER: Final = b"MASTERDOWN No master serves this shard: "
 _BUSY: Final = _NO_MASTER + b"the node is busy running a script. Send SCRIPT KILL or SHUTDOWN NOSAVE to its client port"
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class _Waiting:
     """A client's connection that has no master yet."""
 

@@ -15,7 +15,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
-from cluster import __version__, lazy_attrs
+from cluster import __version__
 from cluster.compat.table import REDIS_7_0
 from cluster.errors import ConfigError, reason_of
 from cluster.machine import MACHINE
@@ -46,7 +46,6 @@ def import_everything() -> None:
     for name in ("cluster.node.process.start", *IMPORTED_IF_CONFIGURED, *IMPORTED_AT_FIRST_USE):
         importlib.import_module(name)
     load_command_table(REDIS_7_0)  # This imports the commands of all compatibility modes.
-    lazy_attrs.generate_all()
 
 
 def run_process(argv: list[str], on_server: Callable[[Server], None] = lambda _server: None) -> int:

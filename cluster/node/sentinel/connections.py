@@ -17,7 +17,6 @@ import hiredis
 import trio
 
 from cluster import clock
-from cluster.lazy_attrs import define
 from cluster.machine import MACHINE
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from cluster.sentinel.effects import Close, Effect, Open, Request, Send
@@ -30,7 +29,7 @@ REPLY_BYTES_MAX: Final = 4 << 20
 """The longest reply. The longest that an instance sends is INFO, with a line of 100 bytes for each replica."""
 
 
-@define(eq=False)
+@attrs.define(eq=False)
 class _Channel:
     """One connection: the commands that wait for an answer, and the bytes that are not sent yet."""
 

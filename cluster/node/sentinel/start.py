@@ -72,7 +72,7 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
         if supervisor.in_background or settings.pidfile:
             write_pid_file(settings, log)
         if MACHINE.process.owns_interpreter:
-            imports.end_start()
+            imports.keep_sources()
         log_mode(log, settings, version=__version__, sentinel_mode=True)
         if MACHINE.process.owns_interpreter:
             warn_of_backlog(settings, log)
