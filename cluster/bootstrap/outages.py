@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from cluster.bootstrap.discovery import Contact
 from cluster.bootstrap.discovery_view import name_some
 from cluster.bootstrap.node_info import MemberState
-from cluster.bootstrap.table import is_heard
 from cluster.gossip.engine_context import Context
+from cluster.gossip.failure_detection.failure_detector import is_heard
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.state import Backup
 from cluster.slots.hashing import SLOT_COUNT

@@ -12,6 +12,7 @@ from cluster.bootstrap.reconciler import FORGOTTEN, HEARING_MS, TURN_MS, Reconci
 from cluster.bootstrap.waiting import LOST_MASTERS
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import Condition, NodeFlags
+from cluster.gossip.own_address import CONFIRMATION_MS
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import MessageType
 from cluster.replication.replica import ReplicaState
@@ -93,6 +94,7 @@ def test_a_node_keeps_its_entry_while_it_answers_there_and_otherwise_gets_the_la
 def test_a_node_takes_its_address_from_the_links_that_work(known: str, announced: str, learnt: str) -> None:
     node = NodeHarness(cluster_announce_ip=announced)
     node.myself.ip = known
+    node.state.health_clock.started_ms = node.now_ms - CONFIRMATION_MS
     node.peer("c").link.local_ip = known
     node.heard("a").link.local_ip, node.heard("b").link.local_ip = "10.2.2.2", "10.3.3.3"
 

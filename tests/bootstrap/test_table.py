@@ -7,6 +7,7 @@ import pytest
 from cluster.bootstrap import table
 from cluster.bootstrap.assignments import Assignment
 from cluster.bootstrap.node_info import MemberState, Row, Stage
+from cluster.gossip.failure_detection.failure_detector import is_heard
 from cluster.gossip.nodes import Condition, NodeFlags
 from tests.bootstrap.harness import ME, NodeHarness, answer, ids, master, member, replica, view_of
 from tests.support.engines import node_id
@@ -26,7 +27,7 @@ def test_a_node_is_heard_if_it_has_answered_on_its_present_link_and_owes_no_answ
     late.ping_sent_ms = node.now_ms - 60_000
     peers = [node.myself, node.heard("a"), late, node.peer("c"), node.peer("d", linked=False)]
 
-    assert [table.is_heard(node.ctx, peer) for peer in peers] == [True, True, False, False, False]
+    assert [is_heard(node.ctx, peer) for peer in peers] == [True, True, False, False, False]
 
 
 def test_the_record_has_the_shard_of_a_master_that_has_not_named_its_own() -> None:
