@@ -215,6 +215,7 @@ class CompatMode:
         # --- Cluster status output
         self.sorts_replicas: Final = valkey  # CLUSTER SLOTS and CLUSTER REPLICAS sort replicas by id.
         self.replicas_show_open_slots: Final = valkey  # CLUSTER NODES shows open slots on a replica too.
+        self.groups_failed_master: Final = newer  # CLUSTER SHARDS lists a failed master in its successor's shard.
         self.shows_shard_id: Final = valkey  # CLUSTER SHARDS has the id of each shard.
         self.shows_zone: Final = valkey  # HELLO and the cluster's reports show `availability-zone`.
         self.counts_failed_nodes: Final = valkey  # CLUSTER INFO counts failed nodes.

@@ -110,6 +110,19 @@ class TestSlots:
 
 
 class TestShards:
+    @pytest.mark.parametrize("mode", COMPAT_MODES)
+    def test_a_failed_master_is_never_the_last_master_of_a_shard_with_slots(
+        self, state: ClusterState, mode: str
+    ) -> None:
+        dead = Node("d" * 40, NodeFlags.MASTER | NodeFlags.FAIL, ip="10.0.0.4", port=7003, bus_port=17003)
+        dead.own_shard_id = state.nodes[OTHER].shard_id
+        state.add_node(dead)
+
+        _, *shards = parse(reporter(state, compat_mode=COMPAT_MODES[mode]).shards())
+
+        listed = [(shard["slots"], "".join(node["id"][0] for node in shard["nodes"])) for shard in shards]
+        assert listed == ([([10, 19], "bc"), ([], "d")] if mode == REDIS_7_0 else [([10, 19], "dbc")])
+
     def test_one_for_each_master(self, state: ClusterState) -> None:
         first, second = parse(reporter(state).shards())
 

@@ -16,7 +16,7 @@ def shard_sizes(node: Node) -> list[int]:
 
 
 def test_a_reset_replica_is_listed_in_a_shard_of_its_own_even_after_its_stop() -> None:
-    world = World(0)
+    world = World(0, compatible_with="redis-8.0")
     perform(world, "cluster 2 1 1; send node3 CLUSTER RESET; wait 1500")
     assert [shard_sizes(node) for node in world.nodes[:3]] == [[1, 1, 1, 1]] * 3
 
@@ -25,12 +25,12 @@ def test_a_reset_replica_is_listed_in_a_shard_of_its_own_even_after_its_stop() -
 
 
 def test_a_master_that_names_no_other_shard_is_listed_with_its_successor_only_while_it_fails() -> None:
-    world = World(0)
+    world = World(0, compatible_with="redis-8.0")
     perform(world, "cluster 2 1 1; send node3 CLUSTER RESET")
     world.nodes[3].state.myself.own_shard_id = ""  # As Redis 7.0, it announces no shard id now.
     perform(world, "wait 1500")
     assert shard_sizes(world.nodes[0]) == [1, 1, 1, 1]
 
-    world = World(0)
+    world = World(0, compatible_with="redis-8.0")
     perform(world, "cluster 2 1 1; kill node0; expect node3 serving 4000; wait 200")
     assert shard_sizes(world.nodes[1]) == [1, 1, 2]
