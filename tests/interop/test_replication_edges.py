@@ -32,7 +32,7 @@ def test_a_master_with_a_password(master_kind: Kind, replica_kind: Kind, start: 
     master.call("CONFIG", "SET", "requirepass", "se cret")
     replica = start(replica_kind)
     replica.call("REPLICAOF", "127.0.0.1", master.port)
-    eventually(lambda: "Unable to AUTH to MASTER" in replica.log_text() or "NOAUTH" in replica.log_text())
+    eventually(lambda: "MASTER aborted replication with an error: NOAUTH" in replica.log_text())
     replica.call("CONFIG", "SET", "masterauth", "wrong")
     eventually(lambda: "Unable to AUTH to MASTER: -WRONGPASS" in replica.log_text())
     replica.call("CONFIG", "SET", "masterauth", "se cret")

@@ -194,6 +194,15 @@ def test_refusals(replies: bytes, text: str, retry_at_once: bool) -> None:
     assert logged(actions)[-1] == text
 
 
+def test_a_missing_password_is_logged_as_in_redis() -> None:
+    actions = run(PLAIN, b"-NOAUTH Authentication required.\r\n" * 6)
+
+    lines = b"".join(action.data for action in actions if isinstance(action, Send)).split()
+    assert max(int(line[1:]) for line in lines if line.startswith(b"*")) <= 10  # The limit before a login.
+    assert others(actions)[-1] == GiveUp()
+    assert logged(actions)[-1] == "MASTER aborted replication with an error: NOAUTH Authentication required."
+
+
 def test_a_wrong_password_ends_the_attempt() -> None:
     actions = run(HandshakeOptions(1, password=b"x"), b"-NOAUTH\r\n-WRONGPASS no\r\n+OK\r\n+OK\r\n")
     assert others(actions) == [GiveUp()]
