@@ -16,7 +16,7 @@ import threading
 from collections.abc import Callable
 from typing import IO, Any, Final
 
-from cluster.admin.command_line import CommandLineError, help_text, parse
+from cluster.admin.command_line import CommandLineError, HelpRequested, help_text, parse
 from cluster.admin.command_table import COMMAND_GROUPS, COMMANDS, PROGRAM
 from hashslot import __version__, directives, real_time
 from hashslot.access import Login
@@ -130,7 +130,7 @@ class _Session:
         """Run a command of the CLI. A command that changes something replies OK, unless it has ``--json``."""
         try:
             _, arguments = parse([name, "--port", str(self._port.first_port), *words])
-        except SystemExit:  # This is argparse's response to --help.
+        except HelpRequested:
             return self.help([name])
         if arguments.port != self._port.first_port:
             raise ValueError(f"This control port serves only the servers on port {self._port.first_port}.")

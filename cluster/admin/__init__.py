@@ -3,8 +3,9 @@
 The package is an ordinary client of the cluster, and imports only leaf modules and ``cluster.slots``. The exceptions
 are ``loading/restore_files.py`` and ``loading/payloads.py``, which use the server's RDB code.
 
-- Command line: ``command_table`` declares the commands, ``command_line`` parses them, and ``commands`` runs them with a
-  ``cli_context``. ``errors``, ``interrupt`` and ``passwords`` handle failures, signals and secrets.
+- Command line: ``command_table`` declares the commands, ``command_words`` and ``command_line`` parse them, and
+  ``commands`` runs them with a ``cli_context``. ``errors``, ``corrections``, ``interrupt`` and ``passwords`` handle
+  failures, mistyped addresses, signals and secrets.
 - Connections: ``address``, ``connection``, ``connection_state``, ``tls``.
 - Output: ``console``, ``shared_lines``, ``printable``, ``amounts``.
 - Reading the cluster's state: ``nodes/``.

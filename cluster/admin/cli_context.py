@@ -23,6 +23,8 @@ _RETRY_COUNT: Final = 150
 _RETRY_PAUSE_S: Final = 0.1
 _CLOSING_ERRORS: Final = ("DENIED", "ERR max number of clients")
 """A node sends these in place of its first reply, and closes the connection."""
+_INVALID_ADDRESS: Final = ("[ERR] Invalid arguments", "Invalid address format")
+"""redis-cli's errors for an argument that is no address."""
 
 T = TypeVar("T")
 
@@ -80,7 +82,12 @@ class Context:
 
             text = console.suggestion(without_logins(str(error)))
             console.error(text)
-            if hint := error.hint or likely_cause(error, self.credentials):
+            is_about_address = str(error).startswith(_INVALID_ADDRESS) and hasattr(arguments, "correction")
+            if (
+                hint := (is_about_address and arguments.correction())
+                or error.hint
+                or likely_cause(error, self.credentials)
+            ):
                 console.complain(hint)
             failure = text.removeprefix("[ERR] ").removeprefix("*** ")
         except (KeyboardInterrupt, OSError) as error:

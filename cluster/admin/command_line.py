@@ -1,7 +1,7 @@
 """Parses the command line of ``redis-cluster-cli``, and formats its help.
 
 redis-cli's spellings, ``--cluster`` and the option prefix ``--cluster-``, work too. To keep the help fast, this module
-imports only the standard library and the command table.
+imports no library, and imports the code for addresses only when a command line needs it.
 """
 
 from __future__ import annotations
@@ -13,18 +13,42 @@ import os
 import re
 import shlex
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NoReturn
 
-from cluster.admin.command_table import COMMAND_GROUPS, COMMANDS, PROGRAM, TLS_VALUES, common_options
+from cluster import __version__
+from cluster.admin.command_table import COMMAND_GROUPS, COMMANDS, LOCAL_HOSTS, PROGRAM, TLS_VALUES, common_options
+from cluster.admin.command_words import DASHES, Line, Option, split
 
 _WRONG_COUNT = "[ERR] Wrong number of arguments for specified --cluster sub command"
 _SEND_LITERALLY = " Nothing was sent. If it is an argument for the nodes, put -- before their command."
-_WITH_VALUE = ("-a", "--pass", "-u", "--user", *TLS_VALUES)
 _TLS_OPTIONS = ("--tls", "--insecure", *TLS_VALUES)
-_DASHES = "-\N{EN DASH}\N{EM DASH}\N{MINUS SIGN}"  # Word processors replace hyphens by the others.
-_LONG_OPTION = re.compile(r"--+[A-Za-z][\w-]*(=.*)?", re.DOTALL)
-_MISTYPED_OPTION = re.compile(rf"(?!--)[{_DASHES}]+(only|cluster)[-_]\S*", re.IGNORECASE)
+_SERVER_OPTIONS = ("-h", "-p", "-s", "-u")
+_NEVER_EMPTY = ("--from", "--to", "--master-id", "--primary-id", "--primaries-id", "--node", "--server")
+"""An unset shell variable as the value of these must not select a default."""
+
+# The options of redis-cli and valkey-cli, with whether they take a value. Both accept each of them with every command.
+_GENERAL = {
+    **dict.fromkeys(("--cluster", "-c", "-x", "-v", "--version", "-2", "-3"), False),
+    **dict.fromkeys(("--csv", "--quoted-json", "--quoted-input", "--mono"), False),
+    **dict.fromkeys((*_SERVER_OPTIONS, "-X", "-n", "-r", "-i", "-d", "-D", "--show-pushes"), True),
+}
+_HARMLESS = {
+    **dict.fromkeys(("--replace", "--from-askpass", "--search-multiple-owners", "--use-atomic-slot-migration"), False),
+    **dict.fromkeys(("--use-empty-masters", "--use-empty-primaries"), False),
+    **dict.fromkeys(("--fix-with-unreachable-masters", "--fix-with-unreachable-primaries"), False),
+    **dict.fromkeys(("--replicas", "--timeout", "--pipeline", "--threshold", "--from-user", "--from-pass"), True),
+}
+_RESTRICTING = {
+    **dict.fromkeys(("--simulate", "--copy", "--slave", "--replica"), False),
+    **dict.fromkeys(("--only-masters", "--only-primaries", "--only-replicas"), False),
+    **dict.fromkeys(("--from", "--to", "--slots", "--weight", "--master-id", "--primary-id"), True),
+}
+"""A command that ignored one of these would change more than the user has asked for, or other nodes."""
+_OF_REDIS_CLI = _GENERAL | _HARMLESS | _RESTRICTING
+_READING_COMMANDS = ("check", "info", "backup")
+_CHANGING_COMMANDS = ("create", "fix", "reshard", "rebalance", "add-node", "del-node", "call", "set-timeout", "import")
+
 _REPEATED_COMMANDS = ("reshard", "hand-over", "add-node")
 """The commands that suggest themselves, to continue or correct the same job."""
 _OF_THE_PLAN = ("from_", "to", "slots", "ranges")
@@ -33,6 +57,10 @@ _CARRIED_TO_FIX = ("search_multiple_owners", "timeout", "pipeline")
 
 class CommandLineError(Exception):
     """A mistake in the arguments, with a text that explains it."""
+
+
+class HelpRequested(Exception):
+    """The command line asks for the help or the version, which is the text."""
 
 
 class Parser(argparse.ArgumentParser):
@@ -70,170 +98,222 @@ def _command_parser(name: str) -> Parser:
     )
     command.add_options(parser)
     parser.add_argument("-h", "--help", action="help", help=argparse.SUPPRESS)
-    parser.add_argument("words", nargs=argparse.REMAINDER if name == "run" else "*", help=argparse.SUPPRESS)
     return parser
 
 
 def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
-    """Parse the command line. Return the name of the command and its options."""
-    words = _command_first(list(argv))
-    if words[:1] == ["run"]:
-        return "run", _parse_run(words[1:])
-    keeps_kind = words[:1] == ["up"]
-    for first, second in itertools.pairwise(words):
-        if first in ("--", "--cluster") and second.startswith(("only-", "cluster-only-")):
-            raise CommandLineError(f"[ERR] Unrecognized arguments: {first} {second}. An option cannot contain a space.")
-    start = _position(words, 0)
-    late_options: list[str] = []
-    for_nodes: list[str] = []
-    if words[start : start + 1] == ["call"]:
-        words, late_options, for_nodes = _split_call(words, takes_login="--cluster" in argv[: argv.index("call")])
-    end = words.index("--") if "--" in words else len(words)
-    words, literal = _without_node_options([*words[:end], *late_options]), [*words[end + 1 :], *for_nodes]
-    typed = {_modern_spelling(word).partition("=")[0]: word.partition("=")[0] for word in words}
-    words = [_modern_spelling(word) for word in words if word != "--cluster" or keeps_kind]
-    general = Parser(prog=called_name(), add_help=False, parents=[common_options()], allow_abbrev=False)
-    general.add_argument("words", nargs=argparse.REMAINDER)
-    before, unknown = general.parse_known_args(words)
-    _refuse_unknown(general, unknown, typed, " A command's options go after its name.")
-    if not before.words:
-        raise CommandLineError(f"[ERR] No command given. Try: {called_name()} help")
-    name, *rest = before.words
-    if name not in COMMANDS:
-        raise CommandLineError(_unknown_command(name))
-    if name == "run":
-        raise CommandLineError(f"[ERR] Options go after run. Example: {called_name()} {COMMANDS[name].example}")
-    arguments = _parse_command(name, rest, typed)
-    arguments.words = [*(arguments.words or ()), *literal]
-    if note := _note_on_options(late_options):
-        arguments.note = note
-    for option, value in vars(before).items():
-        if option != "words" and getattr(arguments, option, None) is None:
-            setattr(arguments, option, value)
-    if hasattr(arguments, "url") and not arguments.words and not COMMANDS[name].is_local:
-        arguments.words = [str(arguments.url.address)]
-    _check_word_count(name, len(arguments.words))
+    """Parse the command line. Return the name of the command and its options, with its arguments as ``words``."""
+    name, parser, line = _find_command(argv)
+    _answer_help_options(argv, line, [name])
+    if name == "call":
+        _refuse_split_filter(argv)
+    own = _own_options(name, parser, line)
+    arguments = _parse_options(parser, own)
+    arguments.words = _with_standard_input(line)
+    notes = [_note_on_ignored(name, line, own), _note_on_call(line) if name == "call" else ""]
+    if not COMMANDS[name].is_local:
+        notes.append(_use_server_options(name, line, arguments))
+    if any(notes):
+        arguments.note = "\n".join(filter(None, notes))
+    arguments.correction = lambda: _correction(argv, line)
+    if not COMMANDS[name].takes(len(arguments.words)):
+        raise CommandLineError(f"{_WRONG_COUNT}\n{arguments.correction() or _usage(name)}")
     return name, arguments
 
 
-def _command_first(words: list[str]) -> list[str]:
-    """Move the name in ``--cluster NAME`` to the front, because redis-cli takes all options on both sides of it."""
-    index = next((index for index, word in enumerate(words) if word in COMMANDS), 0)
-    if index and words[index - 1] == "--cluster" and not COMMANDS[words[index]].is_local:
-        return [words[index], *words[: index - 1], *words[index + 1 :]]
-    return words
+def _find_command(argv: Sequence[str]) -> tuple[str, Parser, Line]:
+    """Find the first argument. Only a command's own options tell whether its name is the value of one of them."""
+    for position, name in enumerate(argv):
+        if name in COMMANDS:
+            parser = _command_parser(name)
+            line = _split(argv, name, parser)
+            if next(iter(line.arguments), None) == position:
+                return name, parser, line
+    parser = Parser(add_help=False, parents=[common_options()])
+    line = _split(argv, "", parser)
+    words = list(line.arguments.values())
+    if words[:1] == ["help"] or (len(argv) == 2 and argv[0] == "-h" and argv[1] in COMMANDS):
+        raise HelpRequested(help_text(words[1:] if words else argv[1:]))
+    _answer_help_options(argv, line, words)
+    leading = [option for option in line.options if option.position < next(iter(line.arguments), len(argv))]
+    for option in leading:  # The first argument may be the value of an unknown option, and a password.
+        if option.flag not in (*parser.options, *_OF_REDIS_CLI):
+            _refuse_unknown(parser, option)
+    _parse_options(parser, [option for option in leading if option.flag in parser.options])
+    raise CommandLineError(
+        _unknown_command(words[0]) if words else f"[ERR] No command given. Try: {called_name()} help"
+    )
 
 
-def _parse_command(name: str, words: list[str], typed: Mapping[str, str]) -> argparse.Namespace:
-    """Parse the words after the command's name. ``typed`` has the user's spelling of each option."""
-    parser = _command_parser(name)
-    try:
-        arguments, unknown = parser.parse_known_intermixed_args(words)
-    except CommandLineError as error:
-        raise CommandLineError(re.sub(r"--[\w-]+", lambda flag: typed.get(flag[0], flag[0]), str(error))) from None
-    if name == "call":  # Only the address is left, unless argparse has taken a word such as -1 for it.
-        _refuse_unknown(parser, unknown + (arguments.words or [])[1:], typed, _SEND_LITERALLY)
-    _refuse_unknown(parser, unknown, typed)
-    return arguments
+def _split(argv: Sequence[str], name: str, parser: Parser) -> Line:
+    own = {flag: action.nargs != 0 for flag, action in parser.options.items() if flag != "-h"}
+    return split(argv, name, _OF_REDIS_CLI | own)
 
 
-def _refuse_unknown(parser: Parser, unknown: Sequence[str], typed: Mapping[str, str], advice: str = "") -> None:
-    """Raise CommandLineError for the first unknown option, and suggest the nearest one in the user's spelling."""
-    if not unknown:
-        return
-    option = unknown[0].partition("=")[0]  # Its value may be a password.
-    spelling = typed.get(option, option)
-    stem = spelling.lstrip(_DASHES).lower().replace("_", "-")
+def _answer_help_options(argv: Sequence[str], line: Line, topic: Sequence[str]) -> None:
+    """Raise HelpRequested for --help and --version. As in redis-cli, -h means help only as the last word."""
+    for option in line.options:
+        if option.typed == "--help" or option == ("-h", None, len(argv) - 1):
+            raise HelpRequested(help_text(topic))
+        # Elsewhere, -v may be meant as --verbose, and must not exit with 0. With a value, --version is that of up.
+        is_general = not topic or line.is_of_redis_cli or option.position == 0
+        if option.typed in ("-v", "--version") and option.value is None and is_general:
+            raise HelpRequested(f"{PROGRAM} {__version__}")
+
+
+def _refuse_split_filter(argv: Sequence[str]) -> None:
+    for first, second in itertools.pairwise(argv):
+        if first in ("--", "--cluster") and second.startswith(("only-", "cluster-only-")):
+            raise CommandLineError(f"[ERR] Unrecognized arguments: {first} {second}. An option cannot contain a space.")
+
+
+def _own_options(name: str, parser: Parser, line: Line) -> list[Option]:
+    """Return the options for the command's parser. Refuse the others, unless redis-cli has them and they are safe."""
+    own = []
+    known, start = parser.options.keys() - {"-h"}, next(iter(line.arguments))
+    for option in line.options:
+        if option.typed == "--cluster" and option.position < start:
+            continue
+        if COMMANDS[name].is_local:
+            _refuse_other_server(name, parser, line, option)
+        if option.flag in known:
+            own.append(option)
+        elif not _may_omit(name, line, option):
+            _refuse_unknown(parser, option, _advice_on(name, option))
+        elif _OF_REDIS_CLI[option.flag] and option.value is None:
+            raise CommandLineError(f"[ERR] Argument {option.typed}: expected one argument.")
+    return own
+
+
+def _refuse_other_server(name: str, parser: Parser, line: Line, option: Option) -> None:
+    """Refuse an option that names a server which a local command would not use. It would act on the default port."""
+    if option.typed in ("-s", "-u") or (option.typed == "-h" and option.value not in LOCAL_HOSTS):
+        raise CommandLineError(
+            f"[ERR] {name} does not take {option.typed}, because it is for the test servers on this machine. "
+            f"Name them by their first port: {called_name()} {name} --port N"
+        )
+    has_tls = any(other.flag == "--tls" for other in line.options)
+    if option.flag == "--key" and parser.options["--key"].dest == "key" and not has_tls:
+        raise CommandLineError(f"[ERR] {name} cannot choose a server by --key.\n{_usage(name)}")
+
+
+def _may_omit(name: str, line: Line, option: Option) -> bool:
+    """Return whether an option of redis-cli is acceptable although the command's parser does not have it."""
+    if COMMANDS[name].is_local:
+        return option.typed in ("--cluster", "-c", "-h")
+    if option.typed in _GENERAL:
+        refused = {
+            "--cluster": name == "call" and option in _within_call(line),
+            "-n": option.value != "0" and name not in _READING_COMMANDS,
+            "-v": True,
+            "--version": True,
+        }
+        return not refused.get(option.typed)
+    ignored = _HARMLESS | _RESTRICTING if name in _READING_COMMANDS else _HARMLESS if name in _CHANGING_COMMANDS else {}
+    return option.typed != option.flag and option.flag in ignored
+
+
+def _advice_on(name: str, option: Option) -> str:
+    if name == "call":
+        return _SEND_LITERALLY
+    if option.flag in _RESTRICTING:
+        return f" {name} does not have this option. See: {called_name()} help {name}"
+    return f"\n{_usage(name)}" if option.flag in ("--host", "--port") else ""
+
+
+def _refuse_unknown(parser: Parser, option: Option, advice: str = "") -> NoReturn:
+    """Raise CommandLineError, and suggest the nearest option in the user's spelling. The value may be a password."""
+    stem = option.typed.lstrip(DASHES).lower().replace("_", "-")
     prefix = "--cluster-" if stem.startswith("cluster-") else "--"
     names = [flag.removeprefix("--") for flag in parser.options if flag.startswith("--")]
     close = difflib.get_close_matches(stem.removeprefix("cluster-"), names, n=1)
     suggestion = f" Did you mean {prefix}{close[0]}?" if close else ""
-    raise CommandLineError(f"[ERR] Unrecognized arguments: {spelling}.{suggestion}{advice}")
+    raise CommandLineError(f"[ERR] Unrecognized arguments: {option.typed}.{suggestion}{advice}")
 
 
-def _parse_run(words: list[str]) -> argparse.Namespace:
-    """Parse the options of ``run``. The words of its program stay as they are."""
-    end = words.index("--") if "--" in words else len(words)
-    parser = _command_parser("run")
-    arguments, unknown = parser.parse_known_args(words[:end])
-    _refuse_unknown(parser, unknown, {})
-    arguments.words += words[end if arguments.words else end + 1 :]
-    _check_word_count("run", len(arguments.words))
-    return arguments
-
-
-def _without_node_options(argv: Sequence[str]) -> list[str]:
-    """Remove ``-c``, ``-h host`` and ``-p port``. redis-cli ignores them too if it gets ``--cluster``."""
-    kept: list[str] = []
-    words = iter(argv)
-    for word in words:
-        if word in ("-h", "-p"):
-            if next(words, None) is None:
-                raise CommandLineError(f"[ERR] Argument {word}: expected one argument.")
-        elif word in ("-a", "--pass"):  # The password can look like an option.
-            kept += [f"--pass={password}" for password in itertools.islice(words, 1)] or [word]
-        elif word in _WITH_VALUE:
-            kept += [word, *itertools.islice(words, 1)]
-        elif word != "-c":
-            kept.append(word)
-    return kept
-
-
-def _modern_spelling(word: str) -> str:
-    """Remove the prefix of redis-cli's options: ``--cluster-replicas`` becomes ``--replicas``."""
-    return "--" + word.removeprefix("--cluster-") if word.startswith("--cluster-") else word
-
-
-def _split_call(argv: list[str], takes_login: bool) -> tuple[list[str], list[str], list[str]]:
-    """Return the words of ``call`` before the nodes' command, the options within that command, and the command itself.
-
-    A mistyped filter must not become an argument: ``ACL DELUSER app --only-replica`` would run on the masters too.
-    Within the command, a word with two hyphens is therefore an option, while ``-1``, ``-c`` and ``--`` are arguments.
-    With ``takes_login``, ``-a`` and ``-u`` are options too, as in redis-cli.
-    """
-    end = _position(argv, 2)
-    is_literal = argv[end : end + 1] == ["--"]
-    mistakes = [word for word in argv[: end if is_literal else None] if _MISTYPED_OPTION.fullmatch(word)]
-    if mistakes or (not is_literal and "--cluster" in argv[end:]):
-        _refuse_unknown(_command_parser("call"), mistakes or ["--cluster"], {}, _SEND_LITERALLY)
-    if is_literal:
-        return argv, [], []
-    options: list[str] = []
-    command: list[str] = []
-    words = iter(argv[end:])
-    for word in words:
-        if word in _WITH_VALUE and (takes_login or word.startswith("--")):
-            options += [word, *itertools.islice(words, 1)]
-        elif _LONG_OPTION.fullmatch(word):
-            options.append(word)
+def _parse_options(parser: Parser, options: Sequence[Option]) -> argparse.Namespace:
+    words = []
+    for option in options:
+        if option.value == "" and option.flag in _NEVER_EMPTY:
+            raise CommandLineError(f"[ERR] Argument {option.typed}: the value is empty.")
+        if option.value is None:
+            words.append(option.flag)
         else:
-            command.append(word)
-    return argv[:end], options, command
+            words += [f"{option.flag}={option.value}"] if option.value else [option.flag, ""]
+    typed = {option.flag: option.typed for option in options}
+    try:
+        return parser.parse_args(words)
+    except CommandLineError as error:
+        raise CommandLineError(re.sub(r"--[\w-]+", lambda flag: typed.get(flag[0], flag[0]), str(error))) from None
 
 
-def _position(argv: Sequence[str], count: int) -> int:
-    """Return the index of the word after ``count`` words that are no options, or else that of ``--`` or of the end."""
-    index = 0
-    while index < len(argv) and argv[index] != "--":
-        if argv[index].startswith("-"):
-            index += argv[index] in (*_WITH_VALUE, "-h", "-p")
-        elif (count := count - 1) < 0:
-            break
-        index += 1
-    return index
+def _with_standard_input(line: Line) -> list[str]:
+    """Return the command's arguments. Standard input is the last one with ``-x``, and replaces TAG with ``-X TAG``."""
+    _, *words = line.arguments.values()
+    options = [option for option in line.options if option.typed in ("-x", "-X")]
+    if not options:
+        return words
+    if len({option.typed for option in options}) > 1:
+        raise CommandLineError("Options -x and -X are mutually exclusive.")
+    typed, tag, position = options[-1]
+    if line.is_of_redis_cli and position > next(iter(line.arguments)):  # redis-cli would leave the input out.
+        raise CommandLineError(f"[ERR] Put {typed} before --cluster.")
+    if tag is not None and tag not in words:
+        raise CommandLineError("Using -X option but stdin tag not match.")
+    index = len(words) if tag is None else words.index(tag)
+    words[index : index + 1] = [sys.stdin.buffer.read().decode(errors="surrogateescape")]
+    return words
 
 
-def _note_on_options(options: Sequence[str]) -> str:
+def _use_server_options(name: str, line: Line, arguments: argparse.Namespace) -> str:
+    """Take the address from -h, -p and -u if there is no argument. As in redis-cli, an address argument overrides them.
+
+    Return a note if it does.
+    """
+    options = [option for option in line.options if option.typed in _SERVER_OPTIONS]
+    if not options:
+        return ""
+    from cluster.admin.address import is_url, parse_address, parse_contact, parse_url  # noqa: PLC0415
+
+    words, given = arguments.words, {}
+    for option in options:
+        if option.typed == "-u":
+            given["-h"], given["-p"] = map(str, parse_url(option.value or "").address)
+        else:
+            given[option.typed] = option.value or ""
+    address = f"{given.get('-h', '127.0.0.1')}:{given.get('-p', 6379)}"
+    if not words and "-s" not in given and name != "restore":
+        words.append(address)
+    if not (words and (is_url(words[0]) or parse_address(words[0]) or parse_contact(words[:2]))):
+        raise CommandLineError(f"[ERR] Give the address as an argument, not with {options[0].typed}.\n{_usage(name)}")
+    unused = [option.typed for option in options if option.typed != "-u"]
+    if line.is_of_redis_cli or address in words or not unused:
+        return ""
+    return f"Note: Ignored, because the arguments name the node: {' '.join(unused)}"
+
+
+def _note_on_ignored(name: str, line: Line, own: Sequence[Option]) -> str:
+    names = dict.fromkeys(one.typed for one in line.options if one not in own and one.typed not in _GENERAL)
+    return f"Note: Ignored, because they are not options of {name}: {' '.join(names)}" if names else ""
+
+
+def _within_call(line: Line) -> list[Option]:
+    """Return the options that stand after the first word of the nodes' command."""
+    return [option for start in list(line.arguments)[2:3] for option in line.options if option.position > start]
+
+
+def _note_on_call(line: Line) -> str:
     """Return a line that names the options within the nodes' command which the user may have meant as arguments."""
-    evident = ("--only-", "--cluster-", "--no-auth-warning", *(_TLS_OPTIONS if "--tls" in options else ()))
-    names = []
-    words = iter(options)
-    for word in words:
-        if word in _WITH_VALUE:
-            next(words, None)
-        if not word.startswith(evident):
-            names.append(word.partition("=")[0])
+    typed = [option.typed for option in _within_call(line)]
+    evident = ("--only-", "--cluster-", "--no-auth-warning", *(_TLS_OPTIONS if "--tls" in typed else ()))
+    names = [word for word in typed if not word.startswith(evident)]
     return f"Note: Not sent to the nodes, because they are options of call: {' '.join(names)}" if names else ""
+
+
+def _correction(argv: Sequence[str], line: Line) -> str:
+    from cluster.admin.corrections import correction  # noqa: PLC0415
+
+    return correction(called_name(), argv, line)
 
 
 def carried_options(name: str, arguments: argparse.Namespace) -> dict[str, str]:
@@ -249,10 +329,8 @@ def carried_options(name: str, arguments: argparse.Namespace) -> dict[str, str]:
     return carried | ({name: "".join(given.values())} if name in _REPEATED_COMMANDS else {})
 
 
-def _check_word_count(name: str, count: int) -> None:
-    command = COMMANDS[name]
-    if count < command.at_least or (command.at_most is not None and count > command.at_most):
-        raise CommandLineError(f"{_WRONG_COUNT}\nUsage: {called_name()} {name} [options] {command.synopsis}")
+def _usage(name: str) -> str:
+    return f"Usage: {called_name()} {name} [options] {COMMANDS[name].synopsis}"
 
 
 def _unknown_command(name: str) -> str:

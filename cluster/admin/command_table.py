@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 PROGRAM = "redis-cluster-cli"
 CERTIFICATE_DAYS = 14
+LOCAL_HOSTS = ("127.0.0.1", "localhost")
 _CONTACT = "<host:port> or <host> <port>"
 TLS_VALUES = {
     "--sni": ("HOST", "server name to ask for (default: the host name)"),
@@ -39,6 +40,10 @@ class Command(NamedTuple):
     more: str = ""
     is_local: bool = False  # It is about servers that ``up`` started on this machine.
 
+    def takes(self, count: int) -> bool:
+        """Return whether the command accepts this number of arguments."""
+        return self.at_least <= count and (self.at_most is None or count <= self.at_most)
+
 
 # The options of the commands
 
@@ -62,7 +67,7 @@ class _UrlAction(argparse.Action):
 def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     """Return a parser for the options of all commands, which can stand before or after the command's name.
 
-    They have no defaults. The words are parsed twice, and a default would overwrite the first result.
+    They have no defaults, so the result has only those that were given.
     Commands for servers on this machine need no options for connecting, so their help leaves these out.
     """
     parser = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
@@ -300,8 +305,15 @@ def _watch_options(parser: argparse.ArgumentParser) -> None:
 
 def _local_options(parser: argparse.ArgumentParser) -> None:
     port = os.environ.get("HASHSLOT_PORT") or "7000"  # run sets it for its program.
-    parser.add_argument("--port", type=int, default=port, metavar="N", help="first port of the servers (default 7000)")
+    parser.add_argument(
+        "-p", "--port", type=int, default=port, metavar="N", help="first port of the servers (default 7000)"
+    )
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
+
+
+def _free_port_option(parser: argparse.ArgumentParser) -> None:
+    text = "first port of the servers (default: free ports)"
+    parser.add_argument("-p", "--port", type=int, default=0, metavar="N", help=text)
 
 
 def _set_options(parser: argparse.ArgumentParser) -> None:
@@ -350,7 +362,6 @@ _NOTICED = _option("--noticed", "tell the others at once, so that a replica take
 _REAL = _option("--real", "kill the master, and wait until the others find out", action="store_true")
 _TO = _option("--to", "target master", metavar="NODE")
 _AGAIN = _option("--back-and-forth", "keep moving it until 'heal'", action="store_true")
-_FREE_PORT = _option("--port", "first port of the servers (default: free ports)", type=int, default=0, metavar="N")
 _NEXT = (
     _option("--count", "number of commands to affect (default 1)", type=int, metavar="N"),
     _option("--command", "affect only this command", dest="only_command", metavar="NAME"),
@@ -365,7 +376,7 @@ def _local(
     """Describe a command for servers on this machine. The synopsis tells how many words it takes."""
 
     def add_options(parser: argparse.ArgumentParser) -> None:
-        for add in options if _FREE_PORT in options else (*options, _local_options):
+        for add in options if _free_port_option in options else (*options, _local_options):
             add(parser)
 
     words = synopsis.split()
@@ -583,14 +594,15 @@ COMMANDS: dict[str, Command] = {
         add_options=_call_options,
         example="call --only-masters 127.0.0.1:7000 CONFIG GET maxmemory",
         more="Within the command, a word such as --x is an option, and is refused if it is unknown. To send it, put\n"
-        "-- before the command. Words such as -1 and -c are sent, except -a and -u after --cluster call.",
+        "-- before the command. Words such as -1 and -c are sent, but after --cluster call, all options of\n"
+        "redis-cli are options. Before call, -x appends standard input, and -X TAG puts it in the place of TAG.",
     ),
     "run": _local(
         "-- program ...",
         "run a program against temporary servers",
         "run --cluster -- npm test",
         _set_options,
-        _FREE_PORT,
+        _free_port_option,
         more="The program finds the servers through REDIS_URL and other variables, and its exit status is returned.",
     ),
     "up": _local(

@@ -8,7 +8,9 @@ import shlex
 import pytest
 
 from cluster.admin.command_line import CommandLineError, carried_options, help_text, parse
+from cluster.admin.command_table import COMMANDS
 from cluster.admin.console import Console
+from tools.redis_cluster_cli import main
 
 DELUSER = ["call", "h:1", "ACL", "DELUSER", "app"]
 
@@ -93,7 +95,15 @@ def test_the_spellings_of_valkey_cli(line: str, name: str, value: object) -> Non
         ("create a:1 b:1 --cluster-replica 1", "--cluster-replica. Did you mean --cluster-replicas?"),
         ("rebalance a:1 --use-empty-primary", "Did you mean --use-empty-primaries?"),
         ("--pas=secret check a:1", "--pas. Did you mean --pass?"),
-        ("--replicas 1 create a:1 b:1", "go after its name"),
+        ("--pas secret check a:1", "--pas. Did you mean --pass?"),
+        ("reshard a:1 --cluster-simulate", "reshard does not have this option"),
+        ("rebalance a:1 --cluster-to b:1", "rebalance does not have this option"),
+        ("add-node a:1 b:1 --cluster-slave --cluster-master-id=", "--cluster-master-id: the value is empty"),
+        ("fail-next --key --port=6400", "--key: expected one argument"),
+        ("reset --key k", "cannot choose a server by --key"),
+        ("restore -p 6400 --check backup", "as an argument, not with -p"),
+        ("check -s redis.sock", "as an argument, not with -s"),
+        ("--cluster call a:1 SET k -x", "Put -x before --cluster"),
         ("create a:1 b:1 --cluster-replicas many", "Argument --cluster-replicas: invalid"),
         ("run --sentinal -- true", "Did you mean --sentinel?"),
     ],
@@ -136,3 +146,59 @@ def test_a_suggested_command_has_the_given_options(
     assert {name: getattr(arguments, name, None) for name in expected} == expected
     assert hasattr(arguments, "user") == bool(login)
     assert console.suggestion(line) == line
+
+
+@pytest.mark.parametrize("name", [name for name, command in COMMANDS.items() if command.is_local])
+def test_a_local_command_uses_or_refuses_an_option_that_names_a_server(name: str) -> None:
+    words = ["x"] * COMMANDS[name].at_least
+    for line in ([name, "-p", "6400"], ["-h", "localhost", "-p", "6400", name]):
+        assert parse([*line, *words])[1].port == 6400
+    for line in ([name, "-h", "other"], ["-u", "redis://localhost:6400", name], [name, "-s", "redis.sock"]):
+        with pytest.raises(CommandLineError, match="--port N"):
+            parse([*line, *words])
+
+
+@pytest.mark.parametrize(
+    ("line", "name", "value"),
+    [
+        ("shutdown -p 6400", "words", ["127.0.0.1:6400"]),
+        ("-u redis://a check -p 6400", "words", ["a:6400"]),
+        ("-u redis://:6400 -h b check", "words", ["b:6400"]),
+        ("shutdown -p 6400 a:1", "note", "Note: Ignored, because the arguments name the node: -p"),
+        ("--key kill without-quorum", "node_of", "kill"),
+        ("--user app up", "username", "app"),
+        ("--single run npm test -- -p 1", "words", ["npm", "test", "--", "-p", "1"]),
+        ("import a:1 --cluster-from-pass -c", "from_pass", "-c"),
+        ("-a --cluster-x check a:1", "password", "--cluster-x"),
+        ("rebalance --weight a=1 b=2 c:1", "weight", ["a=1", "b=2"]),
+    ],
+)
+def test_an_option_has_its_meaning_in_any_place(line: str, name: str, value: object) -> None:
+    assert getattr(parse(line.split())[1], name) == value
+
+
+@pytest.mark.parametrize(
+    ("line", "suggestion"),
+    [
+        ("meet 127.0.0.1 1 localhost 2", "meet 127.0.0.1:1 localhost:2"),
+        ("add-node ::1 1 localhost:2 --cluster-slave -a secret", "add-node ::1:1 localhost:2 --cluster-slave -a '*'"),
+        ("--cluster create 1 2 3 --cluster-replicas 0", "--cluster create 127.0.0.1:1 127.0.0.1:2 127.0.0.1:3 --cl"),
+        ("create localhost:1,localhost:2", "create localhost:1 localhost:2"),
+        ("call localhost 1 SET k 5", "call localhost:1 SET k 5"),
+        ("set-timeout localhost 1 5000", "set-timeout localhost:1 5000"),
+        ("status localhost:1", "check localhost:1"),
+        ("status localhost:1", "status --port 1"),
+        ("down 1", "down --port 1"),
+    ],
+)
+def test_a_misplaced_address_is_refused_with_the_next_step(
+    line: str, suggestion: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(line.split()) == 1
+    assert f": redis-cluster-cli {suggestion}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("line", ["--cluster help", "-a x --cluster check --help", "check -h", "-h check", "-c -v"])
+def test_help_and_version_in_the_places_of_redis_cli(line: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(line.split()) == 0
+    assert "redis-cluster-cli" in capsys.readouterr().out

@@ -45,7 +45,7 @@ def all_options(name: str) -> dict[str, str]:
 
 def own_options(name: str) -> dict[str, str]:
     """Return a command's options without those that the page describes once for all commands."""
-    general = {"`--json`", "`--port N`"} if COMMANDS[name].is_local else {"`--json`"}
+    general = {"`--json`", "`-p`, `--port N`"} if COMMANDS[name].is_local else {"`--json`"}
     return {flags: text for flags, text in all_options(name).items() if flags not in general}
 
 

@@ -105,7 +105,10 @@ def test_help_and_version_need_no_library(argument: str) -> None:
         env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
     )
 
-    assert done.stdout.splitlines()[-1] == "cluster.admin cluster.admin.command_line cluster.admin.command_table"
+    assert done.stdout.splitlines()[-1].split() == [
+        "cluster.admin",
+        *(f"cluster.admin.command_{part}" for part in ("line", "table", "words")),
+    ]
 
 
 @pytest.mark.slow
@@ -304,7 +307,7 @@ def test_the_options_with_which_redis_cli_names_a_node_change_nothing() -> None:
     call = ["call", "h:1", "CONFIG", "SET", "requirepass", "-c", "-h", "x"]
     assert cli.parse(call)[1].words == call[1:]
     with pytest.raises(cli.CommandLineError, match="Argument -h: expected one argument"):
-        cli.parse(["check", "h:1", "-h"])
+        cli.parse(["check", "h:1", "-h", "--yes"])
 
 
 @pytest.mark.parametrize(
