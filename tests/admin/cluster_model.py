@@ -395,6 +395,7 @@ class ModelCluster:
     nodes: list[ModelNode] = attrs.field(factory=list)
     # How a node's CLUSTER NODES lists the others: Redis has the order of a hash table.
     listing: list[str] | None = None
+    tunnels: dict[Address, ModelNode] = attrs.field(factory=dict)  # Addresses that only the CLI can use.
     is_bus_filtered: bool = False  # MEET is accepted, and nothing comes of it.
     lock: threading.RLock = attrs.field(factory=threading.RLock)  # type: ignore[valid-type]
     """Held while a node executes a command, because tools talk to several nodes at once."""
@@ -473,7 +474,7 @@ class ModelCluster:
 
     def open_link(self, address: Address, credentials: Credentials) -> Link:
         """Connect to a node of the model. The signature is that of `Context.open_link`."""
-        node = self.at(address)
+        node = self.tunnels.get(address) or self.at(address)
         if node is None or node.is_down:
             raise CannotConnect(address, "Connection refused")
         return ModelLink(self, node, credentials, address)

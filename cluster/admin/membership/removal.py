@@ -18,8 +18,10 @@ from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
 from cluster.admin.membership.forget import forget
 from cluster.admin.nodes.durable_shards import remove_member
+from cluster.admin.nodes.lookup import find_node_id
 from cluster.admin.nodes.node_table import NodeRow
-from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
+from cluster.admin.passwords import without_logins
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
 from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots, share_out
@@ -32,15 +34,16 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     With ``moving``, the other masters get the node's slots first.
     """
     console = context.console
-    console.info(f">>> Removing node {name} from cluster {contact}")
+    console.info(f">>> Removing node {without_logins(name)} from cluster {contact}")
     view = load_view(context, contact)
-    if moving is not None and view.find(name) is not None:
-        _empty(context, after_open_jobs(context, view, moving), name, moving)
+    listed, members = _members(view)
+    node_id = find_node_id(context, name, list(members.values()), asked=members.values())
+    if node_id is None:
+        raise Refused(f"[ERR] No such node ID {name}")
+    if moving is not None and view.by_id(node_id) is not None:
+        _empty(context, after_open_jobs(context, view, moving), node_id, moving)
         view = load_view(context, contact)
-    listed = {row.node_id: row for row in read_nodes(view.contact.link) if not row.is_in_handshake}
-    members = {node.node_id: node for node in (*view.nodes, *view.failed_nodes) if node.node_id in listed}
-    rows = [row for member in members.values() for row in read_nodes(member.link) if not row.is_in_handshake]
-    node_id = _id_of(name, members, rows)
+        listed, members = _members(view)
     node = members.pop(node_id, None)
     # The wait is over. As an unresponsive node it would be forgotten, and stay a replica.
     if node_id in view.loading_ids:
@@ -56,6 +59,7 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
                 f"[ERR] {describe_job(view, job)}.", hint="Try again when it has finished, or add --move-slots."
             )
     if node is None:
+        rows = [row for member in members.values() for row in read_nodes(member.link, only={node_id})]
         _refuse_slots(node_id, rows, contact)
     _spare_sole_writes(view, node_id)
     if node is not None:
@@ -100,9 +104,9 @@ def _report_unreachable(context: Context, rows: list[NodeRow]) -> None:
         context.console.result({"silent_nodes": given_up})
 
 
-def _empty(context: Context, view: ClusterView, name: str, options: MigrationOptions) -> None:
+def _empty(context: Context, view: ClusterView, node_id: str, options: MigrationOptions) -> None:
     """Give the slots of a node to the masters that have the fewest, but some."""
-    node = view.find(name)
+    node = view.by_id(node_id)
     if node is None or not node.slots:
         return
     if check_cluster(context, view, quiet=True).errors:
@@ -118,19 +122,10 @@ def _empty(context: Context, view: ClusterView, name: str, options: MigrationOpt
     execute(context, view, lowest_slots({node.node_id: node.slots}, transfers), options)
 
 
-def _id_of(name: str, members: dict[str, ClusterNode], rows: list[NodeRow]) -> str:
-    """Return the id of the node with this id, ``host:port``, or unique beginning of an id. Raises Refused."""
-    ids = {row.node_id for row in rows}
-    found = (
-        ids & {name.lower()}
-        or {node.node_id for node in members.values() if str(node.address) == name}
-        or {row.node_id for row in rows if row.host and str(Address(row.host, row.port)) == name}
-        or {node_id for node_id in ids if len(name) >= SHORTEST_ID_PREFIX and node_id.startswith(name.lower())}
-    )
-    if len(found) != 1:
-        hint = f"It matches several nodes. Give the id of one: {', '.join(sorted(found))}" if found else ""
-        raise Refused(f"[ERR] No such node ID {name}", hint)
-    return found.pop()
+def _members(view: ClusterView) -> tuple[dict[str, NodeRow], dict[str, ClusterNode]]:
+    """Return the nodes that the contact lists, and those of them that answer, by id."""
+    listed = {row.node_id: row for row in read_nodes(view.contact.link) if not row.is_in_handshake}
+    return listed, {node.node_id: node for node in (*view.nodes, *view.failed_nodes) if node.node_id in listed}
 
 
 def _refuse_slots(node_id: str, rows: list[NodeRow], contact: Address) -> None:

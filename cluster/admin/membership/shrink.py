@@ -34,6 +34,7 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_replica_priority, read_setting
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
+from cluster.admin.passwords import without_logins
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots
 from cluster.admin.slots.transfers import Transfers
@@ -85,7 +86,7 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
             raise
         except KeyboardInterrupt:
             raise Aborted("*** Interrupted.", hint=_AGAIN) from None
-    console.ok(f"[OK] Removed from the cluster: {' '.join(request.names)}")
+    console.ok(f"[OK] Removed from the cluster: {' '.join(map(without_logins, request.names))}")
     if members:
         console.line("Stop these nodes, and give the others this configuration:")
         console.line(f"  cluster-members {' '.join(members)}")

@@ -1,13 +1,13 @@
-"""The nodes behind the names that ``shrink`` takes: entries of ``cluster-members``, their hosts, or addresses."""
+"""The entries of ``cluster-members``, which ``shrink`` accepts besides the usual names of a node."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from cluster.admin.address import parse_address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call_text, info_field
 from cluster.admin.errors import Refused
+from cluster.admin.nodes.lookup import address_in, find_node
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.net.hosts import parse_member, without_colons
@@ -56,12 +56,11 @@ def node_named(
     """Return the node with a name, or None if it is out of the cluster already. Raises Refused for an unknown name."""
     if (entry := entry_named(name, entries)) is not None:
         return entries[entry]
-    if (address := parse_address(name)) is not None:
-        if (node := view.find(str(address))) is not None:
-            return node
-        if not entries:
-            myself, *others = sorted(read_nodes(context.connect(address)), key=lambda row: not row.is_myself)
-            if (node := view.by_id(myself.node_id)) is not None or not (others or myself.slot_ranges):
-                return node
+    if (node := find_node(context, view, name)) is not None:
+        return node
+    if not entries and (address := address_in(name)) is not None:
+        first, *others = read_nodes(context.connect(address))
+        if not others and not first.slot_ranges:
+            return None
     hint = f"The members are: {' '.join(entries)}" if entries else "Without cluster-members, name a node as host:port."
     raise Refused(f"[ERR] No such member: {name}. Nothing was changed.", hint=hint)

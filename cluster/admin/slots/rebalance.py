@@ -16,6 +16,7 @@ from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.lookup import find_node
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent
 from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
@@ -42,7 +43,7 @@ Plan: TypeAlias = dict[tuple[str, str], list[int]]
 class RebalanceOptions:
     """The options of ``rebalance``."""
 
-    weights: Mapping[str, float] = attrs.field(factory=dict)  # By id, id prefix or host:port.
+    weights: Mapping[str, float] = attrs.field(factory=dict)  # By the names that the user typed.
     use_empty_masters: bool = False
     threshold_percent: float = DEFAULT_THRESHOLD_PERCENT
     simulate: bool = False
@@ -113,7 +114,7 @@ def _is_off(slot_count: int, expected: int, threshold_percent: float) -> bool:
 def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, move_options: MigrationOptions) -> bool:
     """Run the command ``rebalance``."""
     console = context.console
-    weights = _weights_by_id(view, options.weights)
+    weights = _weights_by_id(context, view, options.weights)
     if options.simulate:
         for job in jobs_of(view.masters):
             if job.is_open:
@@ -276,10 +277,10 @@ def _what_next(view: ClusterView, slots: Sequence[int]) -> str:
     )
 
 
-def _weights_by_id(view: ClusterView, weights: Mapping[str, float]) -> dict[str, float]:
+def _weights_by_id(context: Context, view: ClusterView, weights: Mapping[str, float]) -> dict[str, float]:
     by_id: dict[str, float] = {}
     for name, weight in weights.items():
-        node = view.find(name)
+        node = find_node(context, view, name)
         if node is None:
             raise Refused(f"*** No such master node {name}")
         by_id[node.node_id] = weight

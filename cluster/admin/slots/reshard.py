@@ -20,8 +20,10 @@ from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.lookup import find_node
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
+from cluster.admin.passwords import without_logins
 from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown
 from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import Job, jobs_of
@@ -224,9 +226,11 @@ def ask_target(context: Context) -> str:
 
 def find_master(context: Context, view: ClusterView, name: str) -> ClusterNode | None:
     """Return the master called ``name``. If there is none, print that and return None."""
-    node = view.find(name)
+    node = find_node(context, view, name)
     if node is None or node.is_replica:
-        context.console.error(f"*** The specified node ({name}) is not known or not a master, please retry.")
+        context.console.error(
+            f"*** The specified node ({without_logins(name)}) is not known or not a master, please retry."
+        )
         return None
     return node
 

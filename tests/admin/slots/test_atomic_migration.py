@@ -521,7 +521,7 @@ def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: p
     scene = Scene.make()
     context = scene.person.context
     view = load_view(context, scene.nodes[2].address)
-    source, target = (Shard.around(view, view.find(address)) for address in (A, B))
+    source, target = (Shard.around(view, node) for node in view.nodes if str(node.address) in (A, B))
     scene.nodes[1].is_down = True
 
     with pytest.raises(Refused, match=f"Gave up after 3 seconds. The shard of {B} has no master"):
@@ -535,7 +535,7 @@ def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monk
     scene, usual, closed = Scene.make(), MovingNode.do_cluster_nodes, []
     context = scene.person.context
     view = load_view(context, scene.nodes[2].address)
-    source, target = (Shard.around(view, view.find(address)) for address in (A, B))
+    source, target = (Shard.around(view, node) for node in view.nodes if str(node.address) in (A, B))
 
     def lose_link(_timeout_s: float = 0) -> Reply:
         raise ConnectionLost(target.master.address, "Server closed the connection")
