@@ -237,7 +237,12 @@ class AppendOnlyFile:
             if self._synced_size != self.incr_size:
                 self._sync()
             return
-        if self._settings.appendfsync == "everysec" and self._is_sync_periodic and not force:
+        if (
+            self._settings.appendfsync == "everysec"
+            and self._is_sync_periodic
+            and not force
+            and self._host.is_syncing()
+        ):
             if self._may_postpone():
                 return
             self.delayed_syncs += 1

@@ -30,6 +30,9 @@ class AofAdapter(Protocol):
     def sync_in_background(self, descriptor: int, done: Callable[[int], None]) -> None:
         """Run fdatasync on ``descriptor`` in a thread; then call ``done`` in the loop with the error number or 0."""
 
+    def is_syncing(self) -> bool:
+        """Return True while a thread is inside fdatasync. A busy loop starts it later, and calls ``done`` later."""
+
     def in_background(self, work: Callable[[], None]) -> None:
         """Run long work in a thread. Its result is not needed."""
 

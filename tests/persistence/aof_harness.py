@@ -31,6 +31,8 @@ class Host:
     child: bool = False
     in_transaction: bool = False
     syncs: list[Callable[[int], None]] = attrs.field(factory=list)
+    is_in_fsync: bool = True
+    """False if the threads of ``syncs`` have not begun, or have ended."""
     refusals_changed: int = 0
 
     def log(self, level: str, text: str) -> None:
@@ -45,6 +47,9 @@ class Host:
     def sync_in_background(self, descriptor: int, done: Callable[[int], None]) -> None:
         os.close(descriptor)
         self.syncs.append(done)
+
+    def is_syncing(self) -> bool:
+        return self.is_in_fsync
 
     def in_background(self, work: Callable[[], None]) -> None:
         work()

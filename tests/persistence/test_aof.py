@@ -127,6 +127,18 @@ def test_everysec_postpones_writes_while_the_disk_is_busy(tmp_path: Path, now: l
     assert bench.host.said("Asynchronous AOF fsync is taking too long")
 
 
+def test_everysec_postpones_no_write_before_or_after_the_system_call(tmp_path: Path, now: list[int]) -> None:
+    bench = opened(tmp_path)
+    now[0] += 1
+    bench.host.is_in_fsync = False
+    for key in "ab":
+        bench.feed(("INCR", key))
+        bench.aof.flush()
+
+    assert bench.aof.sync_in_progress and not bench.aof.delayed_syncs
+    assert bench.text().endswith(encode("INCR", "b"))
+
+
 @pytest.mark.parametrize("elapsed_s", [0, 1], ids=["alone", "with-the-periodic-one"])
 def test_a_requested_fsync_postpones_no_write(tmp_path: Path, now: list[int], elapsed_s: int) -> None:
     bench = opened(tmp_path)
