@@ -11,8 +11,8 @@ window.
 
 Files count as a backup if an operator has put them in place (replication/data_files.py), or if A has handed over but
 its nodes.conf still shows it as a master, and so was restored too. An empty data set never counts, nor does the
-snapshot that SHUTDOWN NOSAVE has left. A node with a backup does not replicate, and needs a majority of votes to become
-master.
+snapshot that SHUTDOWN NOSAVE has left, nor do files that reach the offset at which B took over. A node with a backup
+does not replicate, and needs a majority of votes to become master.
 """
 
 from __future__ import annotations
@@ -28,10 +28,11 @@ from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
-from cluster.gossip.outgoing import short_id
+from cluster.gossip.outgoing import ping_unless_pending, short_id
 from cluster.gossip.state import Backup, Todo
 from cluster.gossip.wire.messages import Header
 from cluster.replication.data_files import NO_FILES, DataFiles, Provenance
+from cluster.replication.history import contains, parse_history
 from cluster.unexpected_exceptions import next_state
 
 RETRY_MS: Final = 500
@@ -39,6 +40,8 @@ RETRY_MS: Final = 500
 
 A random time up to twice as much is added, because masters can be restored together.
 """
+HISTORY_MS: Final = 500
+"""A successor that still answers without its replication history after this time sends none."""
 BY_CONTENT: Final = "0"
 """The last word of a stop record. Hashslot 0.3 wrote none, and its digests can include timestamps.
 
@@ -59,6 +62,7 @@ class Event(enum.Enum):
     """It has not heard its new master within a node timeout."""
     IS_IN_TIME = enum.auto()
     IS_TOO_LATE = enum.auto()
+    ROLLS_NOTHING_BACK = enum.auto()
 
 
 TRANSITIONS: Final = {
@@ -69,11 +73,13 @@ TRANSITIONS: Final = {
     (Backup.POSSIBLE, Event.SUCCESSOR_IS_UNRESPONSIVE): Backup.NONE,
     (Backup.POSSIBLE, Event.IS_IN_TIME): Backup.SURE,
     (Backup.POSSIBLE, Event.IS_TOO_LATE): Backup.NONE,
+    (Backup.POSSIBLE, Event.ROLLS_NOTHING_BACK): Backup.NONE,
     (Backup.SURE, Event.IS_MASTER): Backup.NONE,
     (Backup.SURE, Event.SERVES): Backup.NONE,
     (Backup.SURE, Event.SUCCESSOR_IS_UNRESPONSIVE): Backup.SURE,
     (Backup.SURE, Event.IS_IN_TIME): Backup.SURE,
     (Backup.SURE, Event.IS_TOO_LATE): Backup.NONE,
+    (Backup.SURE, Event.ROLLS_NOTHING_BACK): Backup.NONE,
 }
 """No other event can occur. In SURE, the node requests votes; back in NONE, a replica syncs."""
 
@@ -89,9 +95,13 @@ class Failback:
         self._was_down_briefly = False
         self._loaded = NO_FILES
         self._next_election_ms = 0
+        self._asked_ms = 0
+        """The time of the first request for the present master's replication history."""
+        ctx.hooks.on_new_master.append(self._forget_history)
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.on_config.append(lambda _sender, _header: self._advance())
         ctx.hooks.on_tick.append(self._advance)
+        ctx.hooks.on_tick.append(self._ask_for_history)
 
     def note_stop(self, files: Iterable[DataFiles], *, was_master: bool) -> None:
         """Record the files with which this node stops, if it can fail back."""
@@ -181,7 +191,11 @@ class Failback:
         if not (state.rules.can_lose_data and master.rules.can_lose_data):
             return Event.IS_TOO_LATE
         if master.repl_offset_ms or (self._is_declared and master.is_fail):
-            return Event.IS_IN_TIME if not state.has_foreign_data and self._is_in_time(master) else Event.IS_TOO_LATE
+            if state.has_foreign_data or not self._is_in_time(master):
+                return Event.IS_TOO_LATE
+            if self._awaits_history(master):
+                return None
+            return Event.ROLLS_NOTHING_BACK if self._rolls_nothing_back(master) else Event.IS_IN_TIME
         is_overdue = ctx.age_ms(self._began_ms) > ctx.node_timeout_ms and not self._is_declared
         return Event.SUCCESSOR_IS_UNRESPONSIVE if is_overdue else None
 
@@ -192,6 +206,39 @@ class Failback:
         if master.persistence_level == persistence_levels.UNKNOWN:
             return self._was_down_briefly
         return master.failback_master == short_id(self._ctx.state.myself.node_id)
+
+    def _forget_history(self) -> None:
+        """Forget a history that the new master may have reported before its promotion."""
+        if (master := self._successor) is not None:
+            master.history, self._asked_ms = None, 0
+
+    def _ask_for_history(self) -> None:
+        if (master := self._successor) is not None and self._awaits_history(master):
+            self._asked_ms = self._asked_ms or self._ctx.now_ms
+            ping_unless_pending(self._ctx, master)
+
+    @property
+    def _successor(self) -> Node | None:
+        """The master of this node, while the failback is undecided."""
+        state = self._ctx.state
+        return None if state.restart.backup is Backup.NONE else state.myself.master
+
+    def _awaits_history(self, master: Node) -> bool:
+        if self._loaded.history is None or self._is_declared or master.history is not None:
+            return False
+        sends_none = master.is_fail or master.persistence_level == persistence_levels.UNKNOWN
+        return not sends_none and not 0 < self._asked_ms < master.answered_ms - HISTORY_MS
+
+    def _rolls_nothing_back(self, master: Node) -> bool:
+        """Return whether the loaded files reach the offset at which ``master`` took over."""
+        history, loaded = parse_history(master.history or ""), self._loaded
+        if len(history.ancestors) < 2 or loaded.history is None:
+            return False
+        # A handover loses no write. A successor that lacks some has restarted from older files since its promotion.
+        if contains(history, loaded.history) is False and Condition.WAS_ELECTED_EARLY not in master.condition:
+            return False
+        present, former, *_ = history.ancestors
+        return loaded.reach_promotion((former.replid, present.replid), former.reach)
 
     def _handle(self, event: Event) -> None:
         ctx, state, master = self._ctx, self._ctx.state, self._ctx.state.myself.master
@@ -205,7 +252,7 @@ class Failback:
             self._forget_stop()
             ctx.todo(SAVE_UPDATE_FSYNC | Todo.ANNOUNCE)
         if master is not None:
-            self._replicate(master, had_backup=old is Backup.SURE)
+            self._replicate(master, event, had_backup=old is Backup.SURE)
 
     def _take_role_back(self, master: Node) -> None:
         """Start an election, as CLUSTER FAILOVER FORCE does."""
@@ -222,13 +269,16 @@ class Failback:
         election.force(ctx, Cause.RESTORE)
         ctx.todo(Todo.UPDATE_STATE)
 
-    def _replicate(self, master: Node, *, had_backup: bool) -> None:
+    def _replicate(self, master: Node, event: Event, *, had_backup: bool) -> None:
         ctx = self._ctx
-        if had_backup:
+        if event is Event.ROLLS_NOTHING_BACK:
+            ctx.log(LogLevel.NOTICE, f"My data files are no backup: they reach the promotion of {master.node_id}.")
+        elif had_backup:
             ctx.log(
                 LogLevel.WARNING,
                 f"My data files were restored, but {master.node_id} has replaced me permanently, or "
                 "they belong to another shard. I keep a safety snapshot if its data replaces them.",
             )
+        if had_backup:
             manual.reset(ctx)
         ctx.emit(StartReplication(master.ip, master.port))

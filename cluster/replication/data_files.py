@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Container
 from typing import Final
 
 import attrs
@@ -38,6 +39,8 @@ class DataFiles:
     was_copied: bool = False
     """The files have another inode or modification time than the node has left. That never decides whose data wins."""
     is_aof: bool = False
+    history: ReplicationHistory | None = None
+    """The replication history of the files, or None if it does not tell which writes they have."""
 
     @property
     def is_restored(self) -> bool:
@@ -48,6 +51,17 @@ class DataFiles:
     def is_deliberate(self) -> bool:
         """True if an operator wants this data, even if newer data exists."""
         return self.is_restored or self.provenance is Provenance.ROLLED_BACK
+
+    def reach_promotion(self, replids: Container[str], offset: int) -> bool:
+        """Return whether the files have all writes up to the offset at which a successor took over.
+
+        Such files are no backup, whoever wrote or copied them: a failback would undo only the successor's writes.
+        ``replids`` are its replication ids before and after the promotion.
+        """
+        if self.history is None or self.provenance is Provenance.DECLARED:
+            return False
+        latest = self.history.ancestors[0]
+        return latest.replid in replids and latest.offset >= offset
 
     def were_emptied_after(self, history: ReplicationHistory, replica: ReplicationHistory) -> bool:
         """Return whether these files, which have ``history`` and no keys, supersede the keys of a replica.

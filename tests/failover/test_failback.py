@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.failover import election
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.nodes import ClusterHealth, Condition
-from cluster.gossip.outgoing import short_id
+from cluster.gossip.outgoing import build_header, short_id
 from cluster.gossip.wire.messages import Fail, MessageFlags, MessageType
 from cluster.replication.data_files import DataFiles, Provenance
 from cluster.slots.hashing import SLOT_COUNT
@@ -107,6 +108,20 @@ def test_after_a_crash_chosen_files_win_within_the_node_timeout_and_declared_one
     wins = provenance is Provenance.DECLARED or (is_early and provenance in RESTORED)
 
     assert takes_role_back(stopped(forgets_stop=True), loaded, failback_master=0, condition=condition) is wins
+
+
+@pytest.mark.parametrize("is_redis", [True, False])
+def test_the_early_successor_of_a_redis_master_opens_no_failback_window(is_redis: bool) -> None:
+    bench = EngineHarness()
+    master = bench.peer("a", slots=ALL_SLOTS, epoch=1)
+    bench.replicate(master)
+    master.persistence_level = persistence_levels.UNKNOWN if is_redis else persistence_levels.SAVES_NOTHING
+    bench.state.in_sync_ms = bench.now_ms
+
+    election.replace_my_master(bench.engine.context)
+
+    condition = build_header(bench.engine.context, MessageType.PING).condition
+    assert (Condition.WAS_ELECTED_EARLY in condition) is not is_redis
 
 
 @pytest.mark.parametrize("down_ms", [TIMEOUT_MS, TIMEOUT_MS + 1])

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.failback import BY_CONTENT, RETRY_MS, Failback
+from cluster.failover.failback import BY_CONTENT, HISTORY_MS, RETRY_MS, Failback
 from cluster.gossip.effects import StartReplication
-from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node
+from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.gossip.wire.messages import MessageType
-from cluster.replication.data_files import DataFiles
+from cluster.replication.data_files import DataFiles, Provenance
+from cluster.replication.history import parse_history
 from tests.support.engines import MY_ID, TIMEOUT_MS, logged, node_id, of_kind
 from tests.support.rule_harness import RuleHarness
 
@@ -269,3 +270,69 @@ def test_an_election_for_a_backup_gets_its_time_and_only_the_first_one_is_logged
     assert bench.state.manual is first
     assert not logged(bench.step(2 * RETRY_MS + 1))
     assert bench.state.manual is not first
+
+
+# -- files that roll nothing back -------------------------------------------------------------------
+
+
+def history(*spans: tuple[str, int]) -> str:
+    """Return a history from the digits of replication ids and their offsets, the latest first."""
+    return " ".join(f"{digit * 40}:{offset}:{offset}" for digit, offset in (spans[0], *spans))
+
+
+def returned_with(files: str, provenance: Provenance = Provenance.REPLACED) -> Harness:
+    bench = Harness(failback_master_id=MY_ID, stop_record=LONG_AGO)
+    bench.role.note_start(DataFiles("bb", provenance, history=parse_history(files) if files else None))
+    bench.on_handover()
+    return bench
+
+
+def requests_votes(bench: Harness) -> bool:
+    bench.ctx.now_ms = bench.now_ms
+    for hook in bench.ctx.hooks.on_tick:
+        hook()
+    return bench.state.manual.can_start
+
+
+@pytest.mark.parametrize(
+    ("files", "case", "is_backup"),
+    [
+        ([("1", 899)], "handover", True),
+        ([("1", 900)], "handover", False),
+        ([("2", 950)], "handover", False),
+        ([("1", 900)], "declared", True),
+        ([("1", 950)], "crash", False),
+        ([("1", 950)], "handover", True),  # The successor has restarted from older files.
+        ([("3", 950), ("1", 900)], "crash", True),  # Another server has changed the data.
+        ([], "handover", True),
+    ],
+)
+def test_files_that_reach_the_promotion_are_no_backup(files: list[tuple[str, int]], case: str, is_backup: bool) -> None:
+    provenance = Provenance.DECLARED if case == "declared" else Provenance.REPLACED
+    bench = returned_with(history(*files) if files else "", provenance)
+    bench.a.history = history(("2", 1000), ("1", 900))
+    bench.a.condition = Condition.WAS_ELECTED_EARLY if case == "crash" else NO_CONDITION
+
+    assert requests_votes(bench) is is_backup
+    assert bench.state.restart.backup is (Backup.SURE if is_backup else Backup.NONE)
+
+
+@pytest.mark.parametrize("end", ["answers without it", "has none", "fails"])
+def test_a_failback_waits_for_a_history_from_after_the_promotion(end: str) -> None:
+    bench = returned_with(history(("1", 900)))
+    bench.a.history, bench.a.answered_ms = history(("1", 1000), ("0", 0)), bench.now_ms
+    for hook in bench.ctx.hooks.on_new_master:
+        hook()
+    assert not requests_votes(bench) and bench.a.ping_sent_ms
+    bench.a.answered_ms = bench.now_ms = bench.now_ms + HISTORY_MS
+    assert not requests_votes(bench)
+
+    match end:
+        case "answers without it":
+            bench.a.answered_ms += 1
+        case "has none":
+            bench.a.history = ""
+        case "fails":
+            bench.a.flags |= NodeFlags.FAIL
+
+    assert requests_votes(bench)
