@@ -16,6 +16,7 @@ class BareWorld(World):
     """Machines and a network. Nothing restarts a process that has exited."""
 
     checker_class = Rule  # type: ignore[assignment]  # The base class ignores all events.
+    crash_timeout_ms = -1  # The server's default.
 
     def ask(self, node: Node, *words: Word, timeout_ms: int) -> Reply:
         """Send a command from the node's own machine. Return the reply, or None after the timeout."""

@@ -61,6 +61,8 @@ class World:
 
     node_class: type[Node] = Node
     checker_class: type[InvariantChecker] = InvariantChecker
+    crash_timeout_ms = 500
+    """The usual ``cluster-crash-timeout``. It is explicit, so that masters fail over early despite their AOF."""
 
     def __init__(self, seed: int, nodes: int = 0, **settings: int | bool | str) -> None:
         close_worlds()

@@ -298,7 +298,7 @@ def test_a_master_leaves_the_verdict_on_a_crash_to_those_that_collect_the_report
         bench.report(node, crashed, crashed.flags)
     assert crashed.is_fail is (collectors < LARGE_REPORT_TARGETS)
 
-    bench.now_ms += bench.engine.context.settings.cluster_crash_timeout + COLLECTING_MS
+    bench.now_ms += bench.engine.context.settings.crash_timeout_ms + COLLECTING_MS
     bench.report(others[0], crashed, crashed.flags)
     assert crashed.is_fail
 

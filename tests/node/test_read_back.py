@@ -52,7 +52,7 @@ VALUES = {
     "shutdown-on-sigint": ("default", '"nosave now"'),
     "cluster-announce-ip": ('""', "10.0.0.1"),
     "cluster-token": ("none", "0123456789abcdef"),
-    "cluster-crash-timeout": ("500", "700"),
+    "cluster-crash-timeout": ("-1", "500"),
     "acl-pubsub-default": ("allchannels", "resetchannels"),
     "lazyfree-lazy-expire": ("yes", "no"),
     "hash-max-listpack-entries": ("0", "128"),

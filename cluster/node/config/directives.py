@@ -345,7 +345,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-plain-replica-role", Choice(("master", "replica")), HIDDEN | Flag.OWN),
     _row("cluster-announce-plain-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-node-timeout", _LONG),
-    _row("cluster-crash-timeout", _COUNT, HIDDEN | Flag.OWN),
+    _row("cluster-crash-timeout", Number(-1, INT_MAX), HIDDEN | Flag.OWN),
     _row("cluster-silence-timeout", Number(-1, INT_MAX), HIDDEN | Flag.OWN),
     _row("durable-writes", Choice(("no", "on-request", "yes")), HIDDEN | Flag.OWN),
     _row("cluster-replica-validity-factor", _COUNT, alias="cluster-slave-validity-factor"),

@@ -112,7 +112,7 @@ class CrashDetection(Rule):
         if is_running:
             world.fail(f"{reporter} considers {suspect} crashed, although it is running")
         gone_ms = world.now_ms - self._gone_since_ms.get(suspect, world.now_ms)
-        if gone_ms * _CLOCK_SPEED_MAX < reporter.settings.cluster_crash_timeout:
+        if gone_ms * _CLOCK_SPEED_MAX < reporter.settings.crash_timeout_ms:
             world.fail(f"{reporter} considers {suspect} crashed, although it has been gone for only {gone_ms} ms")
 
     def _network_imitates_crash(self, reporter: Node, suspect: Node) -> bool:
@@ -122,7 +122,7 @@ class CrashDetection(Rule):
     def _has_lacked_proxy(self, node: Node) -> bool:
         """Return whether the node has been without its proxy at any time within the crash timeout."""
         age_ms = self.world.now_ms - self._without_proxy_ms.get(node, 0)
-        return node.has_lost_proxy or age_ms <= node.settings.cluster_crash_timeout
+        return node.has_lost_proxy or age_ms <= node.settings.crash_timeout_ms
 
 
 class FailoverCause(Rule):

@@ -1,7 +1,8 @@
 """Checks that a failover before the node timeout is no less safe than waiting, as Redis does.
 
 In Redis, a master that returns within the node timeout keeps its role and the data that it has persisted. A replica
-that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash.
+that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash. A
+master with an append-only file is replaced earlier only under an explicit timeout.
 """
 
 from __future__ import annotations
@@ -60,6 +61,9 @@ class FastFailovers(Rule):
             self._check_files(node)
         elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
             self._check_files(node)
+            is_explicit = max(node.settings.cluster_crash_timeout, node.settings.cluster_silence_timeout) > 0
+            if node.master.settings.appendonly and not is_explicit:
+                self.world.fail(f"{node} replaces {node.master} before the node timeout, although that has an AOF")
             if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, although its link was down")
 

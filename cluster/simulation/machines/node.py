@@ -107,15 +107,20 @@ class Node(Host):
 
     def unread_directives(self) -> Configuration:
         """Return the directives that have changed since the last start."""
+        return {name: value for name, value in self._wanted_directives().items() if self._written.get(name) != value}
+
+    def _wanted_directives(self) -> Configuration:
         wanted = self.world.settings | self.directives
-        return {name: value for name, value in wanted.items() if self._written.get(name) != value}
+        if wanted.get("cluster_enabled") and wanted.get("failover_behavior") != "redis":
+            wanted.setdefault("cluster_crash_timeout", self.world.crash_timeout_ms)
+        return wanted
 
     def _write_configuration(self) -> None:
         """Append the operator's changes to the file, which the node may have rewritten. The last line counts."""
         if changed := self.unread_directives():
             text = config_text({"save": ""}) * ("save" in changed) + config_text(changed)  # Save points add up.
             self.disk.write(CONFIG_PATH, (self.disk.read(CONFIG_PATH) or b"") + text.encode())
-            self._written = self.world.settings | self.directives
+            self._written = self._wanted_directives()
 
     def start_when_down(self) -> None:
         """Start the process if it is down, or as soon as the shutdown that it has begun is over."""

@@ -103,6 +103,30 @@ def test_a_master_whose_port_refuses_is_suspected_and_reported_after_the_crash_t
     assert NodeFlags.PFAIL in flags
 
 
+@pytest.mark.parametrize(
+    ("fsync", "timeout_ms", "is_durable", "is_early"),
+    [
+        ("always", -1, False, False),
+        ("no", -1, False, False),
+        ("unknown", -1, False, False),
+        ("always", 500, False, True),
+        ("always", -1, True, True),
+    ],
+)
+def test_an_ordinary_master_that_may_have_an_aof_is_suspected_early_only_under_an_explicit_timeout(
+    fsync: str, timeout_ms: int, is_durable: bool, is_early: bool
+) -> None:
+    cluster = Cluster(cluster_crash_timeout=timeout_ms)
+    level = 0 if fsync == "unknown" else persistence_levels.persistence_level_of(True, fsync, ())
+    condition = Condition.IS_DURABLE if is_durable else Condition(0)
+    cluster.bench.hear(cluster.a, MessageType.PING, persistence_level=level, condition=condition)
+
+    cluster.crash(cluster.a)  # Its replica reports that it was in sync, as one of 0.6 does.
+    cluster.run(700)
+
+    assert cluster.a.is_suspected is is_early
+
+
 def test_a_majority_makes_fail_of_it() -> None:
     cluster = Cluster()
     cluster.crash(cluster.a)

@@ -79,16 +79,16 @@ def test_a_new_value_outlasts_an_argument_of_loadmodule(in_directory: Path, earl
 def test_a_directive_that_redis_does_not_know_is_written_only_if_it_is_needed(in_directory: Path) -> None:
     """Otherwise redis-server would not start with the file any more."""
     path = in_directory / "x.conf"
-    config = configured(path, "cluster-crash-timeout 700\n")
+    config = configured(path, "cluster-crash-timeout 500\n")
     config.rewrite(force_all=True)
-    assert b"cluster-crash-timeout 700\n" in path.read_bytes()
+    assert b"cluster-crash-timeout 500\n" in path.read_bytes()
 
-    config.set([(b"cluster-crash-timeout", b"500")])
+    config.set([(b"cluster-crash-timeout", b"-1")])
     config.rewrite(force_all=True)
 
     assert b"cluster-crash-timeout" not in path.read_bytes()
-    assert config.get([b"cluster-*"]) and (b"cluster-crash-timeout", b"500") not in config.get([b"cluster-*"])
-    assert config.get([b"cluster-crash-timeout"]) == [(b"cluster-crash-timeout", b"500")]
+    assert config.get([b"cluster-*"]) and (b"cluster-crash-timeout", b"-1") not in config.get([b"cluster-*"])
+    assert config.get([b"cluster-crash-timeout"]) == [(b"cluster-crash-timeout", b"-1")]
 
 
 def test_rewriting_twice_changes_nothing_more(in_directory: Path) -> None:
