@@ -4,8 +4,8 @@
     python -m checks.routines --scenario operator --seed 7      one routine
     python -m checks.routines --minutes 10 --build ../old       the nodes of another checkout
 
-Hashslot performs a routine first. If it loses an acknowledged write or does not recover, redis-server performs the same
-routine, and verdict.py compares the two.
+Hashslot performs a routine once. If it loses an acknowledged write or does not recover, redis-server performs the same
+routine, several times if necessary, and verdict.py compares them.
 """
 
 from __future__ import annotations
@@ -23,23 +23,13 @@ from pathlib import Path
 from typing import Final
 
 from checks.routines.operated_set import perform
-from checks.routines.steps import SCENARIOS, Routine, draw_routine
-from checks.routines.verdict import Verdict, judge
+from checks.routines.steps import FAILOVER_BEHAVIORS, SCENARIOS, Routine, draw_routine
+from checks.routines.verdict import compare
 from tests.support.processes import BUILD_VARIABLE
 from tests.support.real_servers import real_redis_missing
 from tests.support.servers import OurNode
 
 PROGRAM: Final = "python -m checks.routines"
-REPEATS: Final = 2
-"""A busy machine can cause a failover in one set only. So a failure counts if it recurs in one of so many repeats."""
-
-
-def compare(routine: Routine) -> tuple[Verdict, str]:
-    """Perform a routine. Return the verdict and the ends of Hashslot's logs."""
-    ours = perform("ours", routine)
-    if not ours.lost and not ours.problem:
-        return Verdict(len(ours.writes)), ours.logs
-    return judge(routine, ours, perform("real", routine, ours.durations)), ours.logs
 
 
 def describe(routine: Routine) -> str:
@@ -58,14 +48,14 @@ def check(name: str, seed: int, failover_behavior: str | None) -> str:
     """Check the routine of a seed, print its result, and return the kind of result."""
     routine = draw_routine(name, seed)
     routine = routine._replace(failover_behavior=failover_behavior or routine.failover_behavior)
-    verdict, logs = compare(routine)
+    ours = perform("ours", routine)
+    verdict = compare(routine, ours, lambda: perform("real", routine, ours.durations))
     text = f"seed {seed}, {name}, failover-behavior {routine.failover_behavior}: {verdict}"
     result = "not compared" if verdict.undecided else "passed"
     if verdict.failure:
-        recurs = any(compare(routine)[0].failure for _ in range(REPEATS))
-        result = "FAILED" if recurs else f"worse in one of {1 + REPEATS} runs"
+        result = "FAILED"
         options = f"--scenario {name} --seed {seed} --failover-behavior {routine.failover_behavior}"
-        text = f"{logs}\n{text}\n{result}\n{describe(routine)}\nRepeat it: {PROGRAM} {options}"
+        text = f"{ours.logs}\n{text}\n{result}\n{describe(routine)}\nRepeat it: {PROGRAM} {options}"
     print(f"{text}\n", end="", flush=True)
     return result
 
@@ -87,7 +77,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--minutes", type=float, default=0, help="start new routines for this long (default: run one)")
     parser.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--scenario", default="*", help=f"{', '.join(SCENARIOS)}, or a pattern (default: all)")
-    parser.add_argument("--failover-behavior", choices=("hashslot", "redis"), help="(default: the seed decides)")
+    parser.add_argument("--failover-behavior", choices=FAILOVER_BEHAVIORS, help="(default: the seed decides)")
     parser.add_argument("--jobs", type=int, default=4, help="routines that run side by side (default: 4)")
     parser.add_argument("--build", type=Path, metavar="DIR", help="run the nodes of another checkout or build")
     options = parser.parse_args(arguments)

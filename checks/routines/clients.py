@@ -8,8 +8,9 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
+from checks.routines.outcome import Write
 from checks.routines.steps import Routine
 from tests.support.clusters import key_slot, slot_ranges
 from tests.support.waiting import eventually
@@ -22,18 +23,10 @@ WAIT_MS: Final = 200
 PIPELINE: Final = 50
 
 
-class Write(NamedTuple):
-    """An acknowledged write. No other write has its key, so none can hide its loss."""
-
-    key: bytes
-    shard: int
-    step: int
-    """The index of the step during which it was sent."""
-    server: int
-    """The index of the server that has acknowledged it."""
-    sent: float
-    is_synced: bool = False
-    """True if WAITAOF has confirmed that it is on the disks of all servers of the shard."""
+def hash_tag(routine: Routine, shard: int) -> int:
+    """Return a hash tag of a shard."""
+    first, last = slot_ranges(routine.shape.masters)[shard]
+    return next(tag for tag in itertools.count() if first <= key_slot(b"%d" % tag) <= last)
 
 
 class Clients:
@@ -45,6 +38,7 @@ class Clients:
 
     def __init__(self, routine: Routine, candidates: Callable[[int], Sequence[tuple[int, int]]]) -> None:
         self.writes: list[Write] = []
+        self.refusals: list[tuple[int, int]] = []
         self.step = 0
         self.are_hurried = False
         """True while the clients of the routine's shard write without pauses."""
@@ -92,8 +86,7 @@ class Clients:
             thread.join()
 
     def _run(self, number: int, shard: int, command: str) -> None:
-        first, last = slot_ranges(self._routine.shape.masters)[shard]
-        tag = next(tag for tag in itertools.count() if first <= key_slot(b"%d" % tag) <= last)
+        tag = hash_tag(self._routine, shard)
         with contextlib.closing(self._attempts(shard, tag, command)) as attempts:
             while not self._is_stopped:
                 if not self._is_paused:
@@ -110,6 +103,7 @@ class Clients:
                 with contextlib.suppress(OSError, ReplyError), RawConnection(port, timeout=REPLY_SECONDS) as connection:
                     connection.call("AUTH", *LOGIN)
                     yield from self._writes(connection, shard, server, tag, command)
+            self.refusals.append((shard, self.step))
             yield
 
     def _writes(self, connection: RawConnection, shard: int, server: int, tag: int, command: str) -> Iterator[None]:

@@ -14,12 +14,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from checks.routines.clients import LOGIN, Clients
-from checks.routines.steps import Routine, Step
-from checks.routines.verdict import Outcome
+from checks.routines.clients import LOGIN, Clients, hash_tag
+from checks.routines.outcome import MasterStop, Outcome, Start
+from checks.routines.steps import CRASH_KINDS, STOPS, Routine, Step
 from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.sentinels import NAME, SentinelGroup
-from tests.support.servers import Kind, Server, parse_info
+from tests.support.servers import Kind, OurNode, Server, parse_info
 from tests.support.waiting import Timeout, eventually
 from tests.support.wire import Argument, ReplyError
 
@@ -27,6 +27,7 @@ PERSISTENCE: Final = {
     "none": {"save": '""'},
     "rdb": {"save": "3600 1"},
     "aof": {"save": "3600 1", "appendonly": "yes"},
+    "synced-aof": {"save": "3600 1", "appendonly": "yes", "appendfsync": "always"},
 }
 """The directives for each kind of persistence."""
 OPERATOR: Final = ("operator", "secret")
@@ -34,18 +35,21 @@ PEER: Final = ("peer", "secret")
 """The named user for replicas and Sentinels, which begin as the default user."""
 HEALTH_SECONDS: Final = 120.0
 HEALTHY_SECONDS: Final = 3.0
-"""At the end, a set must stay healthy for this long, because a failback or a yield can follow the first sync."""
+"""After a task, a set must stay healthy for this long, because a failback or a yield can follow the first sync."""
 ELECTION_SECONDS: Final = 45.0
 """An operator waits this much longer than the timeout for a promotion, and then continues without it."""
 CRASH_SECONDS: Final = 0.3
 """The time for which clients write without pauses before a crash."""
+LINK_MEGABYTES: Final = 12
+"""More than the socket buffers of a replication link hold."""
+MANUAL_FAILOVER_SECONDS: Final = 6.0
 REPEAT_SECONDS: Final = 1.0
 LOOK_SECONDS: Final = 0.2
 LOG_LINES: Final = 40
 
 
 def perform(kind: Kind, routine: Routine, durations: Sequence[float] = ()) -> Outcome:
-    """Perform a routine on a new set. With the ``durations`` of another set, no action takes less time than there."""
+    """Perform a routine on a new set. With the ``durations`` of another set, no step takes less time than there."""
     with contextlib.ExitStack() as stack:
         return OperatedSet(stack, kind, routine).perform(durations)
 
@@ -67,6 +71,8 @@ class OperatedSet:
         self._servers = group.nodes
         self._sentinels = group.sentinels if isinstance(group, SentinelGroup) else []
         self._processes: list[Server] = [*self._servers, *self._sentinels]
+        self._numbered = list(self._processes)
+        """The processes as the steps number them, by the roles that the operator has last looked up."""
         self._shards = [self._servers[index :: shape.masters] for index in range(shape.masters)]
         self._directories = {server: server.directory / "data" for server in self._servers}
         for server, persistence in zip(self._servers, routine.persistence, strict=True):
@@ -81,9 +87,8 @@ class OperatedSet:
         self._backed_up: set[bytes] = set()
         self._given_up: set[bytes] = set()
         """The keys written between an accident and the restore, which the operator is prepared to lose."""
-        self._ended: dict[Server, float] = {}
-        self._absences: list[float] = []
-        self._starts: list[tuple[int, float, float]] = []
+        self._starts: list[Start] = []
+        self._master_stops: list[MasterStop] = []
         self._clients = Clients(routine, self._candidates)
         stack.callback(self._clients.stop)
 
@@ -115,20 +120,22 @@ class OperatedSet:
             problem = f"{place}: {str(error).splitlines()[0]}"
         writes = [each for each in self._clients.writes if each.key not in self._given_up]
         lost = [] if found is None else [each for each in writes if (each.key in found) == (each.key in self._deleted)]
-        return Outcome(writes, lost, problem, self._starts, self._absences, taken, self._logs())
+        refusals = self._clients.refusals
+        return Outcome(writes, lost, problem, refusals, self._starts, self._master_stops, taken, self._logs())
 
     def _take(self, step: Step, least_seconds: float) -> float:
         """Take a step, and return its duration. It ends with a write, so that clients have seen the step's effect."""
-        began = time.monotonic()
+        began, processes = time.monotonic(), [self._numbered[index] for index in step.nodes]
+        if step.kind in (*STOPS, *CRASH_KINDS):
+            self._note_masters(processes)
         if step.kind == "start":  # A slower server is away for longer.
             time.sleep(least_seconds)
         if step.kind == "wait":
             time.sleep(step.duration_ms / 1000)
         else:
-            STEPS[step.kind](self, [self._processes[index] for index in step.nodes])
+            STEPS[step.kind](self, processes)
         seconds = time.monotonic() - began
-        if not step.kind.startswith("await"):
-            time.sleep(max(0, least_seconds - seconds))
+        time.sleep(max(0, least_seconds - seconds))
         self._clients.finish_round()
         return seconds
 
@@ -172,6 +179,17 @@ class OperatedSet:
             assert b"cluster_state:ok" in self._call(server, "CLUSTER", "INFO"), f"{server} is down"
         return masters
 
+    def _note_masters(self, stopping: Sequence[Server]) -> None:
+        for number, shard in enumerate(self._shards):
+            for server in shard:
+                if server in stopping and self._info(server)["role"] == "master":
+                    self._master_stops.append(MasterStop(self._clients.step, number, self._servers.index(server)))
+
+    def _look_up_roles(self, _servers: Sequence[Server]) -> None:
+        for number, master in enumerate(eventually(self._masters, ignore=NOT_YET)):
+            other = self._numbered.index(master)
+            self._numbered[number], self._numbered[other] = master, self._numbered[number]
+
     def _read_keys(self) -> tuple[set[bytes]]:
         return ({key for master in self._masters() for key in self._call(master, "KEYS", "*")},)
 
@@ -207,7 +225,19 @@ class OperatedSet:
         seconds = self._routine.scenario.timeout_ms / 1000 + ELECTION_SECONDS
         with contextlib.suppress(Timeout):
             eventually(lambda: any(map(is_promoted, others)), seconds, interval=LOOK_SECONDS, ignore=NOT_YET)
-        self._ended.pop(old, None)
+
+    def _make_master(self, servers: Sequence[Server]) -> None:
+        """Repeat a manual failover until the server is a master."""
+        (server,) = servers
+
+        def is_master() -> bool:
+            return self._info(server)["role"] == "master"
+
+        def fail_over() -> bool:
+            self._call(server, "CLUSTER", "FAILOVER")
+            return eventually(is_master, MANUAL_FAILOVER_SECONDS, interval=LOOK_SECONDS)
+
+        eventually(lambda: is_master() or fail_over(), ELECTION_SECONDS, ignore=(*NOT_YET, Timeout))
 
     def _await_files(self, servers: Sequence[Server]) -> None:
         def is_done(server: Server) -> bool:
@@ -239,9 +269,15 @@ class OperatedSet:
             process.wait_ready()
             if process in self._servers:
                 eventually(lambda: self._info(process)["loading"] == "0", ignore=NOT_YET)  # noqa: B023
-            self._starts.append((self._processes.index(process), launched, time.monotonic()))
-            if process in self._ended and any(process is shard[0] for shard in self._shards):
-                self._absences.append(time.monotonic() - self._ended.pop(process))
+            self._starts.append(Start(self._clients.step, self._processes.index(process), launched, time.monotonic()))
+
+    def _change_program(self, servers: Sequence[Server], *, to_redis: bool) -> None:
+        """Choose the program of a stopped server's next start. The set of redis-server keeps its own."""
+        (server,) = servers
+        if isinstance(server, OurNode):
+            server.program = ["redis-server"] if to_redis else OurNode.program
+            conf, own = server.write_conf(), f"failover-behavior {self._routine.failover_behavior}\n"
+            conf.write_text(conf.read_text().replace(own, "") + ("" if to_redis else own))
 
     def _kill(self, processes: Sequence[Server]) -> None:
         for process in processes:
@@ -255,15 +291,11 @@ class OperatedSet:
 
         def have_ended() -> bool:
             for process in processes:
-                if not process.running:
-                    self._ended.setdefault(process, time.monotonic())
-                elif time.monotonic() >= told.get(process, 0) + REPEAT_SECONDS:
+                if process.running and time.monotonic() >= told.get(process, 0) + REPEAT_SECONDS:
                     told[process] = time.monotonic()
                     self._tell_to_stop(process, options)
             return not any(process.running for process in processes)
 
-        for process in processes:
-            self._ended.pop(process, None)
         eventually(have_ended, message=f"{processes} to end")
 
     def _tell_to_stop(self, process: Server, options: Sequence[str] | None) -> None:
@@ -282,18 +314,26 @@ class OperatedSet:
                 self._stop(processes, options)
             else:
                 self._kill(processes)
-                self._ended |= dict.fromkeys(processes, time.monotonic())
 
-    def _crash(self, servers: Sequence[Server]) -> None:
-        """Kill servers amid writes. Only the writes of this step can be lost by chance."""
+    def _crash(self, servers: Sequence[Server], *, stalls_replicas: bool = False, megabytes: int = 0) -> None:
+        """Kill a master amid writes, which follow ``megabytes`` of others. Earlier steps' writes have propagated."""
+        (master,), shard = servers, self._routine.shard
+        stalled = [server for server in self._shards[shard] if stalls_replicas and server is not master]
         with self._clients.paused():
             self._await_propagation(servers)
+            if master.kind == "real":  # Otherwise it ends the clients' short BLPOP only ten times a second.
+                self._call(master, "CONFIG", "SET", "hz", 500)
+            for replica in stalled:
+                replica.pause()
+            for _ in range(megabytes):
+                self._call(master, "SET", b"{%d}filler" % hash_tag(self._routine, shard), bytes(1 << 20))
         self._clients.are_hurried = True
         self._clients.finish_round()
         time.sleep(CRASH_SECONDS)
         self._kill(servers)
         self._clients.are_hurried = False
-        self._ended |= dict.fromkeys(servers, time.monotonic())
+        for replica in stalled:
+            replica.resume()
 
     # Logins and settings ----------------------------------------------------------------------------------------------
 
@@ -390,10 +430,17 @@ Action = Callable[[OperatedSet, Sequence[Server]], None]
 REWRITE: Final = ("CONFIG", "REWRITE")
 STEPS: Final[Mapping[str, Action]] = {
     "await-health": OperatedSet._await_health,
+    "settle": partial(OperatedSet._await_health, seconds=HEALTHY_SECONDS),
+    "look-up-roles": OperatedSet._look_up_roles,
+    "make-master": OperatedSet._make_master,
     "await-promotion": OperatedSet._await_promotion,
     "await-files": OperatedSet._await_files,
     "start": OperatedSet._start,
     "crash": OperatedSet._crash,
+    "crash-with-busy-replicas": partial(OperatedSet._crash, stalls_replicas=True),
+    "crash-with-full-links": partial(OperatedSet._crash, stalls_replicas=True, megabytes=LINK_MEGABYTES),
+    "use-redis": partial(OperatedSet._change_program, to_redis=True),
+    "use-hashslot": partial(OperatedSet._change_program, to_redis=False),
     "kill": partial(OperatedSet._stop_abruptly, options=None),
     "shutdown-now": partial(OperatedSet._stop_abruptly, options=("NOW",)),
     "shutdown-nosave-now": partial(OperatedSet._stop_abruptly, options=("NOSAVE", "NOW")),

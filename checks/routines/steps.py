@@ -1,4 +1,4 @@
-"""Routines of an operator, made from a seed: a change to a running set, followed by stops, starts or a restore.
+"""Routines of an operator, made from a seed: a change to a running set, followed by tasks that stop servers.
 
 A routine begins with a healthy set, whose processes are the masters, their replicas in turn, and the Sentinels. It ends
 with all processes started and all links repaired. operated_set.py performs the steps on real processes.
@@ -7,9 +7,11 @@ with all processes started and all links repaired. operated_set.py performs the 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import pairwise
 from random import Random
 from typing import Final, NamedTuple
 
+FAILOVER_BEHAVIORS: Final = ("hashslot", "no-handover", "redis")
 PERSISTENCE: Final = ("none", "rdb", "aof")
 PERSISTENCE_CHANGES: Final = ("aof-on", "aof-off", "snapshots-on", "persistence-off", "fsync-always")
 STOPS: Final = {
@@ -22,6 +24,10 @@ STOPS: Final = {
     "shutdown-nosave-now": 1,
 }
 """The ways to end a process, with their weights."""
+GRACEFUL_STOPS: Final = ("sigterm", "shutdown", "shutdown-save", "shutdown-nosave")
+"""The stops at which a master can hand over."""
+CRASH_KINDS: Final = ("crash", "crash-with-busy-replicas", "crash-with-full-links")
+"""The ways to kill a master amid writes. The last ones are at its replicas, in their sockets, or in its own buffers."""
 SHORT_PAUSES_MS: Final = (0, 0, 200, 700, 1500)
 """Pauses on both sides of the crash timeout, and below the node timeout."""
 PATIENCE_MS: Final = 800
@@ -87,6 +93,11 @@ class Routine(NamedTuple):
         """Return whether there is a step of this kind."""
         return any(each.kind == kind for each in self.steps)
 
+    def tasks(self) -> list[range]:
+        """Return the numbers of each task's steps."""
+        borders = [number for number, each in enumerate(self.steps) if each.kind == "settle"]
+        return [range(*ends) for ends in pairwise([0, *borders, len(self.steps)])]
+
 
 def step(kind: str, *nodes: int) -> Step:
     """Return a step for these processes."""
@@ -118,7 +129,7 @@ class _Author:
         self._usual_stop = self._any_stop()
 
     def routine(self) -> Routine:
-        """Return the routine. It has one task that stops servers, because the roles may differ from Redis's then."""
+        """Return the routine."""
         rng, is_cluster = self._rng, self._scenario.is_cluster
         changes: dict[Callable[[], list[Step]], int] = {
             list: 4,
@@ -127,6 +138,7 @@ class _Author:
             self._move_directory: 1,
         }
         tasks: dict[Callable[[], list[Step]], int] = {
+            self._crash_under_load: 5 * self._fails_over,
             self._restart_some: 6,
             self._roll: 2,
             self._drill: (6 if is_cluster else 3) * self._fails_over,
@@ -136,14 +148,23 @@ class _Author:
             self._restore_directory: 1,
             self._restore_in_two_restarts: 1,
             self._flush_without_replicas: bool(self._replicas),
+            self._change_program: 3,
         }
         change, task = (rng.choices(list(table), list(table.values()))[0] for table in (changes, tasks))
         persistence, waits = self._persistence(), rng.choice(((), ("WAIT",), ("WAITAOF",), ("WAIT", "WAITAOF")))
         if task == self._crash_repeatedly:
             persistence, waits = ("aof",) * self._shape.nodes, rng.choice((waits, ("WAITAOF",)))
+        if task == self._crash_under_load:
+            persistence = rng.choice((persistence, *((kind,) * self._shape.nodes for kind in ("aof", "synced-aof"))))
         if change == self._move_directory and task in (self._drill, self._roll):
             change = rng.choice((change, self._save_elsewhere))
-        steps = [wait(600), *change(), *task(), wait(2000)]
+        changing, stopping, behavior = change(), task(), rng.choice(FAILOVER_BEHAVIORS)
+        # After a task, the two sets may have different masters. They stay comparable only if their servers are alike.
+        are_alike = len(set(persistence)) == 1 and change in (list, self._change_logins)
+        for number in range(rng.choice((2, 1, 1, 0)) if are_alike else 0):
+            needs_roles = number > 0 or task not in (self._restart_some, self._roll)
+            stopping = self._earlier_task(needs_roles=needs_roles) + stopping
+        steps = [wait(600), *changing, *stopping, wait(2000)]
         return Routine(
             self._scenario,
             self._shape,
@@ -151,8 +172,19 @@ class _Author:
             tuple(each for each in steps if each != wait(0)),
             self._master,
             waits,
-            rng.choice(("hashslot", "hashslot", "redis")),
+            behavior,
         )
+
+    def _earlier_task(self, *, needs_roles: bool) -> list[Step]:
+        """Return a task, and the steps that prepare the next one.
+
+        After graceful stops, an operator may take the roles for unchanged, unless the next task would then fail.
+        """
+        tasks = [self._restart_some, self._roll, self._crash_under_load, self._change_program]
+        steps = self._rng.choice(tasks + [self._drill] * self._fails_over)()
+        stops = {each.kind for each in steps if each.kind in (*STOPS, *CRASH_KINDS)}
+        looks = needs_roles or not stops.issubset(GRACEFUL_STOPS)
+        return [*steps, step("settle"), *[step("look-up-roles")] * looks, step("save", *self._servers), wait(500)]
 
     def _persistence(self) -> tuple[str, ...]:
         """Return the default persistence, one kind for all servers, one for each role, or one for each server."""
@@ -229,6 +261,20 @@ class _Author:
 
     def _crash_repeatedly(self) -> list[Step]:
         return [step("crash", self._master), step("start", self._master), step("await-health")] * CRASHES
+
+    def _crash_under_load(self) -> list[Step]:
+        """Kill the master amid writes, perhaps while its replicas lag, and restart it promptly as a supervisor does."""
+        rng, master = self._rng, self._master
+        return [step(rng.choice(CRASH_KINDS), master), wait(rng.choice((0, 1000, 1500))), step("start", master)]
+
+    def _change_program(self) -> list[Step]:
+        """Switch a server to redis-server and back, without touching its data. In a cluster, it leads in between."""
+        rng = self._rng
+        node = rng.choice((self._master, *self._shard))
+        steps = [self._graceful_stop(node), step("use-redis", node), step("start", node), step("settle")]
+        steps += [step("make-master", node), step("await-health"), wait(1500)] * self._scenario.is_cluster
+        pause = rng.choice((self._any_pause(), wait(self._scenario.timeout_ms // 3)))
+        return [*steps, self._graceful_stop(node), step("use-hashslot", node), pause, step("start", node)]
 
     def _restore(self) -> list[Step]:
         """Start the master from a snapshot that it has saved before an accident."""

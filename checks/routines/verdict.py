@@ -1,46 +1,31 @@
-"""Compares the outcomes of a routine on Hashslot and on Redis.
+"""Compares one outcome of a routine on Hashslot with its outcomes on Redis.
 
-The two sets run at their own pace and acknowledge different writes, so writes are matched by their shard and step. A
-write is *lost* if it is missing at the end, or if it is back although the operator has deleted it. Units: seconds.
+Hashslot never gets a second attempt. Each of its losses needs a documented trade-off, or a run in which Redis has a
+loss of that size in the same shard and steps. The sets run at their own pace, so sizes are compared with a tolerance.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Final
 
 import attrs
 
-from checks.routines.clients import Write
-from checks.routines.steps import Routine
+from checks.routines.outcome import Outcome, Write
+from checks.routines.steps import CRASH_KINDS, Routine
+from checks.routines.trade_offs import Loss, trade_off_of
 
-NEAR_TIMEOUT: Final = (-1.1, 7.0)
-"""If a master is away for the timeout plus a time in this range, chance decides whether it is replaced."""
-YIELD_SECONDS: Final = 2.5
-"""The documented time after its start in which a master under Sentinel yields although clients have written."""
+REDIS_RUNS: Final = 4
+"""Chance decides some losses, so Redis gets this many runs to show one."""
+PACE_FACTOR: Final = 2
+PACE_WRITES: Final = 3
+"""A loss has the size of Redis's if it is at most PACE_FACTOR times as large, plus a write of each client."""
 MORE_CRASHES: Final = 5
 """A series fails if this many more of its crashes lose writes than on Redis, which chance rarely explains."""
 BOTH: Final = "by both"
-LAST_WRITES: Final = "last-writes-before-a-crash"
 ONLY_HERE: Final = "only here"
-
-
-@attrs.frozen
-class Outcome:
-    """What has happened to one set."""
-
-    writes: Sequence[Write]
-    lost: Sequence[Write]
-    problem: str = ""
-    """A step that has failed, or the state of a set that has not become healthy at the end."""
-    starts: Sequence[tuple[int, float, float]] = ()
-    """For each restart, the server's index and the times of its launch and of its first reply."""
-    absences: Sequence[float] = ()
-    """How long the first masters were away, except when the operator has waited for a promotion."""
-    durations: Sequence[float] = ()
-    """The duration of each step."""
-    logs: str = ""
 
 
 @attrs.frozen
@@ -53,7 +38,7 @@ class Verdict:
     failure: str = ""
     """The way in which Hashslot is worse than Redis."""
     undecided: str = ""
-    """The reason for which the sets cannot be compared."""
+    """Redis's problem, if neither set has completed the routine."""
 
     def __str__(self) -> str:
         losses = ", ".join(f"{count} {name}" for name, count in self.losses.items()) or "none"
@@ -61,110 +46,90 @@ class Verdict:
         return f"{self.writes} writes, lost: {losses}{remark}"
 
 
-def _precedes_flush(routine: Routine, write: Write) -> bool:
-    return any(each.kind == "flush" for each in routine.steps[write.step + 1 :])
+def compare(routine: Routine, ours: Outcome, run_redis: Callable[[], Outcome]) -> Verdict:
+    """Run Redis until it explains Hashslot's outcome, at most REDIS_RUNS times."""
+    if not ours.lost and not ours.problem:
+        return Verdict(len(ours.writes))
+    runs = [run_redis()]
+    while (verdict := judge(routine, ours, *runs)).failure and len(runs) < REDIS_RUNS:
+        runs.append(run_redis())
+    return verdict
 
 
-def _is_directory_restore(routine: Routine, _ours: Outcome, write: Write) -> bool:
-    return routine.has("put-directory-back") and _precedes_flush(routine, write)
+def judge(routine: Routine, ours: Outcome, *runs: Outcome) -> Verdict:
+    """Explain each write that Hashslot has lost, and decide whether it is worse than all these runs of Redis."""
+    if ours.problem:
+        undecided = next((f"on Redis, {run.problem}" for run in runs if run.problem), "")
+        return Verdict(len(ours.writes), failure="" if undecided else ours.problem, undecided=undecided)
+    names = {write: trade_off_of(Loss(write, routine, ours, runs[0])) or ONLY_HERE for write in ours.lost}
+    undocumented = [write for write in ours.lost if names[write] == ONLY_HERE]
+    for run in runs:
+        for lost in (ours.lost, undocumented):
+            names |= dict.fromkeys([*_in_rollbacks(routine, lost, run), *_before_crashes(routine, lost, run)], BOTH)
+    unexplained = [write for write in ours.lost if names[write] == ONLY_HERE]
+    return Verdict(len(ours.writes), Counter(names.values()), _describe(unexplained, runs) if unexplained else "")
 
 
-def _is_restore_after_a_restart(routine: Routine, _ours: Outcome, write: Write) -> bool:
-    return routine.has("swap-snapshot") and _precedes_flush(routine, write)
-
-
-def _may_lack_persistence(routine: Routine) -> bool:
-    return routine.persistence[routine.shard] == "none" or routine.has("persistence-off")
-
-
-def _is_restore_of_the_last_save(routine: Routine, _ours: Outcome, write: Write) -> bool:
-    return _may_lack_persistence(routine) and routine.has("put-snapshot-back") and _precedes_flush(routine, write)
-
-
-def _is_undone_flush(routine: Routine, _ours: Outcome, write: Write) -> bool:
-    return _may_lack_persistence(routine) and not routine.has("back-up") and _precedes_flush(routine, write)
-
-
-def _is_failback(routine: Routine, ours: Outcome, write: Write) -> bool:
-    is_restored = routine.has("put-snapshot-back") and not any(_precedes_flush(routine, each) for each in ours.lost)
-    return is_restored and write.server != routine.shard
-
-
-def _is_write_before_yield(routine: Routine, ours: Outcome, write: Write) -> bool:
-    return routine.scenario.sentinels > 0 and any(
-        server == write.server and launched <= write.sent <= ready + YIELD_SECONDS
-        for server, launched, ready in ours.starts
+def _describe(unexplained: Sequence[Write], runs: Sequence[Outcome]) -> str:
+    places = {(write.shard, write.step) for write in unexplained}
+    shards = (
+        f"shard {shard}, steps {' '.join(str(step) for _, step in group)}"
+        for shard, group in groupby(sorted(places), lambda place: place[0])
     )
+    counts = (run.problem or str(sum((write.shard, write.step) in places for write in run.lost)) for run in runs)
+    return f"in {' and '.join(shards)}, the runs of Redis have lost: {', '.join(counts)}"
 
 
-TRADE_OFFS: Final[Mapping[str, Callable[[Routine, Outcome, Write], bool]]] = {
-    "directory-restore": _is_directory_restore,
-    "restore-after-a-restart": _is_restore_after_a_restart,
-    "restore-of-the-last-save": _is_restore_of_the_last_save,
-    "undone-flush": _is_undone_flush,
-    "failback": _is_failback,
-    "writes-before-a-yield": _is_write_before_yield,
-}
-"""The losses that docs/reference/failover-trade-offs.md lists. None is allowed with ``failover-behavior redis``."""
+def _has_size(ours: int, redis: int) -> bool:
+    return redis > 0 and ours <= PACE_FACTOR * redis + PACE_WRITES
 
 
-def judge(routine: Routine, ours: Outcome, redis: Outcome) -> Verdict:
-    """Explain each write that Hashslot has lost, and decide whether it is worse than Redis."""
-    steps_lost_by_redis = _steps_with_losses(routine, redis)
-    trade_offs = TRADE_OFFS if routine.failover_behavior == "hashslot" else {}
-
-    def explain(write: Write) -> str:
-        # At a crash, Redis is expected to lose a write only if it also loses those from before that step.
-        if (write.shard, write.step - _is_in_crash(routine, write)) in steps_lost_by_redis:
-            return BOTH
-        if _is_at_risk(routine, write):
-            return LAST_WRITES
-        return next((name for name, applies in trade_offs.items() if applies(routine, ours, write)), ONLY_HERE)
-
-    explanations = {write: explain(write) for write in ours.lost}
-    steps = sorted({write.step for write, name in explanations.items() if name == ONLY_HERE})
-    here, there = (len({write.step for write in each.lost if _is_at_risk(routine, write)}) for each in (ours, redis))
-    failure = ours.problem
-    if steps:
-        failure = f"Redis has kept the writes of steps {', '.join(map(str, steps))}"
-    elif here - there >= MORE_CRASHES:
-        failure = f"{here} crashes have lost the last writes, and {there} on Redis"
-    undecided = f"on Redis, {redis.problem}" if redis.problem else _near_timeout(routine, ours, redis)
-    losses = Counter(explanations.values())
-    return Verdict(len(ours.writes), losses, "" if undecided else failure, undecided if failure else "")
+def _is_crash(routine: Routine, shard: int, step: int) -> bool:
+    return shard == routine.shard and routine.steps[step].kind in CRASH_KINDS
 
 
-def _is_in_crash(routine: Routine, write: Write) -> bool:
-    return routine.steps[write.step].kind == "crash" and write.shard == routine.shard
-
-
-def _is_at_risk(routine: Routine, write: Write) -> bool:
-    """Return whether chance decides if the write survives, on Redis too.
-
-    At a crash, a write may not have reached the replicas. With ``appendfsync everysec`` it may not be in the AOF
-    either, because a server postpones write() while the periodic fsync runs. So only the frequency of losses counts.
-    """
-    return _is_in_crash(routine, write) and not write.is_synced
-
-
-def _steps_with_losses(routine: Routine, outcome: Outcome) -> set[tuple[int, int]]:
-    """Return the pairs of shard and step in which a set has lost a write.
-
-    A step in which the shard was down counts like the step before, because a rollback would have included its writes.
-    """
-    written = {(write.shard, write.step) for write in outcome.writes}
-    lost = {(write.shard, write.step) for write in outcome.lost}
+def _in_rollbacks(routine: Routine, lost: Sequence[Write], redis: Outcome) -> Iterator[Write]:
+    """Yield the writes that match a rollback on Redis."""
     for shard in range(routine.shape.masters):
-        for step in range(1, len(routine.steps)):
-            if (shard, step) not in written and (shard, step - 1) in lost:
-                lost.add((shard, step))
-    return lost
+        for sizes in _rollbacks(routine, shard, redis):
+            writes = [write for write in lost if write.shard == shard and write.step in sizes]
+            # Before a crash, the server sets the pace, so the numbers of writes are not comparable.
+            paced = {step for step in sizes if not _is_crash(routine, shard, step)}
+            if _has_size(sum(write.step in paced for write in writes), sum(sizes[step] for step in paced)):
+                yield from writes
 
 
-def _near_timeout(routine: Routine, ours: Outcome, redis: Outcome) -> str:
-    has_failed_over = any(write.server >= routine.shape.masters for write in redis.writes)
-    if routine.failover_behavior == "hashslot" and not has_failed_over:
-        return ""  # Hashslot may fail over sooner at any time, and must be no worse for it.
-    earliest, latest = (routine.scenario.timeout_ms / 1000 + margin for margin in NEAR_TIMEOUT)
-    near = [seconds for each in (ours, redis) for seconds in each.absences if 0 < earliest < seconds < latest]
-    return f"a master was away for {near[0]:.1f} s, which is near the timeout" if near else ""
+def _rollbacks(routine: Routine, shard: int, redis: Outcome) -> Iterator[dict[int, int]]:
+    """Yield each series of steps whose writes Redis has lost in a shard, with their number in each step.
+
+    A rollback continues while the shard is down, and the refused writes count, because it would have included them.
+    The last writes before a crash begin no rollback, and a crash continues one only if it loses all its writes.
+    """
+    written, lost = (Counter(w.step for w in writes if w.shard == shard) for writes in (redis.writes, redis.lost))
+    refused = Counter(step for each, step in redis.refusals if each == shard)
+    sizes: dict[int, int] = {}
+    for step in range(len(routine.steps)):
+        if (lost[step] and not _is_crash(routine, shard, step)) or (sizes and lost[step] == written[step]):
+            sizes[step] = lost[step] + refused[step]
+        elif sizes:
+            yield sizes
+            sizes = {}
+    if sizes:
+        yield sizes
+
+
+def _before_crashes(routine: Routine, lost: Sequence[Write], redis: Outcome) -> Iterator[Write]:
+    """Yield the last writes before crashes, if Redis loses as many at a crash of the same task, and about as often.
+
+    Such a write may not have reached the replicas. With ``appendfsync everysec`` it may not be in the AOF either,
+    because a server postpones write() while the periodic fsync runs. Chance decides which crash of a series loses it.
+    """
+    for task in routine.tasks():
+        ours, theirs = (
+            [write for write in writes if write.step in task and _is_crash(routine, write.shard, write.step)]
+            for writes in (lost, redis.lost)
+        )
+        here, there = (Counter(write.step for write in writes) for writes in (ours, theirs))
+        if there and len(here) - len(there) < MORE_CRASHES:
+            largest = max(there.values())
+            yield from (write for write in ours if not write.is_synced and _has_size(here[write.step], largest))

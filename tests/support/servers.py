@@ -379,9 +379,11 @@ class OurNode(Server):
     kind = "ours"
     is_forked: ClassVar[bool] = False
     """True if nodes are forked from a process that has imported the server. conftest.py sets it for each test."""
+    program: Sequence[str] = _NODE_PROGRAM
+    """The program of the next start. Set it to let another server continue with this node's files and port."""
 
     def command(self, conf: Path) -> list[str]:
-        return [*_NODE_PROGRAM, str(conf), *self.arguments]
+        return [*self.program, str(conf), *self.arguments]
 
     def _launched(self, command: list[str]) -> list[str]:
         program, words = command[: len(_NODE_PROGRAM)], command[len(_NODE_PROGRAM) :]
