@@ -22,6 +22,7 @@ from cluster.gossip.transport.sockets import host_bytes
 from cluster.gossip.wire.messages import Message, MessageType, Module
 from cluster.machine import MACHINE
 from cluster.net.hosts import without_colons
+from cluster.node.execution.threads import only_in_thread
 from cluster.node.metrics.readiness import unmet_condition
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ class BootstrapAdapter:
         network, found = MACHINE.network, []
         async with self._threads:
             with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: the system has no thread left.
-                found = await MACHINE.loop.in_thread(
+                found = await only_in_thread(
                     lambda: network.getaddrinfo(host_bytes(name), None), abandon_on_cancel=True
                 )
         self._asked.remove(name)

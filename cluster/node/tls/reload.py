@@ -17,6 +17,7 @@ import trio
 from cluster import clock
 from cluster.errors import ConfigError
 from cluster.machine import MACHINE
+from cluster.node.execution.threads import only_in_thread
 from cluster.node.tls.context import TlsContexts
 from cluster.node.tls.files import fingerprint, named_files
 from cluster.node.tls.socket import text_of
@@ -68,7 +69,7 @@ class CertificateReloader:
             self._is_running = False
 
     async def _reload(self) -> None:
-        server, in_thread = self._server, MACHINE.loop.in_thread
+        server, in_thread = self._server, only_in_thread
         old, settings = server.tls, copy.copy(server.settings)
         if old is None or await in_thread(partial(fingerprint, settings), abandon_on_cancel=True) == old.fingerprint:
             return
