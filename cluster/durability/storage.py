@@ -6,9 +6,15 @@ Otherwise a crash just after ``CONFIG SET appendonly yes`` could leave a stale f
 
 Unless the level is LOST, a member acknowledges only what is in its file. A full sync does not lower the level, so the
 member waits for its new file.
+
+After ``CONFIG SET dir``, the next start may use either directory, and the file in the former one becomes stale. So
+nodes.conf then also names the directory to which the level applies, and a start in any other one trusts no file.
 """
 
 from __future__ import annotations
+
+import os
+import zlib
 
 from cluster.durability.records import LogIntegrity
 from cluster.durability.shard import Shard
@@ -23,28 +29,38 @@ def _configured(settings: Settings) -> LogIntegrity:
     return LogIntegrity.INTACT if is_synced else LogIntegrity.WRITTEN
 
 
+def _checksum(directory: str) -> str:
+    return f"{zlib.crc32(os.fsencode(directory)):08x}"
+
+
 class Storage:
     """Maintains ``shard.storage``. Create it after the shard has read nodes.conf."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
+        self._directory = shard.ctx.settings.dir
+        self._moved_to = ""
+        """The checksum of ``dir`` if this process has changed it."""
+        if shard.is_active and shard.ctx.state.durable_directory not in ("", _checksum(self._directory)):
+            shard.log("CONFIG SET dir had moved my files to another directory, so those here may be outdated.")
+            shard.storage = LogIntegrity.LOST
+            shard.save()
         self._proven = shard.storage if shard.is_active else LogIntegrity.INTACT
         """The highest log integrity that this member may claim, whatever its settings say."""
-        self._directory: str | None = shard.ctx.settings.dir
-        """The ``dir`` of the start. None after a change: the next start may find nodes.conf without the file."""
 
     def follow_settings(self) -> None:
         """Set the log integrity to what both the settings and the file allow."""
-        shard = self._shard
-        if self._directory not in (None, shard.ctx.settings.dir):
-            self._directory = None
-            shard.log("dir has changed. Until its next start, this node is treated as having no append-only file.")
-        self._proven = (
-            LogIntegrity.LOST if self._directory is None else min(self._proven, _configured(shard.ctx.settings))
-        )
-        if self._proven is not shard.storage:
-            shard.storage = self._proven
+        shard, state = self._shard, self._shard.ctx.state
+        self._proven = min(self._proven, _configured(shard.ctx.settings))
+        if self._proven is not shard.storage or self._moved_to != state.durable_directory:
+            shard.storage, state.durable_directory = self._proven, self._moved_to
             shard.save()
+
+    def follow_directory(self) -> None:
+        """If ``dir`` has changed, stop trusting the file until it is complete in the new directory."""
+        if (directory := self._shard.ctx.settings.dir) != self._directory:
+            self._directory, self._moved_to = directory, _checksum(directory)
+            self._proven = LogIntegrity.LOST
 
     def file_switched(self) -> None:
         """Stop trusting the file, which is stale because an operator has changed ``appendonly``."""
@@ -74,7 +90,7 @@ class Storage:
 
         Return whether it allows an acknowledgement.
 
-        ``file`` is LOST if the file is off, incomplete or behind, and INTACT if all of it is synced.
+        ``file`` is LOST if the file is off, incomplete, behind or outside ``dir``, and INTACT if all of it is synced.
         """
         self._proven = max(self._proven, file)
         return file is not LogIntegrity.LOST or self._shard.storage is LogIntegrity.LOST

@@ -40,6 +40,13 @@ class AofDirectory:
         self.manifest = Manifest()
         self.left_in = ""
         """The former ``dir``, from CONFIG SET dir until the next rewrite."""
+        self.is_split = False
+        """True if a rewrite has begun in a new ``dir`` and none has succeeded, so that the base is in a former one."""
+
+    @property
+    def is_complete_in_dir(self) -> bool:
+        """False from CONFIG SET dir until a rewrite has succeeded there."""
+        return not (self.left_in or self.is_split)
 
     @property
     def parent(self) -> str:

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.durability.records import LogIntegrity
 from cluster.node.durable.adapter import DurableMode
-from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.system.network import Endpoint
 from tests.durability.harness import Reply, ShardHarness, adapter_of, edit_log
 
@@ -66,15 +66,53 @@ def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch:
         assert replica.shard.has_data and replica.shard.integrity is LogIntegrity.LOST
 
 
+def move(shard: ShardHarness, node: Node, directory: str) -> None:
+    """Move a member's files. It must promise nothing before the rewrite has ended."""
+    node.child_ms = 200
+    node.disk.make_directory(directory)
+    for command in (("CONFIG", "SET", "dir", directory), ("BGREWRITEAOF",)):
+        node.command(*command)
+        shard.run(100)
+        assert node.shard.storage is LogIntegrity.LOST
+    shard.until(lambda: node.shard.storage is LogIntegrity.INTACT)
+
+
 @pytest.mark.ci
-def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
+def test_a_shard_that_has_moved_to_new_directories_survives_a_crash_of_all_members() -> None:
+    shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
+    for value, node in enumerate(shard.nodes):
+        reply = shard.write(shard.nodes[0], value)
+        move(shard, node, "/elsewhere")
+        node.directives["dir"] = "/elsewhere"
+        assert reply.has_left
+
+    for node in shard.nodes:
+        node.kill()
+    for node in shard.nodes:
+        node.start()
+    shard.until(lambda: not any(node.is_starting for node in shard.nodes))
+
+    assert shard.values(shard.elected(shard.nodes)) == [0, 1, 2]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("moves", "start"), [(["/elsewhere"], DIR), (["/elsewhere", DIR], "/elsewhere")])
+def test_a_member_does_not_trust_the_file_in_a_former_directory(moves: list[str], start: str) -> None:
     shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
     replica = shard.nodes[1]
-    replica.disk.make_directory("/elsewhere")
-    for directory in ("/elsewhere", replica.settings.dir):
-        replica.command("CONFIG", "SET", "dir", directory)
-        shard.run(300)
-        assert replica.shard.storage is LogIntegrity.LOST
+    for directory in moves:
+        replica.disk.make_directory(directory)
+        # The former file is closed before the move, so only nodes.conf can tell that it is outdated.
+        for setting in (("appendonly", "no"), ("dir", directory), ("appendonly", "yes")):
+            replica.command("CONFIG", "SET", *setting)
+        shard.until(lambda: replica.shard.storage is LogIntegrity.INTACT)
+    shard.cut(replica)
+    replica.directives["dir"] = start
+
+    for _ in range(2):
+        restart(shard, replica)
+        shard.run(100)
+        assert replica.shard.has_data and replica.shard.integrity is LogIntegrity.LOST
 
 
 @pytest.mark.slow

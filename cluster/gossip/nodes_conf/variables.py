@@ -60,6 +60,7 @@ VARIABLES: Final = (
     Variable("lender", "restart.failback_master_id", _text_if(is_node_id)),
     Variable("lastStop", "restart.stop_record", _text_if(re.compile(r"[0-9]{1,19}(,[0-9a-f]+)+").fullmatch)),
     Variable("members", "members_record", _TEXT),
+    Variable("durableDir", "durable_directory", _TEXT),
     Variable("durableShard", "durable_record", _TEXT),
 )
 """All but Redis's two epochs, which come last and are always written, and ``shardId``, which belongs to a node."""

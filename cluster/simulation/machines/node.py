@@ -266,7 +266,8 @@ class Node(Host):
 
     def synced_nodes_conf(self) -> str:
         """Return the content of nodes.conf that surely outlasts a power cut."""
-        return (self.disk.read(NODES_CONF, is_synced=True) or b"").decode()
+        path = f"{self.directives.get('dir', DIR)}/nodes.conf"
+        return (self.disk.read(path, is_synced=True) or b"").decode()
 
     # -- the state of any server ----------------------------------------------------------------------
 

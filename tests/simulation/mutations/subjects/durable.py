@@ -206,10 +206,7 @@ MUTATIONS = [
     Mutation(
         "durable-trusts-old-file",
         "cluster/durability/storage.py",
-        "        self._proven = (\n"
-        "            LogIntegrity.LOST if self._directory is None else min(self._proven, "
-        "_configured(shard.ctx.settings))\n"
-        "        )\n",
+        "        self._proven = min(self._proven, _configured(shard.ctx.settings))\n",
         "        self._proven = _configured(shard.ctx.settings)\n",
         "a member trusts its old file while the first rewrite runs",
         "durable-storage",
