@@ -178,6 +178,11 @@ def _del_node_options(parser: argparse.ArgumentParser) -> None:
     _move_options(parser)
 
 
+def _switchover_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--spread", action="store_true", help="even out the masters over zones, or else over hosts")
+    json_option(parser)
+
+
 def _shrink_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: cluster-replicas)")
     parser.add_argument("--simulate", action="store_true", help="only show the plan")
@@ -542,6 +547,15 @@ COMMANDS: dict[str, Command] = {
         add_options=_del_node_options,
         example="del-node 127.0.0.1:7000 127.0.0.1:7006",
     ),
+    "switchover": Command(
+        "host:port [node]",
+        "promote a replica, or a master's best replica, without losing a write",
+        at_most=2,
+        add_options=_switchover_options,
+        example="switchover 127.0.0.1:7003",
+        more="It acts on the node at host:port, unless you name another one by its id or address.\n"
+        "With --spread, it shows a plan for all shards, asks, and then promotes one replica at a time.",
+    ),
     "shrink": Command(
         "host:port member ...",
         "remove masters or replicas, and regroup the remaining nodes into shards",
@@ -659,6 +673,7 @@ COMMANDS: dict[str, Command] = {
 
 COMMAND_GROUPS: dict[str, tuple[str, ...]] = {
     "Create a cluster and change its nodes": ("create", "add-node", "del-node", "meet", "replicate"),
+    "Choose the masters": ("switchover",),
     "Shrink a cluster, or replace its nodes": ("shrink", "hand-over"),
     "Inspect a cluster": ("info", "check", "doctor", "watch", "history", "monitor", "hotkeys"),
     "Move slots": ("reshard", "rebalance"),

@@ -190,6 +190,19 @@ def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     return hand_over(context, view, arguments.words[1:], arguments.yes, arguments.allow_differences)
 
 
+@_runs("switchover", waits_for_loads=True)
+def run_switchover(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.membership.switchover import spread, switch_over
+
+    words = arguments.words
+    if len(words) == 2 and (contact := parse_address(words[0])):
+        if arguments.spread:
+            raise UsageError(f"[ERR] --spread chooses the replicas itself. Leave out either --spread or {words[1]}.")
+        return switch_over(context, load_view(context, contact), words[1])
+    view = _load(context, arguments)
+    return spread(context, view, arguments.yes) if arguments.spread else switch_over(context, view, None)
+
+
 @_runs("shrink", waits_for_loads=True)
 def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.shrink import ShrinkRequest, shrink
