@@ -7,11 +7,13 @@ import json
 import shlex
 import sys
 from collections.abc import Callable, Sequence
+from unittest.mock import Mock
 
 import attrs
 import pytest
 
 from cluster.acl.passwords import hash_password
+from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
@@ -401,6 +403,29 @@ def test_a_cluster_without_any_replica_fails_only_if_it_asks_for_replicas(wanted
     ]
 
     assert [finding.severity for finding in examine(masters)] == [severity] * 3
+
+
+def test_without_zones_a_host_with_most_masters_is_reported_by_the_address_that_the_cluster_knows() -> None:
+    cluster = healthy()
+    cluster.nodes[3].execute([b"CLUSTER", b"FAILOVER"])
+    facts = facts_of(cluster)
+    facts[0].node.link = Mock(address=Address("localhost", 7000))
+
+    (finding,) = examine(facts)
+
+    assert finding.text.startswith("host 10.0.0.1 has 2 of the 3 masters")
+    assert finding.commands == ("redis-cluster-cli switchover localhost:7000 --spread",)
+
+
+def test_a_single_host_is_not_reported_whichever_name_the_user_has_typed() -> None:
+    cluster = ModelCluster()
+    first, second = (str(cluster.add("127.0.0.1", port).address) for port in (7000, 7001))
+    cluster.add("127.0.0.1", 7002)
+    cluster.form({first: range(16384)}, {second: first, "127.0.0.1:7002": first})
+    master, *replicas = facts_of(cluster)
+    replicas[0].node.link = Mock(address=Address("localhost", 7001))
+
+    assert examine([*replicas, master]) == []
 
 
 def test_fewer_replicas_than_cluster_replicas_are_an_error() -> None:
