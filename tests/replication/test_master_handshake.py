@@ -199,7 +199,7 @@ def test_a_missing_password_is_logged_as_in_redis() -> None:
 
     lines = b"".join(action.data for action in actions if isinstance(action, Send)).split()
     assert max(int(line[1:]) for line in lines if line.startswith(b"*")) <= 10  # The limit before a login.
-    assert others(actions)[-1] == GiveUp()
+    assert others(actions) == [GiveUp()]
     assert logged(actions)[-1] == "MASTER aborted replication with an error: NOAUTH Authentication required."
 
 
