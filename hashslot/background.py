@@ -59,8 +59,12 @@ NAMES: Final = {
     "single": "A single server",
 }
 _FAILURES: Final = (ReplyError, OSError, LookupError, RuntimeError, Unsupported, ValueError)
-_UNINTERRUPTED: Final = ("up", "reset", "down")
+_UNINTERRUPTED: Final = ("reset", "down")
 """The requests that start or stop the whole set, and therefore always run to their end."""
+_INTERRUPTING: Final = {"reset": "reset", "down": "down", "report": "the exit of the program"}
+"""The requests that end a waiting one, with their names for its error."""
+_ABANDONED_AFTER_S: Final = 3.0
+"""The time that a request gets although its client has hung up. netcat does that, and still reads the reply."""
 
 
 class NotRunning(Exception):
@@ -70,16 +74,33 @@ class NotRunning(Exception):
 # Functions for the command line
 
 
-def ask(port: int, do: str, **arguments: Any) -> Any:
-    """Send a request to the keeper of the set on ``port``. Return its result. Raises RuntimeError if it refuses."""
+def ask(
+    port: int, do: str, *, timeout_s: float | None = None, client: socket.socket | None = None, **arguments: Any
+) -> Any:
+    """Send a request to the keeper of the set on ``port``. Return its result. Raises RuntimeError if it refuses.
+
+    If the request is on behalf of a ``client``, the keeper learns when that client hangs up.
+    """
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as channel:
+        channel.settimeout(timeout_s)
         try:
             with socket_address(_directory() / f"{port}.socket") as address:
                 channel.connect(address)
         except OSError:
             raise NotRunning(port) from None
         channel.sendall(json.dumps({"do": do, **arguments}).encode() + b"\n")
-        return _result(channel.makefile("rb"))
+        if client is not None and channel not in select.select([channel, client], [], [])[0] and _has_hung_up(client):
+            channel.shutdown(socket.SHUT_WR)
+        with channel.makefile("rb") as replies:
+            return _result(replies)
+
+
+def _has_hung_up(peer: socket.socket) -> bool:
+    """Return whether the peer has stopped sending. It may still read."""
+    try:
+        return bool(select.select([peer], [], [], 0)[0]) and not peer.recv(1, socket.MSG_PEEK)
+    except OSError:
+        return True
 
 
 @contextlib.contextmanager
@@ -110,7 +131,7 @@ def new_keeper(request: dict[str, Any], *, stays: bool) -> Iterator[Any]:
 
 
 def _result(replies: IO[bytes]) -> Any:
-    answer = json.loads(replies.readline() or b'{"error": "the supervisor process has exited"}')
+    answer = json.loads(replies.readline().strip() or b'{"error": "the supervisor process has exited"}')
     if "error" in answer:
         raise RuntimeError(answer["error"])
     return answer["result"]
@@ -304,8 +325,12 @@ class Keeper:
             while not self._queue:
                 self._receive(listener)
             channel, request = self._queue.popleft()
-            self.servers.while_waiting = partial(self._yield_to_reset, listener, request["do"])
+            self.servers.while_waiting = partial(
+                self._yield_to_others, listener, channel, request["do"], real_time.monotonic()
+            )
             with channel, contextlib.suppress(OSError, ValueError):
+                if request["do"] not in _UNINTERRUPTED:
+                    channel.sendall(b" ")  # This fails if Ctrl-C has ended the CLI while its request was queued.
                 is_up = request["do"] != "down"
                 answer = self.answer(request)
                 if not is_up:
@@ -322,19 +347,21 @@ class Keeper:
         except (OSError, ValueError):
             channel.close()
 
-    def _yield_to_reset(self, listener: socket.socket, current: str) -> None:
-        """Raise RuntimeError if a request for ``reset`` or ``down`` is waiting behind the current one.
+    def _yield_to_others(self, listener: socket.socket, channel: socket.socket, current: str, since_s: float) -> None:
+        """Raise RuntimeError if the current request holds up one that ends it, or any while its own client is gone.
 
-        ``fail-over --real`` without a majority of masters, for example, waits for minutes. The test that sent it times
-        out long before, and the next test's ``reset`` must not wait for it.
+        ``heal`` after an unnoticed ``kill``, for example, waits for the node timeout. The test that sent it may time
+        out long before, and neither the next test nor the end of ``run`` must wait for it.
         """
         if current in _UNINTERRUPTED:
             return
         while select.select([listener], [], [], 0)[0]:
             self._receive(listener)
         for _, request in self._queue:
-            if request["do"] in ("reset", "down"):
-                raise RuntimeError(f"the command was still waiting for its effect when {request['do']} ended it")
+            if cause := _INTERRUPTING.get(request["do"]):
+                raise RuntimeError(f"the command was still waiting for its effect when {cause} ended it")
+        if self._queue and real_time.monotonic() > since_s + _ABANDONED_AFTER_S and _has_hung_up(channel):
+            raise RuntimeError("the command was still waiting for its effect when its client hung up")
 
 
 def _ask_own_keeper(port: int, **request: Any) -> Any:

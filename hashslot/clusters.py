@@ -16,7 +16,7 @@ from hashslot.directives import values_of, word_of
 from hashslot.errors import FaultError, ReplyError, StartError
 from hashslot.faults import Fault
 from hashslot.injection import answering, exclusive, setting_of
-from hashslot.lifecycle import Options
+from hashslot.lifecycle import PATIENCE_S, Options
 from hashslot.listening import LOOPBACK
 from hashslot.migrations import Migrations, SlotTraffic
 from hashslot.server import Server, ask_all, fields
@@ -53,7 +53,7 @@ class Cluster(ServerSet):
         self._ids: dict[str, str] = {}
         self._histories: list[str] = []
         self._log_sizes: dict[Server, int] = {}
-        """The length of each log when ``heal`` began to wait."""
+        """The length of each log when the wait for a healthy cluster began."""
         self._token = os.urandom(32).hex()
 
     def _forget_faults(self) -> None:
@@ -205,6 +205,9 @@ class Cluster(ServerSet):
             raise ValueError(f"{master!r} serves no slots")
         what = f"a replica to take over from {master!r}"
         if real:
+            able = set(filter(_may_take_over, replicas)) - self._faults.servers_with("loading")
+            if not any(self._has_voters(replica, without=master) for replica in able):
+                raise ValueError(f"without {master!r}, none of its replicas could win a majority of the votes")
             with self._faults.during(Fault("fail_over", [master])), self._short_node_timeout():
                 self.kill(master, noticed=False)
                 self.wait_for(is_replaced, what)
@@ -212,17 +215,23 @@ class Cluster(ServerSet):
                 self._wait_for_agreement(master, slots)
         else:
             successor = _by_priority(self._successors(master, replicas))[0]
-            self._require_voters(master)
+            if not self._has_voters(successor):
+                voters = "its shard" if self._is_durable else "the masters"
+                raise ValueError(f"{master!r} cannot reach a majority of {voters}, which a failover needs")
             with self._faults.during(Fault("fail_over", [master])):
                 self._command_and_wait(lambda: successor.call("CLUSTER", "FAILOVER"), is_replaced, what)
                 self._wait_for_agreement(master, slots)
         return master_of_slots(views_of(self._reachable()), slots)
 
-    def _require_voters(self, master: Server) -> None:
-        views = views_of(node for node in self._side_of(master) if node.is_reachable)
-        voters = views[master].voters
-        if not self._is_durable and 2 * len(voters & {view.id for view in views.values()}) <= len(voters):
-            raise ValueError(f"{master!r} cannot reach a majority of the masters, which a failover needs")
+    def _has_voters(self, replica: Server, without: Server | None = None) -> bool:
+        """Return whether a replica can reach a majority of the nodes that would elect it."""
+        nodes = {node for node in self._side_of(replica) if node.is_reachable and node is not without}
+        voters = views_of([replica])[replica].voters
+        for shard in self._durable_shards:
+            if replica in shard:
+                voters = {self._ids[node.name] for node in shard}
+                nodes -= self._faults.servers_with("loading")
+        return 2 * sum(self._ids[node.name] in voters for node in nodes) > len(voters)
 
     def _wait_for_agreement(self, former: Server, slots: int) -> None:
         """Wait for the end of a failover. While other faults last, the cluster may never become healthy."""
@@ -479,6 +488,10 @@ class Cluster(ServerSet):
             )
         return super()._obstacle_to_recovery()
 
+    def _is_kept_unhealthy(self) -> bool:
+        """Also return True for a loading member of a durable shard, which learns of no new master."""
+        return bool(self._is_durable and self._faults.active("loading")) or super()._is_kept_unhealthy()
+
     def _needs_killed_servers(self) -> bool:
         """Return whether a killed master has no replica with its data, or too few nodes run to elect a master."""
         nodes = self._reachable()
@@ -501,6 +514,10 @@ class Cluster(ServerSet):
             return True
         # The members repeat this line while their election fails. The first one may stem from a fault that has ended.
         return running != shard and any(node.log.count(_NO_ELECTION, self._log_sizes[node]) > 1 for node in running)
+
+    def wait_until_ok(self, timeout: float = PATIENCE_S) -> None:
+        self._log_sizes = {node: len(node.log) for node in self.nodes}
+        super().wait_until_ok(timeout)
 
     def _wait_for_recovery(self) -> None:
         self._log_sizes = {node: len(node.log) for node in self.nodes}

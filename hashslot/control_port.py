@@ -89,7 +89,7 @@ class ControlPort:
                     client.sendall(_error("ERR max number of clients reached"))
 
     def _serve(self, client: socket.socket) -> None:
-        session = _Session(self)
+        session = _Session(self, client)
         with client, client.makefile("rb") as stream, contextlib.suppress(OSError, EOFError):
             try:
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -107,7 +107,8 @@ class ControlPort:
 class _Session:
     """The state of one connection, and the replies to its requests."""
 
-    def __init__(self, port: ControlPort) -> None:
+    def __init__(self, port: ControlPort, client: socket.socket) -> None:
+        self._client = client
         self._port = port
         self._protocol = 2
         self.is_authenticated = not port.login.password
@@ -136,7 +137,7 @@ class _Session:
             raise ValueError(f"This control port serves only the servers on port {self._port.first_port}.")
         request = request_of(name, arguments)
         has_output = arguments.json or name in ("status", "record")
-        result = self._port.ask(**request, shows_warnings=arguments.json, needs_status=has_output)
+        result = self._port.ask(**request, client=self._client, shows_warnings=arguments.json, needs_status=has_output)
         lines = lines_of(request, result, as_json=arguments.json) if has_output else []
         return _bulk("\n".join(lines)) if lines else _OK
 

@@ -376,8 +376,37 @@ class FaultInjection(Topology):
         return [f"the faults of {server!r} cannot be ended: {problem}" for server, problem in problems.items()]
 
     def wait_until_ok(self, timeout: float = PATIENCE_S) -> None:
-        """Wait until all running servers agree that the set is healthy."""
-        self.wait_for(self._has_recovered, f"{type(self).__name__} to be ok", timeout)
+        """Wait until all running servers agree that the set is healthy. Raises TimeoutError if faults prevent that."""
+        what = f"{type(self).__name__} to be ok"
+        self._wait_unless_prevented(self._has_recovered, self._obstacle_to_health, what, timeout)
+
+    @exclusive
+    def _obstacle_to_health(self) -> str:
+        """Name the active faults if the set cannot become healthy while they last. Return "" if it may."""
+        if not self._faults.active() or not self._is_kept_unhealthy():
+            return ""
+        return f"heal or restart first (active faults: {', '.join(map(str, self._faults.active()))})"
+
+    def _is_kept_unhealthy(self) -> bool:
+        if sum(any(node.is_reachable for node in side) for side in self._sides) > 1:
+            return True
+        if self._faults.active("kill", "pause") and self._needs_killed_servers():
+            return True
+        down = [node for node in self._reachable() if node.info("replication").get("master_link_status") == "down"]
+        return bool(self._obstacle_to_sync(down))
+
+    def _obstacle_to_sync(self, replicas: list[Server]) -> str:
+        for replica in replicas:
+            info = replica.info("replication")
+            if master := self._master_in(info):
+                faults = self._faults.active("lagging", "loading", on=replica)
+                if master not in self._side_of(replica):
+                    faults += self._faults.active("partition")
+                if info["master_link_status"] != "up" and master in self._stalled():
+                    faults += self._faults.active("refuse_connections", "delay", "loading", on=master)
+                if faults:
+                    return f"the fault {faults[0]} keeps {replica.name} from following its master"
+        return ""
 
     @exclusive
     def _has_recovered(self) -> bool:
@@ -459,7 +488,9 @@ class FaultInjection(Topology):
         able = [node for node in replicas if node not in stalled and node in self._side_of(master)]
         if not able:
             raise ValueError(f"every replica of {master!r} is lagging, loading or partitioned from it")
-        return successors_among(able)
+        if not (connected := [node for node in able if not self._obstacle_to_sync([node])]):
+            raise ValueError(self._obstacle_to_sync(able))
+        return successors_among(connected)
 
     # Faults of single commands ------------------------------------------------------------------------------
 

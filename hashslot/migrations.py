@@ -25,6 +25,7 @@ _OPEN_S: Final = 0.05
 _POLL_S: Final = 0.02
 _STOPS_SOURCE: Final = ("loading",)
 _STOPS_TARGET: Final = ("loading", "out_of_memory", "read_only")
+_THREAD_NAME: Final = "hashslot slot traffic"
 _SHOWN_KEYS: Final = 5
 _ERRORS: Final = (OSError, ReplyError, LookupError, RuntimeError)
 
@@ -123,8 +124,14 @@ class Migrations:
     def wait_for_clients(self, move: SlotMove) -> None:
         """Wait until the target may import the slot."""
         while (seconds := self.time_to_wait(move, self.cluster._reachable())) is None:
+            self._while_waiting()
             real_time.sleep(_POLL_S)
         real_time.sleep(seconds)
+
+    def _while_waiting(self) -> None:
+        """Let the caller end a wait. A move in the background has no caller."""
+        if threading.current_thread().name != _THREAD_NAME:
+            self.cluster.while_waiting()
 
     def begin(self, move: SlotMove, fault: Fault) -> None:
         """Open the slot of a located move. From now on, ``heal`` finishes it."""
@@ -135,13 +142,13 @@ class Migrations:
         """Move all keys and the slot, and wait until the servers that can know it do."""
         views = self.locate(move, nodes)
         if move.is_atomic:
-            move.migrate_atomically()
+            move.migrate_atomically(self._while_waiting)
         else:
             self.begin(move, fault)
             if open_s:
                 move.move(move.keys())
                 real_time.sleep(open_s)
-            move.finish()
+            move.finish(self._while_waiting)
             del self.open[move.slot]
             self._imported_at.setdefault(move.slot, {})[move.target.name] = real_time.monotonic()
         if move.overwritten:
@@ -155,6 +162,7 @@ class Migrations:
         wait_until(
             lambda: all(view.owner_of(move.slot) == views[move.target].id for view in views_of(ends).values()),
             f"the servers do not agree that slot {move.slot} has moved",
+            self._while_waiting,
         )
 
     def wait_for_replicas(self, move: SlotMove, views: dict[Server, View]) -> None:
@@ -167,7 +175,9 @@ class Migrations:
                     info = replica.info("replication")
                     return info.get("master_link_status") != "up" or int(info["slave_repl_offset"]) >= goal
 
-                wait_until(has_keys, f"{replica.name} has not received the keys of slot {move.slot}")
+                wait_until(
+                    has_keys, f"{replica.name} has not received the keys of slot {move.slot}", self._while_waiting
+                )
 
     def follow_failovers(self) -> None:
         """Open the open slots on masters that have taken over or restarted, as far as other faults allow it now."""
@@ -206,7 +216,7 @@ class SlotTraffic:
         self._move = move
         self._twins: dict[Server, Server] = {}
         self._stops = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="hashslot slot traffic", daemon=True)
+        self._thread = threading.Thread(target=self._run, name=_THREAD_NAME, daemon=True)
 
     def start(self) -> None:
         """Make the first move, and start the thread."""

@@ -113,8 +113,15 @@ class Replication(ServerSet):
         self.wait_for(lambda: self.master is not former, f"a replica to take over from {former!r}")
         if self._faults.active("partition", "pause") or self._stalled():
             self._wait_for_role(former if former.is_reachable else self.master)
-        else:
-            self.wait_until_ok()
+            return
+        what = f"the servers to follow the successor of {former!r}"
+        self.wait_for(lambda: self._is_followed() if self._obstacle_to_health() else self._has_recovered(), what)
+
+    def _is_followed(self) -> bool:
+        """Return whether all replicas are connected to the master."""
+        link = ("up", str(self.master.port))
+        infos = [node.info("replication") for node in self._following()]
+        return all((info["master_link_status"], info["master_port"]) == link for info in infos)
 
     def _successors(self, master: Server, replicas: Sequence[Server]) -> list[Server]:
         # The other servers must connect to the new master.
@@ -129,17 +136,33 @@ class Replication(ServerSet):
         self.wait_for(lambda: not self._is_syncing(successors[0]), f"{successors[0]!r} to connect to its master")
         master.call("FAILOVER", *target)
         self.wait_for(lambda: self.master is not master, "the failover")
-        successor = self._successor = self.master
+        self._successor = self.master
         for node in self._data_nodes:
             self._write_configuration(node)  # A server keeps its new role after a restart.
-            if node is not successor and node.is_reachable:
-                node.call("REPLICAOF", successor.host, successor.port)  # Otherwise it would follow the old master.
+            if node.is_reachable and not self._faults.active("loading", on=node):
+                self._follow_successor(node)
+
+    def _follow_successor(self, server: Server) -> None:
+        """Point a replica to the new master. One that was paused or loading has missed the failover."""
+        if self._successor is not None and self._successor is not server:
+            server.call_with_retry("REPLICAOF", self._successor.host, self._successor.port)
 
     def _bring_up_to_date(self, server: Server) -> None:
         super()._bring_up_to_date(server)
-        if self._successor not in (None, server):  # It may have been paused during a failover.
-            assert self._successor is not None
-            server.call_with_retry("REPLICAOF", self._successor.host, self._successor.port)
+        if not self._faults.active("loading", on=server):
+            self._follow_successor(server)
+
+    def _heal_one(self, node: Server) -> None:
+        super()._heal_one(node)
+        if self._faults.active("loading", on=node):
+            self._follow_successor(node)
+
+    def _is_kept_unhealthy(self) -> bool:
+        """Also return True if a fault keeps a replica from learning of a new master."""
+        if super()._is_kept_unhealthy():
+            return True
+        stalled = self._stalled().intersection(self._following()) if self._writable() else ()
+        return any(self._master_in(node.info("replication")) is not self.master for node in stalled)
 
     def _report_lost(self, lost: list[Server], among: Sequence[Server]) -> None:
         """Do nothing. The servers notice closed connections by themselves, and no replica takes over."""
@@ -260,6 +283,11 @@ class Sentinel(Replication):
             return super().fail_over(node)
         master = self._disturb(self.master if node is None else node)
         self._require_replica(master)
+        fit = set(self.replicas) - self._ignoring_sentinels()
+        if not any(len(self._sentinels_beside(replica)) > self.sentinel_count // 2 for replica in fit):
+            raise ValueError(
+                f"the active faults leave no replica of {master!r} that a majority of Sentinels can promote"
+            )
         with self._faults.during(Fault("fail_over", [master])), self._short_down_after():
             self.kill(master, noticed=False)
             self._free_a_successor([master], self.nodes)
@@ -272,8 +300,10 @@ class Sentinel(Replication):
         sentinels = [node for node in self.sentinels if node.is_reachable]
         before = [report[b"down-after-milliseconds"] for report in self._reports()]
         command = ("SENTINEL", "SET", self.service_name, "down-after-milliseconds")
+        # A delayed server that counted as down would be neither promoted nor told of the new master.
+        delays = [seconds for node, seconds in self._delays.items() if node not in self._inaccessible()]
         try:
-            ask_all(sentinels, (*command, _REAL_DOWN_AFTER_MS))
+            ask_all(sentinels, (*command, _REAL_DOWN_AFTER_MS + round(3000 * max(delays, default=0))))
             yield
         finally:
             for sentinel, value in zip(sentinels, before, strict=True):
@@ -319,9 +349,30 @@ class Sentinel(Replication):
         return max(masters, key=lambda node: by_port.get(node.port, -1))
 
     def _agrees_on_roles(self) -> bool:
-        """Ignore a master that is inaccessible, because no Sentinel can change or check its role."""
-        masters = [node for node in self._writable() if node not in self._inaccessible()]
-        return len(masters) < 2 or not any(node.is_reachable for node in self.sentinels)
+        """Ignore a master whose role no Sentinel can change."""
+        masters = set(self._writable()) - self._with_fixed_role()
+        if not masters or not any(node.is_reachable for node in self.sentinels):
+            return True
+        # Sentinels demote a server only while their master answers them.
+        return masters == {self.master} or self.master in self._ignoring_sentinels()
+
+    def _ignoring_sentinels(self) -> set[Server]:
+        return self._inaccessible() | self._faults.servers_with("loading")
+
+    def _with_fixed_role(self) -> set[Server]:
+        """Return the servers that stay masters. As in Redis, a full one refuses the MULTI that has REPLICAOF."""
+        return self._ignoring_sentinels() | self._faults.servers_with("out_of_memory")
+
+    def _is_kept_unhealthy(self) -> bool:
+        if sum(node.is_reachable for node in self.sentinels) <= self.sentinel_count // 2:
+            return any(node.is_reachable for node in self.sentinels) or super()._is_kept_unhealthy()
+        stuck = self._with_fixed_role().intersection(self._writable())
+        return any(node is not self.master for node in stuck) or super()._is_kept_unhealthy()
+
+    def _is_followed(self) -> bool:
+        port = self.master.port
+        is_known = all(int(report[b"port"]) == port for report in self._reports())
+        return is_known and self._agrees_on_roles() and super()._is_followed()
 
     def _request_failover(self, sentinel: Server) -> None:
         """Request a failover once the Sentinel has fresh information on the replicas; until then it refuses."""
@@ -382,7 +433,7 @@ class Sentinel(Replication):
 
     def _free_a_successor(self, lost: list[Server], among: Sequence[Server]) -> bool:
         """Return whether the Sentinels have a replica to promote. If all lag, end that, because it stalls Sentinels."""
-        unfit = {*lost, *self._inaccessible(), *self._faults.servers_with("loading")}
+        unfit = {*lost, *self._ignoring_sentinels()}
         replicas = [node for node in self._following() if node in among and node not in unfit]
         if all(self._faults.active("lagging", on=node) for node in replicas):
             for fault in [fault for node in replicas for fault in self._faults.active("lagging", on=node)]:

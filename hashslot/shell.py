@@ -57,6 +57,8 @@ _COMMON: Final[dict[str, Any]] = {
 _PROGRAMS: Final = {"hashslot": "hashslot", "__main__.py": "python -m hashslot"}
 """The other names of the CLI, by the file that Python runs."""
 _LAST_PORT: Final = 65_535
+_REPORT_S: Final = 10.0
+"""The longest wait for the warnings about unused faults. The program may have left a server unresponsive."""
 _NOT_FOUND: Final = 127
 _NOT_EXECUTABLE: Final = 126
 
@@ -103,8 +105,9 @@ def run_program(context: Context, arguments: argparse.Namespace) -> bool:
         except OSError as failure:
             context.console.complain(f"[ERR] Cannot run {arguments.words[0]}: {failure.strerror}")
             exit_status = _NOT_FOUND if isinstance(failure, FileNotFoundError) else _NOT_EXECUTABLE
+        files.close()  # From here on, a signal ends this process at once, and the keeper follows.
         with contextlib.suppress(background.NotRunning, RuntimeError, OSError):  # The program may have called down.
-            _warn(context.console, background.ask(status["port"], "report"))
+            _warn(context.console, background.ask(status["port"], "report", timeout_s=_REPORT_S, needs_status=False))
     raise SystemExit(exit_status)
 
 
@@ -127,13 +130,14 @@ def _exit_status_of(command: list[str], environment: dict[str, str]) -> int:
         elif number != signal.SIGINT or not os.isatty(0):  # A terminal sends Ctrl-C to the program too.
             program.send_signal(number)
 
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
-            signal.signal(number, pass_on)
-    program = subprocess.Popen(command, env=environment, close_fds=False)
-    for missed in early:
-        program.send_signal(missed)
-    status = program.wait()
+    with contextlib.ExitStack() as handlers:
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
+                handlers.callback(signal.signal, number, signal.signal(number, pass_on))
+        program = subprocess.Popen(command, env=environment, close_fds=False)
+        for missed in early:
+            program.send_signal(missed)
+        status = program.wait()
     return status if status >= 0 else 128 - status
 
 
@@ -210,7 +214,8 @@ def _ask(arguments: argparse.Namespace, do: str, **request: Any) -> Any:
     except background.NotRunning:
         raise Refused(
             f"[ERR] No servers were started on port {arguments.port}.",
-            hint=f"Start some with: {_program()} up",
+            hint=f"Start some with: {_program()} up --port {arguments.port}\n"
+            "If they are running, give the first of their ports as --port.",
         ) from None
 
 

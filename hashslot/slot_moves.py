@@ -58,7 +58,7 @@ class SlotMove:
         """True if the slot can only move atomically."""
         return b"durable_writes:" in self.source.call("CLUSTER", "INFO")
 
-    def migrate_atomically(self) -> None:
+    def migrate_atomically(self, while_waiting: Callable[[], None] = lambda: None) -> None:
         """Move the slot with CLUSTER MIGRATESLOTS."""
         earlier = _jobs(self.source)
         where = ("SLOTSRANGE", self.slot, self.slot, "NODE", self._views[self.target].id)
@@ -67,6 +67,7 @@ class SlotMove:
         wait_until(
             lambda: all(job[b"state"] in _END_STATES for end in ends for job in _jobs(end).values()),
             f"slot {self.slot} has not reached {self.target.name}",
+            while_waiting,
         )
         for name, job in _jobs(self.source).items():
             if name not in earlier and job[b"state"] != b"success":
@@ -120,13 +121,17 @@ class SlotMove:
         where = (self.target.host, self.target.port, "", 0, _TIMEOUT_S * 1000)
         self.source.call("MIGRATE", *where, *options, *login, "KEYS", *keys)
 
-    def finish(self) -> None:
+    def finish(self, while_waiting: Callable[[], None] = lambda: None) -> None:
         """Move the remaining keys, and make the target the owner of the slot."""
         while keys := self.keys():
             self.move(keys)
         masters = [node for node, view in self._views.items() if "master" in view.flags]
         # The target's claim wins only if its new epoch is greater than every epoch that it knows.
-        wait_until(lambda: self._knows_epochs(masters), f"{self.target.name} does not know the newest config epochs")
+        wait_until(
+            lambda: self._knows_epochs(masters),
+            f"{self.target.name} does not know the newest config epochs",
+            while_waiting,
+        )
         for node in (self.target, self.source):
             self._set(node, "NODE", self.target)
         self.is_open = False
@@ -187,10 +192,11 @@ class Redirections:
         self._pending = 0
 
 
-def wait_until(condition: Callable[[], object], problem: str) -> None:
+def wait_until(condition: Callable[[], object], problem: str, while_waiting: Callable[[], None] = lambda: None) -> None:
     """Wait for a step of a migration, in any thread. Raises TimeoutError with the text ``problem``."""
     deadline = real_time.monotonic() + _TIMEOUT_S
     while not condition():
         if real_time.monotonic() > deadline:
             raise TimeoutError(problem)
+        while_waiting()
         real_time.sleep(_POLL_S)

@@ -108,20 +108,26 @@ class Topology(Resettable):
         return [node for node in self._data_nodes if node.is_reachable]
 
     def wait_for_replicas(self) -> None:
-        """Wait until the replicas have applied all writes so far."""
+        """Wait until the replicas have applied all writes so far. Raises TimeoutError if a fault prevents that."""
         goals: dict[str, int] = {}
+        behind: list[Server] = []
 
         def have_caught_up() -> bool:
             infos = {str(node.port): node.info("replication") for node in self._reachable()}
-            for info in infos.values():
+            behind.clear()
+            for port, info in infos.items():
                 if master := infos.get(info.get("master_port", "")):
                     history = master["master_replid"]
                     goal = goals.setdefault(history, int(master["master_repl_offset"]))
                     if info["master_replid"] != history or int(info["slave_repl_offset"]) < goal:
-                        return False
-            return True
+                        behind.append(self.node(port))
+            return not behind
 
-        self.wait_for(have_caught_up, "the replicas to catch up")
+        self._wait_unless_prevented(have_caught_up, lambda: self._obstacle_to_sync(behind), "the replicas to catch up")
+
+    @abstractmethod
+    def _obstacle_to_sync(self, replicas: list[Server]) -> str:
+        """Name a fault that keeps one of these replicas from its master's writes. Return "" if there is none."""
 
     def node(self, name: AnyServer | None = None) -> Server:
         """Return the server with this name, address or port: ``"master-1"``, ``"127.0.0.1:7000"``, ``7000``.

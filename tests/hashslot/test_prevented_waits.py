@@ -1,0 +1,66 @@
+"""No call waits for a state that an active fault prevents."""
+
+from __future__ import annotations
+
+import pytest
+
+import hashslot
+from hashslot import lifecycle
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def without_tolerance(monkeypatch):
+    monkeypatch.setattr(lifecycle, "_PREVENTED_S", 0)
+
+
+@pytest.mark.parametrize(
+    "server",
+    [pytest.param("hashslot", marks=pytest.mark.ci), pytest.param("redis-server", marks=pytest.mark.real_redis)],
+)
+def test_sentinels_replace_a_full_master_and_demote_it_after_heal(server):
+    with hashslot.Sentinel(replicas=1, sentinels=1, server=server) as servers:
+        full = servers.master
+        full.call("SET", "key", 1)
+        servers.wait_for_replicas()
+        servers.out_of_memory(full)
+        assert servers.fail_over().call("INCR", "key") == 2
+        with pytest.raises(TimeoutError, match="active faults: out_of_memory on master"):
+            servers.wait_until_ok()
+        servers.heal()
+        assert full.call("GET", "key") == b"2"
+
+
+def test_only_a_forced_failover_works_without_a_majority_of_sentinels():
+    with hashslot.Sentinel(replicas=1, sentinels=2) as servers:
+        servers.kill("sentinel-1")
+        with pytest.raises(ValueError, match="majority of Sentinels"):
+            servers.fail_over(real=True)
+        assert servers.fail_over().name == "replica-1"
+
+
+@pytest.mark.ci
+def test_replicas_that_cannot_follow_their_master():
+    with hashslot.Replication() as servers:
+        for fault in ("lagging", "partition"):
+            getattr(servers, fault)("replica-1")
+            servers.master.call("INCR", "key")
+            with pytest.raises(TimeoutError, match=f"the fault {fault} on replica-1"):
+                servers.wait_for_replicas()
+            servers.heal()
+
+        loading = servers.loading("replica-1")
+        assert servers.fail_over().call("INCR", "key") == 3
+        with pytest.raises(TimeoutError, match="active faults: loading"):
+            servers.wait_until_ok()
+        servers.heal()
+        assert loading.call("GET", "key") == b"3"
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause", "partition"])
+def test_a_cluster_that_lacks_a_shard(fault):
+    with hashslot.Cluster(replicas=0) as servers:
+        getattr(servers, fault)("master-1", noticed=True)
+        with pytest.raises(TimeoutError, match=f"active faults: {fault} on master-1"):
+            servers.wait_until_ok()
