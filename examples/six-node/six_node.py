@@ -23,7 +23,7 @@ EXAMPLE = Example(
   kill -9 $(cat examples/six-node/data/7000/node.pid)      and watch: make six-node-status
   make six-node                                    starts what is not running
   make six-node-stop
-docs/start/first-cluster.md walks through all of it.""",
+docs/start/first-cluster.md builds such a cluster by hand.""",
 )
 
 if __name__ == "__main__":

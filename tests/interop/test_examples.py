@@ -1,4 +1,4 @@
-"""The examples, and the tutorial that uses one, typed from their pages. They run on reserved ports."""
+"""The examples and the tutorial, typed from their pages. They run on reserved ports."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ import pytest
 import redis
 
 from hashslot.ports import BUS_PORT_OFFSET
-from tests.support.tutorials import ExampleTerminal
+from tests.support.servers import REPOSITORY
+from tests.support.tutorials import ExampleTerminal, NodeTerminal
 
 with_redis_cli = pytest.mark.real_redis
 
@@ -25,19 +26,26 @@ def six_node(tmp_path: Path) -> Iterator[ExampleTerminal]:
 
 
 @with_redis_cli
-def test_the_first_cluster(six_node: ExampleTerminal) -> None:
-    six_node.type_page("docs/start/first-cluster.md")
+def test_the_first_cluster(tmp_path: Path) -> None:
+    with closing(NodeTerminal(tmp_path, 8)) as terminal:
+        terminal.type_page("docs/start/first-cluster.md")
+
+
+def test_the_tutorial_runs_the_five_commands_of_the_readme() -> None:
+    shown = re.findall(r"^redis-cluster-cli (.*)", (REPOSITORY / "README.md").read_text(), re.M)
+    typed = re.findall(r"^\$ redis-cluster-cli (.*)", (REPOSITORY / "docs/start/first-cluster.md").read_text(), re.M)
+    assert shown == typed[:5]
+
+
+@with_redis_cli
+def test_the_readme(six_node: ExampleTerminal) -> None:
+    six_node.type_page("README.md")
 
     six_node.check("make six-node-status", "no node is running")
     six_node.check("make six-node", "…\ncluster_state:ok on all 6 nodes, replicas in sync, after 1.0 seconds\n…")
     six_node.check("redis-cli -c -p 7000 get hello", '"world"')
     assert six_node.script("clean").returncode == 0
     assert not (six_node.example / "data").exists()
-
-
-@with_redis_cli
-def test_the_readme(six_node: ExampleTerminal) -> None:
-    six_node.type_page("README.md")
 
 
 def test_the_client_of_the_six_nodes(six_node: ExampleTerminal) -> None:

@@ -39,7 +39,7 @@ _FOR_A_BUSY_MACHINE: Final = {
 }
 _BLOCK: Final = re.compile(r"^```(?:console\n|python\n# (\S+\.py)\n)(.*?)^```$", re.M | re.S)
 _COMMAND: Final = re.compile(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.M)
-_ONLY_LOOKS: Final = re.compile(r"-status$| history | get ")
+_ONLY_LOOKS: Final = re.compile(r"-status$| history | get | dbsize$| role$")
 _ID: Final = re.compile(r"\b[0-9a-f]{8}\b")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\d [\d:.]{12}|\d+\.\d+(?= ?s\b| seconds)|(?<=s) \(\d:\d\d:\d\d\)")
 _OF_THE_TEST_RUN: Final = re.compile(r"MAKE\w+|MFLAGS|PYTEST_\w+|CI|BUILD_NUMBER|COLUMNS")
@@ -103,7 +103,7 @@ class Terminal:
         """Run a command line of a page. ``stdout`` has both of its outputs."""
         command = re.sub("^redis-cli ", "redis-cli --no-raw ", command)  # It prints so on a terminal.
         return subprocess.run(
-            ["sh", "-c", self.adapt(command)],
+            ["bash", "-c", self.adapt(command)],
             cwd=self.directory,
             env=self.environment,
             stdin=subprocess.DEVNULL,
@@ -140,6 +140,25 @@ class Terminal:
             assert text.startswith("$ "), text
             for command, shown in _COMMAND.findall(text):
                 self.check(command, shown)
+
+
+class NodeTerminal(Terminal):
+    """A shell for a page that starts nodes by hand, from port 7000 on. They get reserved ports."""
+
+    def __init__(self, directory: Path, count: int) -> None:
+        super().__init__(directory)
+        self._add_program(".venv/bin/redis-cluster-node", sys.executable, "-m", "redis_cluster_node")
+        self._lease = lease_ports(count, "127.0.0.1")
+
+    def adapt(self, text: str) -> str:
+        return re.sub(r"\b700(\d)\b", lambda port: str(self._lease[int(port[1])]), text)
+
+    def close(self) -> None:
+        """End the nodes that a failed test has left, and release the ports."""
+        for pid_file in self.directory.glob("*/node.pid"):
+            with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+                os.kill(int(pid_file.read_text()), signal.SIGKILL)
+        self._lease.release()
 
 
 class ExampleTerminal(Terminal):
