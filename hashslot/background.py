@@ -131,7 +131,7 @@ def new_keeper(request: dict[str, Any], *, stays: bool) -> Iterator[Any]:
 
 
 def _result(replies: IO[bytes]) -> Any:
-    answer = json.loads(replies.readline().strip() or b'{"error": "the supervisor process has exited"}')
+    answer = json.loads(replies.readline() or b'{"error": "the supervisor process has exited"}')
     if "error" in answer:
         raise RuntimeError(answer["error"])
     return answer["result"]
@@ -330,7 +330,7 @@ class Keeper:
             )
             with channel, contextlib.suppress(OSError, ValueError):
                 if request["do"] not in _UNINTERRUPTED:
-                    channel.sendall(b" ")  # This fails if Ctrl-C has ended the CLI while its request was queued.
+                    channel.send(b"")  # This fails if Ctrl-C has ended the CLI while its request was queued.
                 is_up = request["do"] != "down"
                 answer = self.answer(request)
                 if not is_up:
