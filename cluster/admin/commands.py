@@ -18,7 +18,8 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused, ReplyError, UsageError
-from cluster.admin.nodes.view import ClusterView, load_view, report_absent, require_cluster_mode
+from cluster.admin.nodes.view import ClusterView, load_view, read_nodes, report_absent, require_cluster_mode
+from cluster.admin.open_files import require_open_files
 from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
@@ -270,13 +271,19 @@ def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
     model = SentinelModel(contact) if _is_sentinel(context, contact) else LiveModel(contact)
     context.close()  # The view would count this connection as a client.
     try:
-        from cluster.admin.watch.live_poller import Poller, watch  # Only Textual needs asyncio.
+        from cluster.admin.watch.live_poller import Poller, watch
 
         reports = watch(model, Poller(context.credentials))
         if arguments.web:
             from cluster.admin.watch.live_web import serve  # Textual is optional.
 
             serve(context.console, contact, reports, arguments.bind, arguments.port)
+        elif not context.console.has_screen:
+            import asyncio
+
+            from cluster.admin.watch.live_lines import print_reports
+
+            asyncio.run(print_reports(context.console, reports))
         else:
             from cluster.admin.watch.live_screen import LiveView  # Textual is optional.
 
@@ -304,6 +311,8 @@ def _is_sentinel(context: Context, contact: Address) -> bool:
     if _has_sentinel_info(link):
         return True
     require_cluster_mode(link)
+    with contextlib.suppress(ReplyError):  # The view can wait for a node that is loading.
+        require_open_files(len(read_nodes(link)))
     return False
 
 

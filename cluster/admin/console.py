@@ -15,8 +15,8 @@ import re
 import shlex
 import shutil
 import sys
-from collections.abc import Mapping
-from typing import Literal, TextIO
+from collections.abc import Collection, Iterator, Mapping
+from typing import Literal, TextIO, TypeVar
 
 import attrs
 
@@ -35,6 +35,7 @@ _CLEAR_LINE = "\r\033[K"
 _REDRAW_EVERY_MS = 80
 _NARROW_BAR = 10
 
+T = TypeVar("T")
 Omitted = Literal["node", "database", "key", "user", "library", "index", "slot", "file", "setting"]
 
 
@@ -62,6 +63,7 @@ class Console:
     _omissions: list[dict[str, str]] = attrs.field(factory=list)
     _last_error: str | None = None  # The cause in --json of a command that fails without an exception.
     _bar: ProgressBar | None = None
+    _is_within_line: bool = False
 
     @classmethod
     def from_process(cls, environ: Mapping[str, str]) -> Console:
@@ -80,6 +82,11 @@ class Console:
             progress_stream=None if is_dumb else progress_stream,
             program=_program_to_type() if is_terminal else PROGRAM,
         )
+
+    @property
+    def has_screen(self) -> bool:
+        """Whether a full-screen view is possible. Textual draws it on standard error."""
+        return self.is_terminal and _is_terminal(self.err)
 
     def use_json(self) -> None:
         """Keep standard output for the document that ``finish`` prints."""
@@ -206,6 +213,7 @@ class Console:
         self._hide_bar()
         self.part(question)
         answer = self.answers.readline()
+        self._is_within_line = False
         if not answer:
             self.line()
             raise Aborted("*** No answer: end of standard input. Nothing was changed.")
@@ -222,6 +230,16 @@ class Console:
         self._bar = ProgressBar(self.progress_stream, label, total, replaces_lines)
         return self._bar
 
+    def track(self, label: str, items: Collection[T]) -> Iterator[T]:
+        """Yield the items while a progress bar counts them, unless a bar or an unfinished line is in its place."""
+        if self.is_quiet or self._is_within_line or (self._bar is not None and self._bar.stream is not None):
+            yield from items
+            return
+        with self.progress(label, len(items)) as bar:
+            for done, item in enumerate(items):
+                bar.show(done)
+                yield item
+
     def _print(self, text: str, colour: str) -> None:
         if self.is_quiet:
             return
@@ -233,6 +251,8 @@ class Console:
 
     def _write(self, text: str, at_once: bool) -> None:
         """Write to standard output. A closed pipe or a full disk must not stop a reshard in the middle."""
+        if text:
+            self._is_within_line = not text.endswith("\n")
         try:
             self.out.write(text)
             if at_once:

@@ -20,6 +20,8 @@ LINE_BYTES_MAX: Final = 64 * 1024
 ELEMENTS_MAX: Final = 10_000_000
 """The maximum number of elements of all arrays of one reply together."""
 NESTING_MAX: Final = 100
+_KEPT_BYTES_MAX: Final = 4096
+"""A longer string leaves the buffer at once, or each idle connection would hold its last reply."""
 
 
 class InvalidReply(HashslotError):
@@ -98,8 +100,7 @@ class ReplyReader:
         while True:
             value = self._read_string() if self._string_bytes is not None else self._read_line()
             if value is INCOMPLETE:
-                del self._buffer[: self._position]
-                self._position = 0
+                self._discard_read_bytes()
                 return value
             if value is _HEADER_READ:
                 continue
@@ -207,7 +208,14 @@ class ReplyReader:
         self._position = end + 2
         self._string_bytes = None
         with memoryview(self._buffer) as view:  # A slice of the buffer itself would be a second copy.
-            return bytes(view[start:end])
+            value = bytes(view[start:end])
+        if len(value) > _KEPT_BYTES_MAX:
+            self._discard_read_bytes()
+        return value
+
+    def _discard_read_bytes(self) -> None:
+        del self._buffer[: self._position]
+        self._position = 0
 
     def _begin_array(self, size: int, *, is_map: bool) -> Any:
         if is_map:

@@ -114,7 +114,7 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         indexes = read_indexes(node.link) if node.slots else {}
     except (HiddenIndexes, ReplyError) as refusal:
         indexes, refusals["indexes"] = {}, refusal.reason
-    rows = tuple(read_nodes(node.link))
+    rows = tuple(read_nodes(node.link, ping_due_ms=_ping_due_ms(info, settings)))
     try:
         moving = slots_in(migrations_of(view, node))
     except ReplyError as refusal:
@@ -139,6 +139,12 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         shares_users=bool(settings.get("requirepass")) and _shares_users(node.link),
         disabled_connections=_disabled_connections(node.link, users or {}, refusals),
     )
+
+
+def _ping_due_ms(info: str, settings: Mapping[str, str]) -> int:
+    """Return the node's time one node timeout ago. CLUSTER NODES says ``connected`` while a firewall drops pings."""
+    now_us, timeout_ms = info_field(info, "server_time_usec") or "", settings.get("cluster-node-timeout", "")
+    return int(now_us) // 1000 - int(timeout_ms) if now_us.isdecimal() and timeout_ms.isdecimal() else 0
 
 
 def _disabled_connections(link: Link, users: Mapping[str, str], refusals: dict[str, str]) -> dict[str, int]:

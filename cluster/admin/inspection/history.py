@@ -42,7 +42,7 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     nodes = [*view.nodes, *view.failed_nodes]
     answering = {node.node_id for node in nodes}
     absent = [row for row in read_nodes(view.contact.link) if row.node_id not in answering and not row.is_in_handshake]
-    answers = [_ask(node) for node in nodes]
+    answers = [_ask(node) for node in console.track("Reading the events", nodes)]
     event_reports = [answer for answer in answers if isinstance(answer, EventReport)]
     gaps = [answer for answer in answers if isinstance(answer, Gap)]
     gaps += [Gap(Party(row.node_id, f"{row.host}:{row.port}" if row.port else ""), "does not answer") for row in absent]

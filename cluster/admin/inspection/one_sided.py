@@ -7,35 +7,44 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.node_table import NodeRow, count_rows
 from cluster.admin.nodes.view import ClusterNode
 
 
 def find(tables: Mapping[ClusterNode, Sequence[NodeRow]]) -> Iterator[tuple[str, str]]:
     """Yield each problem with its advice, given the CLUSTER NODES of every node that answers."""
-    for node_id in sorted({row.node_id for rows in tables.values() for row in rows if "noaddr" in row.flags}):
+    rows = count_rows(tables.values())
+    for node_id in sorted({row.node_id for row in rows if "noaddr" in row.flags}):
         if all(node.node_id != node_id for node in tables):
             yield (
                 f"{node_id} is still listed, but its address answered with another id, as after CLUSTER RESET HARD",
                 f"if it has replicas, let one take over first; then run CLUSTER FORGET {node_id} on every node; "
                 "CLUSTER MEET adds the node again under its new id",
             )
-    known = {node: {row.node_id for row in rows if not row.is_myself} for node, rows in tables.items()}
-    meeting = {node for node, rows in tables.items() if any(row.is_in_handshake for row in rows)}
-    for node in tables:
-        listed_by = [other for other in tables if node.node_id in known[other]]
-        peers = [other for other in tables if other.node_id in known[node]]
-        if listed_by and not known[node]:
+    listed_ids = {row.node_id for row in rows if not row.is_myself}
+    is_meeting = any(row.is_in_handshake for row in rows)
+    for node, table in tables.items():
+        if node.node_id in listed_ids and len(table) == 1:
+            listed_by = [other for other in tables if other is not node and node.node_id in _ids(tables[other])]
             yield (
                 f"{node.address} knows no other node, but {len(listed_by)} nodes still list it, as after CLUSTER RESET",
                 f"to add it again, {_meet(node, listed_by[0])}; "
                 f"to remove it, run CLUSTER FORGET {node.node_id} on every other node",
             )
-        elif not listed_by and not meeting and (members := [peer for peer in peers if known[peer]]):
+        elif node.node_id not in listed_ids and not is_meeting and (members := _members_known_to(node, tables)):
             yield (
                 f"{node.address} lists other nodes, but none of them lists it: it was forgotten, or its MEET was lost",
                 f"to add it, {_meet(node, members[0])}; to remove it, stop it",
             )
+
+
+def _ids(table: Sequence[NodeRow]) -> set[str]:
+    return {row.node_id for row in table}
+
+
+def _members_known_to(node: ClusterNode, tables: Mapping[ClusterNode, Sequence[NodeRow]]) -> list[ClusterNode]:
+    known = _ids(tables[node]) - {node.node_id}
+    return [other for other, table in tables.items() if other.node_id in known and len(table) > 1]
 
 
 def _meet(node: ClusterNode, member: ClusterNode) -> str:

@@ -16,6 +16,7 @@ from cluster.admin.connection import (
     call_optional,
     call_text,
     info_field,
+    raise_error,
     read_info,
 )
 from cluster.admin.errors import ReplyError
@@ -46,8 +47,8 @@ def read_replica_priority(link: Link) -> int:
 def read_settings(link: Link) -> dict[str, str]:
     """Return all directives with their values, passwords included. Raises ReplyError."""
     settings = _text_pairs(call(link, "CONFIG", "GET", "*"))
-    for name in _OWN_DIRECTIVES:
-        settings |= _text_pairs(call(link, "CONFIG", "GET", name))
+    for reply in call_each(link, [("CONFIG", "GET", name) for name in _OWN_DIRECTIVES]):
+        settings |= _text_pairs(raise_error(link, reply))
     return settings
 
 

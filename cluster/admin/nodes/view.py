@@ -8,7 +8,8 @@ Based on clusterManagerLoadInfoFromNode and clusterManagerNodeInfo in redis-cli.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+import itertools
+from collections.abc import Collection, Iterable, Sequence, Set
 
 import attrs
 
@@ -17,13 +18,12 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError, UnexpectedReply
 from cluster.admin.nodes.node_table import NodeRow, ownership, parse_nodes, slots_text
+from cluster.admin.open_files import require_open_files
 
 # The field of INFO that a node has while its plain port is on.
 PLAIN_PORT_FIELD = "hashslot_plain_port"
 # The field of INFO that a node has if its availability-zone is set.
 ZONE_FIELD = "availability_zone"
-# The length from which the beginning of a node id is accepted for the id.
-SHORTEST_ID_PREFIX = 4
 # It is short, because users inspect a cluster when nodes are stopped or unreachable, and each of them adds this time.
 _QUERY_TIMEOUT_S = 5.0
 
@@ -100,14 +100,6 @@ class ClusterView:
         node_id = node_id.lower()
         return next((node for node in self.nodes if node.node_id == node_id), None)
 
-    def find(self, name: str) -> ClusterNode | None:
-        """Return the node with this id, ``host:port``, or unique beginning of an id, or None."""
-        found = self.by_id(name) or next((node for node in self.nodes if str(node.address) == name), None)
-        if found is None and len(name) >= SHORTEST_ID_PREFIX:
-            matches = [node for node in self.nodes if node.node_id.startswith(name.lower())]
-            found = matches[0] if len(matches) == 1 else None
-        return found
-
     def covered_slots(self) -> set[int]:
         """Return the slots that have an owner."""
         return set().union(*(node.slots for node in self.nodes))
@@ -117,13 +109,20 @@ class ClusterView:
         return min(self.masters, key=lambda node: node.replica_count)
 
 
-def read_nodes(link: Link, timeout_s: float = _QUERY_TIMEOUT_S, only: Container[str] | None = None) -> list[NodeRow]:
-    """Ask a node for its view of the cluster. With ``only``, return the rows of these ids and its own."""
+def read_nodes(
+    link: Link, timeout_s: float = _QUERY_TIMEOUT_S, only: Collection[str] | None = None, ping_due_ms: int = 0
+) -> list[NodeRow]:
+    """Ask a node for its view of the cluster. See :func:`parse_nodes` for the last two arguments."""
     text = call_text(link, "CLUSTER", "NODES", timeout_s=timeout_s)
     try:
-        return parse_nodes(text, only)
+        return parse_nodes(text, only, ping_due_ms)
     except ValueError:
         raise UnexpectedReply(link.address, "CLUSTER NODES") from None
+
+
+def read_tables(context: Context, nodes: Sequence[ClusterNode]) -> dict[ClusterNode, list[NodeRow]]:
+    """Ask each node for its view of the cluster, with a progress bar."""
+    return {node: read_nodes(node.link) for node in context.console.track("Comparing the nodes", nodes)}
 
 
 def read_myself(link: Link) -> ClusterNode:
@@ -159,8 +158,9 @@ def load_view(context: Context, contact: Address) -> ClusterView:
     require_cluster_mode(link)
     rows = read_nodes(link)
     first = ClusterNode.from_row(link, next(row for row in rows if row.is_myself))
-    view = ClusterView([first])
-    for row in rows:
+    require_open_files(len(rows))
+    view, loaded_ids = ClusterView([first]), {first.node_id}
+    for row in context.console.track("Connecting to the nodes", rows):
         if row.is_myself:
             continue
         node = _load_other(context, view, row)
@@ -172,7 +172,8 @@ def load_view(context: Context, contact: Address) -> ClusterView:
             node = None
         if node is None:
             view.unreachable_masters += not row.is_replica
-        elif view.by_id(node.node_id) is None:
+        elif node.node_id not in loaded_ids:
+            loaded_ids.add(node.node_id)
             view.nodes.append(node)
     _count_replicas(context, view)
     return view
@@ -218,23 +219,24 @@ def _load_other(context: Context, view: ClusterView, row: NodeRow) -> ClusterNod
 
 
 def _count_replicas(context: Context, view: ClusterView) -> None:
+    by_id = {node.node_id: node for node in view.nodes}
     for node in view.nodes:
         if node.master_id is None:
             continue
-        master = view.by_id(node.master_id)
+        master = by_id.get(node.master_id)
         if master is None:
             context.console.warn(f"*** WARNING: {node.address} claims to be slave of unknown node ID {node.master_id}.")
         else:
             master.replica_count += 1
 
 
-def nodes_agree(nodes: Iterable[ClusterNode]) -> bool:
-    """Return whether all nodes name the same owners of slots. For a single node this is True."""
-    nodes = list(nodes)
-    if len(nodes) <= 1:
-        return True
-    views = {ownership(read_nodes(node.link)) for node in nodes}
-    return len(views) == 1 and views != {frozenset()}
+def tables_agree(tables: Collection[Iterable[NodeRow]], moving: Set[int] = frozenset()) -> bool:
+    """Return whether all tables name the same owners of the slots that are not ``moving``."""
+    distinct = {ownership(rows): rows for rows in tables}
+    if moving:
+        owners = ({(slot, row.node_id) for row in rows for slot in row.slots - moving} for rows in distinct.values())
+        return all(one == other for one, other in itertools.pairwise(owners))
+    return len(tables) <= 1 or (len(distinct) == 1 and frozenset() not in distinct)
 
 
 def describe_node(node: ClusterNode, indent: int = 0) -> str:

@@ -212,11 +212,12 @@ def execute(
     """Check all transfers of a plan, and then make one after the other."""
     console = context.console
     transfers, mover = Transfers(context, view, options), KeyMigrator(context, view, options)
-    routes = [transfers.route(source_id, target_id, slots) for (source_id, target_id), slots in plan.items()]
+    routes = [transfers.route(*ends, slots) for ends, slots in console.track("Checking the plan", plan.items())]
     with StopAtNextStep(console) as stop:
         for route in routes:
             count = len(route.slots)
-            transfers.begin(route)
+            if not simulate:
+                transfers.begin(route)
             console.line(f"Moving {count} slots from {route.source.master.address} to {route.target.master.address}")
             if simulate:
                 console.line("#" * count)

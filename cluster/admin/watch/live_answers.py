@@ -48,7 +48,7 @@ class Answer:
     info: Mapping[str, str]  # Empty if the server refused the login.
     at_ms: int  # Unix time.
     cluster_info: Mapping[str, str] = attrs.field(factory=dict)
-    rows: tuple[NodeRow, ...] = ()  # Empty outside of cluster mode.
+    rows: tuple[NodeRow, ...] = ()  # Empty outside of cluster mode, and unless the node is in the sample.
     sentinel_id: str = ""
     monitored: tuple[Monitored, ...] = ()
     jobs: tuple[Job, ...] | None = None  # The atomic slot migrations of a master; None: it was not asked.
@@ -65,9 +65,13 @@ class Answer:
         return next(row for row in self.rows if row.is_myself)
 
     @property
+    def is_cluster_node(self) -> bool:
+        return self.info.get("cluster_enabled") == "1"
+
+    @property
     def poll_request_count(self) -> int:
         """The number of requests that a master or replica has counted for this answer."""
-        return 3 + (self.jobs is not None) + (self.event_report is not None) if self.rows else 1
+        return (3 if self.rows else 1) + (self.jobs is not None) + (self.event_report is not None)
 
     def number(self, field: str) -> int:
         """Return a numeric field of INFO; 0 if it is missing."""

@@ -1,7 +1,7 @@
 """Merges the nodes' replies into one cluster state and event list for ``watch``, without I/O or a clock.
 
-Each polling round also yields the nodes to poll next. A node is shown while more than half of the responding nodes list
-it. Its own report overrides what others say, and the greater config epoch wins a contested slot.
+Each polling round also yields the nodes to poll next. A node is shown while more than half of the node tables list
+it. Its own table overrides what others say, and the greater config epoch wins a contested slot.
 
 Events are those of ``history``, plus what only polling reveals, such as an unresponsive node. If no node has an event
 log, failovers, migrations and membership changes are inferred from successive rounds. Times are Unix milliseconds.
@@ -10,7 +10,8 @@ log, failovers, migrations and membership changes are inferred from successive r
 from __future__ import annotations
 
 import enum
-from collections import Counter, deque
+import itertools
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 
 import attrs
@@ -18,7 +19,7 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.inspection.history_merge import EventReport, merge
 from cluster.admin.nodes.databases import total_keys
-from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.node_table import NodeRow, count_rows
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.migration_jobs import Job
 from cluster.admin.watch.live_answers import Answer
@@ -156,18 +157,10 @@ class ClusterSnapshot:
             (node for node in self.nodes.values() if node.is_master or node.master_id not in self.nodes),
             key=lambda node: (first_slot.get(node.node_id, SLOT_COUNT), node.colour, str(node.address)),
         )
-        return [
-            Shard(
-                master,
-                tuple(
-                    sorted(
-                        (node for node in self.nodes.values() if node.master_id == master.node_id),
-                        key=lambda node: str(node.address),
-                    )
-                ),
-            )
-            for master in masters
-        ]
+        replicas = defaultdict(list)
+        for node in sorted(self.nodes.values(), key=lambda node: str(node.address)):
+            replicas[node.master_id].append(node)
+        return [Shard(master, tuple(replicas[master.node_id])) for master in masters]
 
 
 EMPTY = ClusterSnapshot({}, (None,) * SLOT_COUNT, frozenset(), False)
@@ -194,6 +187,7 @@ class LiveModel:
     _seen: set[Address] = attrs.field(factory=set)  # The servers that have answered in any earlier round.
     _addresses: dict[str, Address] = attrs.field(factory=dict)  # Node id → where it is asked.
     _colours: dict[str, int] = attrs.field(factory=dict)
+    _sampled: Mapping[Address, Answer] = attrs.field(factory=dict)  # The latest answers with node tables.
     _claims: object = None
     _growing: tuple[str, str, int] | None = None  # The slots moved by the newest event: from, to, number.
     # By node id. Those of an unresponsive node stay.
@@ -233,36 +227,28 @@ class LiveModel:
     # Merging
 
     def _merge(self, answers: Mapping[Address, Answer]) -> ClusterSnapshot:
-        answers = {address: answer for address, answer in answers.items() if answer.rows}
-        if not answers:
+        sampled = {address: answer for address, answer in answers.items() if answer.rows}
+        others = {address: answer for address, answer in answers.items() if answer.is_cluster_node and not answer.rows}
+        if not sampled and not others:
             unresponsive = {
                 node_id: attrs.evolve(node, is_answering=False, requests_per_s=0, client_count=0)
                 for node_id, node in self.picture.nodes.items()
             }
             return attrs.evolve(self.picture, nodes=unresponsive, moves=())
-        own = {answer.myself.node_id: (address, answer) for address, answer in answers.items()}
-        listed = Counter(row.node_id for answer in answers.values() for row in answer.rows if not row.is_in_handshake)
-        members = [node_id for node_id, count in listed.items() if 2 * count > len(answers)]
-        rows: dict[str, NodeRow] = {}
-        for node_id in members:
-            if node_id in own:
-                rows[node_id] = own[node_id][1].myself
-            else:
-                rows[node_id] = max(
-                    (row for answer in answers.values() for row in answer.rows if row.node_id == node_id),
-                    key=lambda row: row.config_epoch,
-                )
+        self._sampled = sampled or self._sampled  # If the whole sample fails, the next round has a new one.
+        rows, opinions = _members([answer.rows for answer in self._sampled.values()])
+        own = {
+            node_id: (address, others[address])
+            for node_id, row in rows.items()
+            if (address := Address(row.host, row.port)) in others
+        }
+        own |= {answer.myself.node_id: (address, answer) for address, answer in sampled.items()}
         self._addresses = {
             node_id: own[node_id][0] if node_id in own else Address(row.host, row.port)
             for node_id, row in rows.items()
             if node_id in own or (row.host and row.port)
         }
         self._choose_colours(rows)
-        opinions: dict[str, Counter[str]] = {node_id: Counter() for node_id in members}
-        for answer in answers.values():
-            for row in answer.rows:
-                if row.node_id in opinions:
-                    opinions[row.node_id].update(row.flags)
         offsets = {node_id: answer.number("master_repl_offset") for node_id, (_, answer) in own.items()}
         owners = self._owners(rows)
         counts = Counter(owners)
@@ -274,7 +260,7 @@ class LiveModel:
             nodes[node_id] = self._measured(
                 node, own[node_id][1] if node_id in own else None, opinions[node_id], offsets
             )
-        serving = sum(answer.cluster_info.get("cluster_state") == "ok" for answer in answers.values())
+        serving = sum(answer.cluster_info.get("cluster_state") == "ok" for answer in self._sampled.values())
         moves = tuple(
             attrs.evolve(job, source_id=node_id)
             for node_id, (_, answer) in own.items()
@@ -286,7 +272,7 @@ class LiveModel:
             nodes,
             owners,
             open_slots.union(*(job.slots for job in moves)),
-            is_serving=2 * serving > len(answers),
+            is_serving=2 * serving > len(self._sampled),
             moves=moves,
         )
 
@@ -304,10 +290,11 @@ class LiveModel:
 
     def _choose_colours(self, rows: Mapping[str, NodeRow]) -> None:
         """Give each shard a colour of its own. A replica that becomes master keeps the colour."""
+        used = set(self._colours.values())
+        unused = (number for number in itertools.count() if number not in used)
         for node_id, row in sorted(rows.items(), key=lambda item: item[1].slot_ranges[:1] or ((SLOT_COUNT, 0),)):
             if not row.is_replica and node_id not in self._colours:
-                used = set(self._colours.values())
-                self._colours[node_id] = next(number for number in range(len(used) + 1) if number not in used)
+                self._colours[node_id] = next(unused)
         for node_id, row in rows.items():
             if row.is_replica and row.master_id in self._colours:
                 self._colours[node_id] = self._colours[row.master_id]
@@ -395,7 +382,7 @@ class LiveModel:
             if then.is_answering and not now.is_answering:
                 yield Severity.BAD, f"{now.address} does not answer"
             if now.is_answering and then.run_id and now.run_id != then.run_id:
-                if node_id not in self._event_reports:
+                if node_id not in self._event_reports or now.address not in self._sampled:
                     yield Severity.NOTE, f"{now.address} was restarted"
             elif now.is_answering and not then.is_answering and then.run_id:
                 yield Severity.GOOD, f"{now.address} answers again"
@@ -473,6 +460,21 @@ class LiveModel:
 
     def _name(self, node_id: str, *pictures: ClusterSnapshot) -> str:
         return next((str(picture.nodes[node_id].address) for picture in pictures if node_id in picture.nodes), node_id)
+
+
+def _members(tables: Sequence[Sequence[NodeRow]]) -> tuple[dict[str, NodeRow], dict[str, Counter[str]]]:
+    """Return the best row of each node that most tables list, and how many tables give the node each flag."""
+    best: dict[str, NodeRow] = {}
+    listed: Counter[str] = Counter()
+    flags: dict[str, Counter[str]] = defaultdict(Counter)
+    for row, count in count_rows(tables).items():
+        if row.is_in_handshake:
+            continue
+        listed[row.node_id] += count
+        best[row.node_id] = max(best.get(row.node_id, row), row, key=lambda one: (one.is_myself, one.config_epoch))
+        for flag in row.flags:
+            flags[row.node_id][flag] += count
+    return {node_id: row for node_id, row in best.items() if 2 * listed[node_id] > len(tables)}, flags
 
 
 def _timeline_event(event: noted.Event) -> Event:

@@ -1,13 +1,16 @@
 """The connections of the live view, which ask all servers at the same time, once a second.
 
 Uses asyncio, because Textual does. An unresponsive node does not delay the answers of others.
+
+Every node is asked for its own figures. The node tables and event logs of all nodes grow with the square of the
+cluster's size, so beyond 100 nodes only a sample is asked for them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Collection
 from typing import Any
 
 import attrs
@@ -25,6 +28,9 @@ from cluster.history.events import Party
 from cluster.resp.replies import INCOMPLETE, ReplyReader
 
 _ROUND_S = 1.0
+_ROWS_PER_ROUND = 10_000
+_SAMPLE_MIN = 5
+_WAIT_STEPS = 20
 _READ_BYTES = 65536
 _REPLY_BYTES_MAX = 16 << 20  # CLUSTER NODES has 4 MB for 1000 nodes that own every other slot.
 
@@ -55,16 +61,22 @@ class Poller:
     """The nodes that have refused CLUSTER GETSLOTMIGRATIONS on their present connection."""
     _event_reports: dict[Address, EventReport | None] = attrs.field(factory=dict)
     """The last events of each node. None: it has refused CLUSTER EVENTS on its present connection."""
+    _sample: list[Address] = attrs.field(factory=list)
+    """The nodes that are asked about the cluster."""
+    _progress: int = 0
+    """The number of connections made and of requests answered."""
 
-    async def ask(self, addresses: Iterable[Address], timeout_s: float) -> dict[Address, Answer]:
-        """Ask every node, and return the answers that arrive in time."""
+    async def ask(self, addresses: Collection[Address], timeout_s: float) -> dict[Address, Answer]:
+        """Ask every node, and return the answers. Stop waiting when no node has answered for ``timeout_s``."""
+        self._choose_sample(addresses)
         tasks = {asyncio.create_task(self._ask_node(address)): address for address in addresses}
+        all_done = asyncio.gather(*tasks, return_exceptions=True)
         try:
-            await asyncio.wait(tasks, timeout=timeout_s)
+            await self._wait(all_done, timeout_s)
         finally:
             for task in tasks:
                 task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await all_done
         answers: dict[Address, Answer] = {}
         for task, address in tasks.items():
             if not task.cancelled() and task.exception() is None:
@@ -72,6 +84,20 @@ class Poller:
         for address in self._streams.keys() - answers.keys():
             self._drop(address)
         return answers
+
+    def _choose_sample(self, addresses: Collection[Address]) -> None:
+        """Replace the sampled nodes that do not answer. The others stay, or differing opinions would flicker."""
+        places = {address: place for place, address in enumerate(self._sample)}
+        ranked = sorted(addresses, key=lambda one: (one not in self._streams, places.get(one, len(places)), hash(one)))
+        self._sample = ranked[: max(_ROWS_PER_ROUND // len(addresses), _SAMPLE_MIN)]
+
+    async def _wait(self, all_done: asyncio.Future[Any], timeout_s: float) -> None:
+        """Count short waits instead of reading a clock, so that no node times out because this process is busy."""
+        idle_steps = 0
+        while idle_steps < _WAIT_STEPS and not all_done.done():
+            before = self._progress
+            await asyncio.wait([all_done], timeout=timeout_s / _WAIT_STEPS)
+            idle_steps = idle_steps + 1 if self._progress == before else 0
 
     def close(self) -> None:
         for address in list(self._streams):
@@ -105,6 +131,7 @@ class Poller:
         login = None
         if address not in self._streams:
             self._streams[address] = await self._connect(address)
+            self._progress += 1
             login = self.credentials.auth_command()
         *_, reply = await self._call(address, *([login] if login else []), ("INFO",))
         at_ms = time.time_ns() // 1_000_000
@@ -113,6 +140,10 @@ class Poller:
             return Answer({}, at_ms)
         info = info_fields(_text(reply))
         if info.get("cluster_enabled") == "1":
+            if address not in self._sample:
+                if info.get("loading") == "1":
+                    raise ValueError("the node would refuse CLUSTER INFO")
+                return await self._with_jobs(address, Answer(info, at_ms))
             replies = await self._call(address, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
             answer = Answer.parse([_text(one) for one in (reply, *replies)], at_ms)
             return await self._with_events(address, await self._with_jobs(address, answer))
@@ -123,7 +154,7 @@ class Poller:
         return Answer(info, at_ms)
 
     async def _with_jobs(self, address: Address, answer: Answer) -> Answer:
-        may_have_jobs = not answer.myself.is_replica and (is_hashslot(answer.info) or is_valkey(answer.info))
+        may_have_jobs = answer.info.get("role") == "master" and (is_hashslot(answer.info) or is_valkey(answer.info))
         if not may_have_jobs or address in self._without_jobs:
             return answer
         jobs = parse_jobs(*await self._call(address, ("CLUSTER", "GETSLOTMIGRATIONS")))
@@ -164,6 +195,7 @@ class Poller:
             parser.feed(received)
             while (reply := parser.gets()) is not INCOMPLETE:
                 replies.append(reply)
+        self._progress += 1
         return replies
 
 

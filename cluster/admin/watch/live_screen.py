@@ -127,16 +127,10 @@ class LiveView(App[None]):
             panel.border_title = f"{title}: {label(values[-1])}" if values else title
             panel.update(_text(live_text.curve(values, *panel.content_size, label, colour)))
         events = self.report.events
-        clocks = [_clock_text(event.at_ms) for event in events]
+        clocks = [live_text.time_text(event.at_ms) for event in events]
         width = self.query_one("#events").content_size.width - 1  # The scroll bar may appear.
         lines = live_text.timeline(events, clocks, width) or [[("Nothing has happened yet.", live_text.FAINT)]]
         self.query_one("#timeline", Static).update(_text(lines))
-
-
-def _clock_text(unix_ms: int) -> str:
-    """Return the time of an event. The nodes also tell of earlier days."""
-    moment = time.localtime(unix_ms / 1000)
-    return time.strftime("%H:%M:%S" if moment[:3] == time.localtime()[:3] else "%b %d %H:%M", moment)
 
 
 def _text(lines: list[Line]) -> Text:

@@ -6,6 +6,7 @@ No line is longer than the width asked for. A line is a list of (text, style); s
 from __future__ import annotations
 
 import itertools
+import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeAlias
 
@@ -144,14 +145,15 @@ def slot_map(picture: ClusterSnapshot, width: int, rows: int) -> list[Line]:
     A range of slots shows the name of its owner once, in the row that has most of the range.
     """
     labels = _labels(picture.nodes.values())
+    working = {node.node_id for node in picture.nodes.values() if node.is_working}
     cell_count = width * rows
     owners: list[str | None] = []
     for cell in range(cell_count):
         first, after = cell * SLOT_COUNT // cell_count, (cell + 1) * SLOT_COUNT // cell_count
         slots = range(first, max(after, first + 1))
-        # Show a cell as uncovered if one of its slots has no owner.
-        uncovered = any(picture.owners[slot] is None for slot in slots)
-        owners.append(None if uncovered else picture.owners[slots[len(slots) // 2]])
+        # A cell can cover several masters, and must not hide a slot that none serves.
+        unserved = [owner for owner in picture.owners[slots.start : slots.stop] if owner not in working]
+        owners.append(None if None in unserved else (unserved or [picture.owners[slots[len(slots) // 2]]])[0])
     opened = {slot * cell_count // SLOT_COUNT for slot in picture.open_slots}
     lines: list[Line] = [[] for _ in range(rows)]
     for owner, run in itertools.groupby(range(cell_count), key=lambda cell: owners[cell]):
@@ -194,11 +196,16 @@ _LEFT_OUT_FIRST = ("slots", "keys", "memory", "clients", "req/s", "maxmemory")
 
 
 def node_table(picture: ClusterSnapshot, width: int, height: int) -> list[Line]:
-    """Return a line for each atomic slot migration, and one for each node. If these do not fit, each shard gets one."""
+    """Return a line for each atomic slot migration, and one for each node. If these do not fit, each shard gets one.
+
+    If the shards do not fit either, those with problems come first.
+    """
     shards = picture.shards()
     labels = _labels(picture.nodes.values())
     moves = [_move_line(picture, job, labels, width) for job in picture.moves]
     is_compact = len(moves) + len(picture.nodes) + 1 > height and any(shard.replicas for shard in shards)
+    if len(moves) + len(shards) + 1 > height:
+        shards.sort(key=_urgency)
     rows = []
     for shard in shards:
         for node in (shard.master,) if is_compact else (shard.master, *shard.replicas):
@@ -220,6 +227,13 @@ def node_table(picture: ClusterSnapshot, width: int, height: int) -> list[Line]:
     top = _Row((" ", ""), {name: name for name in widths}, [("replicas" if is_compact else "state", HEADING)])
     lines = [_line(row, widths, HEADING if row is top else "") for row in (top, *rows)]
     return [_cut(line, width) for line in (*moves, *lines)]
+
+
+def _urgency(shard: Shard) -> tuple[bool, ...]:
+    """Sort unserved slots first, then shards with an error, with a warning, and without a replica."""
+    styles = {style for node in (shard.master, *shard.replicas) for _text, style in _state(node)}
+    is_served = shard.master.is_working or not shard.master.slot_count
+    return is_served, BAD not in styles, WARNING not in styles, bool(shard.replicas)
 
 
 def _move_line(picture: ClusterSnapshot, job: Job, labels: dict[str, str], width: int) -> Line:
@@ -301,7 +315,10 @@ def _cut(line: Line, width: int) -> Line:
     """Shorten a line to the width. Control characters in the names that servers send become question marks."""
     kept: Line = []
     for text, style in line:
-        kept.append(("".join(char if char.isprintable() else "?" for char in text[:width]), style))
+        shown = text[:width]
+        if not shown.isprintable():
+            shown = "".join(char if char.isprintable() else "?" for char in shown)
+        kept.append((shown, style))
         width -= len(text)
         if width <= 0:
             break
@@ -309,6 +326,12 @@ def _cut(line: Line, width: int) -> Line:
 
 
 # The timeline
+
+
+def time_text(unix_ms: int) -> str:
+    """Return the time of an event, with the date unless it is today."""
+    moment = time.localtime(unix_ms / 1000)
+    return time.strftime("%H:%M:%S" if moment[:3] == time.localtime()[:3] else "%b %d %H:%M", moment)
 
 
 def timeline(events: Sequence[Event], clock_text: Sequence[str], width: int) -> list[Line]:

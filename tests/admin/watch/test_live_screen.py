@@ -79,6 +79,7 @@ def test_the_panels_show_a_cluster(size: tuple[int, int]) -> None:
 
 
 def test_a_missing_textual_is_explained_in_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.console.Console.has_screen", True)
     monkeypatch.setitem(sys.modules, "textual", None)
     monkeypatch.setitem(sys.modules, "textual.app", None)
     monkeypatch.delitem(sys.modules, "cluster.admin.watch.live_screen", raising=False)
