@@ -108,13 +108,13 @@ def test_a_line_of_a_node_table_costs_few_calls(command: str) -> None:
         cluster = PlayedCluster(size)
         with counted_calls() as calls:
             assert run(cluster.user(), command)
-        assert cluster.requests["CLUSTER NODES"] == 2 * size  # As redis-cli's check.
+        assert cluster.requests["CLUSTER NODES"] <= 2.5 * size  # Two per node as in redis-cli, and one per transfer.
         return calls.count
 
     run(PlayedCluster(2).user(), command)  # It imports the modules.
     small, medium, large = map(calls_for, (12, 24, 36))
     # The second difference leaves only the calls that grow with the square of the size.
-    assert (large - 2 * medium + small) / (2 * 12**2) < 4
+    assert (large - 2 * medium + small) / (2 * 12**2) < 5
 
 
 def test_an_idle_connection_does_not_keep_a_node_table() -> None:

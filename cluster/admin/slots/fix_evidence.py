@@ -9,7 +9,7 @@ from cluster.admin.errors import ReplyError
 from cluster.admin.inspection.check import count_keys
 from cluster.admin.nodes.databases import selected
 from cluster.admin.nodes.durable_shards import rules_of
-from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.node_table import NodeRow, ownership
 from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_nodes
 from cluster.admin.slots.fix_plan import Node
 
@@ -19,9 +19,15 @@ def read_evidence(view: ClusterView, slots: Collection[int]) -> list[Node]:
     tables = {node: read_nodes(node.link) for node in view.nodes}
     keys = {node: count_keys(node, sorted(slots)) for node in view.masters}
     in_use = {index for by_slot in keys.values() for counts in by_slot.values() for index in counts}
-    nodes = [_answering(node, rows, keys.get(node, {}), in_use) for node, rows in tables.items()]
-    rows = sorted((row for rows in tables.values() for row in rows), key=lambda row: (row.config_epoch, row.is_replica))
-    newest = {row.node_id: row for row in rows if view.by_id(row.node_id) is None}
+    # Nodes that agree share one map of the slots, which takes half a megabyte.
+    distinct = {ownership(rows): rows for rows in tables.values()}
+    owners = {claims: {slot: row.node_id for row in rows for slot in row.slots} for claims, rows in distinct.items()}
+    nodes = [
+        _answering(node, rows, owners[ownership(rows)], keys.get(node, {}), in_use) for node, rows in tables.items()
+    ]
+    answering = {node.node_id for node in view.nodes}
+    absent = [row for rows in tables.values() for row in rows if row.node_id not in answering]
+    newest = {row.node_id: row for row in sorted(absent, key=lambda row: (row.config_epoch, row.is_replica))}
     return nodes + [_absent(row) for row in newest.values()]
 
 
@@ -39,7 +45,13 @@ def has_changed(view: ClusterView, nodes: Iterable[Node], slots: Collection[int]
     return False
 
 
-def _answering(node: ClusterNode, rows: Sequence[NodeRow], keys: dict[int, dict[int, int]], in_use: set[int]) -> Node:
+def _answering(
+    node: ClusterNode,
+    rows: Sequence[NodeRow],
+    owners: dict[int, str],
+    keys: dict[int, dict[int, int]],
+    in_use: set[int],
+) -> Node:
     myself = ClusterNode.from_row(node.link, next(row for row in rows if row.is_myself))
     info = call_text(node.link, "INFO")
     return Node(
@@ -47,7 +59,7 @@ def _answering(node: ClusterNode, rows: Sequence[NodeRow], keys: dict[int, dict[
         str(node.address),
         master_id=myself.master_id,
         epoch=myself.config_epoch,
-        owners={slot: row.node_id for row in rows for slot in row.slots},
+        owners=owners,
         known_masters=frozenset(row.node_id for row in rows if "master" in row.flags),
         migrating=myself.migrating,
         importing=myself.importing,
