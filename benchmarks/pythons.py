@@ -21,7 +21,7 @@ name = platform.python_version() + next((f" of {maker}" for maker, is_it in make
 is_optimised = is_from_debian or "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
 print(json.dumps([name, is_optimised, sysconfig.get_config_var("SOABI")]))
 """
-"""A program that prints the fields of `Python`. It detects an optimised Python as .ci/find-python does."""
+"""A program that prints the fields of `Python`. It detects an optimised Python as tools/setup/find-python does."""
 
 
 class Python(NamedTuple):

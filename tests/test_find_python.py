@@ -1,4 +1,4 @@
-"""Tests of .ci/find-python, which chooses the Python for make."""
+"""Tests of tools/setup/find-python, which chooses the Python for make."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_the_best_python_on_the_path_is_printed(tmp_path: Path, pythons: list[st
     path = ":".join(str(tmp_path / traits) for traits in pythons)
 
     done = subprocess.run(
-        [REPOSITORY / ".ci/find-python"], env={"PATH": path}, capture_output=True, text=True, check=False
+        [REPOSITORY / "tools/setup/find-python"], env={"PATH": path}, capture_output=True, text=True, check=False
     )
 
     assert (done.returncode, done.stdout) == ((0, f"{tmp_path / best}/python3\n") if best else (1, ""))

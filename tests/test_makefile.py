@@ -36,8 +36,8 @@ def checkout(directory: Path, venv: str = ".venv") -> Path:
         os.utime(directory / name, (2, 2))
     shutil.copy(REPOSITORY / "Makefile", directory)
     python = 'echo "$PYTHON|$PYTHONPATH|$*" >> calls; [ "$1" != "$FAILING" ]'
-    for name, line in ((".ci/can-compile", '[ "$HASHSLOT_COMPILE" != 0 ]'), (f"{venv}/bin/python", python)):
-        (directory / name).parent.mkdir()
+    for name, line in (("tools/setup/can-compile", '[ "$HASHSLOT_COMPILE" != 0 ]'), (f"{venv}/bin/python", python)):
+        (directory / name).parent.mkdir(parents=True)
         (directory / name).write_text(f"#!/bin/sh\n{line}\n")
         (directory / name).chmod(0o755)
     return directory / venv / "bin" / "python"
@@ -73,12 +73,12 @@ def test_an_example_runs_the_best_build_that_is_up_to_date(
         os.utime(build / ".done", (built_at, built_at))
     *before, (_, path, _) = calls_of(tmp_path, example, HASHSLOT_COMPILE=choice)
     assert path == (str(tmp_path.resolve() / "build" / used) if used else "")
-    assert [words for _, _, words in before] == [".ci/make-mixed-build build/mixed"] * (used == "mixed")
+    assert [words for _, _, words in before] == ["tools/setup/make-mixed-build build/mixed"] * (used == "mixed")
 
 
 def test_an_example_runs_the_python_build_if_the_mixed_one_fails(tmp_path: Path) -> None:
     checkout(tmp_path)
-    _, path, words = calls_of(tmp_path, "six-node", FAILING=".ci/make-mixed-build")[-1]
+    _, path, words = calls_of(tmp_path, "six-node", FAILING="tools/setup/make-mixed-build")[-1]
     assert (path, words) == ("", "examples/six-node/six_node.py start")
 
 

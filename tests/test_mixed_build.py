@@ -1,4 +1,4 @@
-"""Tests of .ci/make-mixed-build. All but the last one use a package whose C extension has a single constant."""
+"""Tests of tools/setup/make-mixed-build. All but the last one use a package whose C extension has a single constant."""
 
 import os
 import shlex
@@ -15,7 +15,7 @@ from tests.support.tutorials import ExampleTerminal
 
 pytestmark = [pytest.mark.ci, pytest.mark.skipif(sys.platform != "linux", reason="make compiles only on Linux")]
 
-SCRIPT = ".ci/make-mixed-build"
+SCRIPT = "tools/setup/make-mixed-build"
 KERNEL = """
 #include <Python.h>
 #include "kernel.h"

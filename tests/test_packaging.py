@@ -226,14 +226,14 @@ def test_another_distribution_in_our_directory_is_noticed(tmp_path: Path) -> Non
     ids=["switched off", "no compiler"],
 )
 def test_the_six_node_example_says_why_it_uses_the_python_build(environment: dict[str, str], reason: str) -> None:
-    done = run(str(REPOSITORY / ".ci" / "can-compile"), sys.executable, **environment)
+    done = run(str(REPOSITORY / "tools/setup/can-compile"), sys.executable, **environment)
     assert done.returncode == 1
     assert f"Using the Python build, which serves fewer requests per second: {reason}" in done.stderr
 
 
 def test_make_finds_a_compiler_whose_command_has_several_words() -> None:
     """`env` stands in for ccache."""
-    done = run(str(REPOSITORY / ".ci" / "can-compile"), sys.executable, CC="env cc", HASHSLOT_COMPILE="1")
+    done = run(str(REPOSITORY / "tools/setup/can-compile"), sys.executable, CC="env cc", HASHSLOT_COMPILE="1")
     assert (done.returncode, done.stderr) == (0, "")
 
 

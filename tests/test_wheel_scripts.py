@@ -53,7 +53,8 @@ KIT_WHEEL = "hashslot_kit-1-py3-none-any.whl"
 def checkout(tmp_path: Path) -> Path:
     """Return a checkout on a machine that has a compiler for musl, and none for ARM."""
     shutil.copytree(REPOSITORY / ".ci", tmp_path / ".ci")
-    for name in ("cluster", "hashslot", "tools", "kit", "dist", "bin", ".venv/bin"):
+    shutil.copytree(REPOSITORY / "tools/setup", tmp_path / "tools/setup")
+    for name in ("cluster", "hashslot", "kit", "dist", "bin", ".venv/bin"):
         (tmp_path / name).mkdir(parents=True)
     for name in ("setup.py", "pyproject.toml", "MANIFEST.in", "README.md", "LICENSE", "calls"):
         (tmp_path / name).touch()

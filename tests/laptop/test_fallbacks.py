@@ -100,7 +100,7 @@ def test_make_compiles_on_macos_only_on_request(tmp_path: Path, choice: str | No
     (tmp_path / "uname").write_text("#!/bin/sh\necho Darwin\n")
     (tmp_path / "uname").chmod(0o755)
     environment = {"PATH": f"{tmp_path}:{os.defpath}", "CC": "true", **({"HASHSLOT_COMPILE": choice} if choice else {})}
-    command = [REPOSITORY / ".ci" / "can-compile", "true"]
+    command = [REPOSITORY / "tools/setup/can-compile", "true"]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert (done.returncode, PLAIN in done.stderr) == ((0, False) if choice else (1, True))
 
@@ -109,7 +109,7 @@ def test_the_environment_is_outside_a_dot_directory_where_icloud_could_hide_it(t
     for name, line in (("chflags", ""), ("python", '[ "$2" != venv ] || mkdir "$3" "$3/bin"')):
         (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
         (tmp_path / name).chmod(0o755)
-    command = ["sh", REPOSITORY / ".ci" / "make-venv", "python", ".venv"]
+    command = ["sh", REPOSITORY / "tools/setup/make-venv", "python", ".venv"]
     for _ in range(2):  # make repeats this when an upgrade has removed the environment's Python.
         subprocess.run(command, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=True)
         assert [path.resolve() for path in (tmp_path / ".venv").iterdir()] == [tmp_path / "venv.nosync" / "bin"]

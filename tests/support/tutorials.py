@@ -184,7 +184,7 @@ class ExampleTerminal(Terminal):
         (directory / "examples" / "starter.py").write_text(starter)
         (directory / "cluster").mkdir()
         (directory / ".venv" / ".runtime").touch()
-        self._add_program(".ci/can-compile", "false")
+        self._add_program("tools/setup/can-compile", "false")
 
     def adapt(self, text: str) -> str:
         for usual, patient in _FOR_A_BUSY_MACHINE.items():
