@@ -29,7 +29,7 @@ def on_ping(ctx: Context, link: Link, sender: Node | None, *, is_meet: bool) -> 
         _adopt(ctx, ip)
     if sender is not None and ip == myself.ip:
         sender.confirmed_my_ip = ip
-    return ip != myself.ip
+    return sender is not None and ip != myself.ip
 
 
 def review(ctx: Context) -> bool:
