@@ -398,7 +398,7 @@ COMMANDS: dict[str, Command] = {
         add_options=_create_options,
         example="create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 "
         "127.0.0.1:7005",
-        more="The nodes must run in cluster mode, hold no keys and know no other nodes. A cluster needs at least\n"
+        more="The nodes must run in cluster mode, have no keys or slots, and know only each other. A cluster needs\n"
         "three masters, except that with --replicas 2 or more, one or two are enough and their shards get\n"
         "durable-writes yes. Where possible, replicas are placed on different hosts from their masters.",
     ),

@@ -18,6 +18,7 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused, ReplyError, UsageError
+from cluster.admin.nodes.lookup import without_url
 from cluster.admin.nodes.view import ClusterView, load_view, read_nodes, report_absent, require_cluster_mode
 from cluster.admin.open_files import require_open_files
 from cluster.machine import MACHINE
@@ -36,24 +37,28 @@ RUNNERS: Final[dict[str, _Runner]] = {}
 """The function of each command, by the command's name."""
 
 
-def _runs(name: str, *, waits_for_loads: bool = False) -> Callable[[_Runner], _Runner]:
+def _runs(name: str, *, waits_for_loads: bool = False, takes_addresses: bool = False) -> Callable[[_Runner], _Runner]:
     """Declare the function of a command.
 
     A command that changes the cluster ``waits_for_loads``, because it would otherwise stop halfway at a loading node.
+    The first word is an address, which can be a URL. So are the other words of a command that ``takes_addresses``.
     """
 
     def declare(runner: _Runner) -> _Runner:
-        def run_waiting(context: Context, arguments: argparse.Namespace) -> bool:
-            context.waits_for_loads = not getattr(arguments, "simulate", False)  # A dry run changes nothing.
+        def run(context: Context, arguments: argparse.Namespace) -> bool:
+            # A dry run changes nothing.
+            context.waits_for_loads = waits_for_loads and not getattr(arguments, "simulate", False)
+            count = len(arguments.words) if takes_addresses else 1
+            arguments.words[:count] = [without_url(context, word) for word in arguments.words[:count]]
             return runner(context, arguments)
 
-        RUNNERS[name] = run_waiting if waits_for_loads else runner
-        return RUNNERS[name]
+        RUNNERS[name] = run
+        return run
 
     return declare
 
 
-@_runs("create", waits_for_loads=True)
+@_runs("create", waits_for_loads=True, takes_addresses=True)
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.create import create_cluster
     from cluster.admin.membership.plain_hints import describe_plain_ports
@@ -123,7 +128,7 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
         with_unreachable_masters=arguments.fix_with_unreachable_masters,
         move=_move_options(arguments),
     )
-    return fix_cluster(context, _load(context, arguments), options, MACHINE.process.new_random())
+    return fix_cluster(context, _load(context, arguments), options)
 
 
 @_runs("reshard", waits_for_loads=True)
@@ -152,7 +157,7 @@ def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
     return rebalance(context, _load(context, arguments), options, move_options)
 
 
-@_runs("meet", waits_for_loads=True)
+@_runs("meet", waits_for_loads=True, takes_addresses=True)
 def run_meet(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import meet
 
@@ -167,7 +172,7 @@ def run_replicate(context: Context, arguments: argparse.Namespace) -> bool:
     return replicate(context, _address(arguments.words[0]), arguments.words[1])
 
 
-@_runs("add-node", waits_for_loads=True)
+@_runs("add-node", waits_for_loads=True, takes_addresses=True)
 def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import add_node
 
@@ -392,7 +397,7 @@ def run_hotkeys(context: Context, arguments: argparse.Namespace) -> bool:
     return show_hot_keys(context, view, by=arguments.by, seconds=seconds, count=count, replace=arguments.replace)
 
 
-@_runs("copy-config", waits_for_loads=True)
+@_runs("copy-config", waits_for_loads=True, takes_addresses=True)
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.copy_config import copy_config
 

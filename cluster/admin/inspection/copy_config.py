@@ -11,7 +11,14 @@ from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
-from cluster.admin.nodes.node_config import read_libraries, read_setting, read_users, save_changes, shell_line
+from cluster.admin.nodes.node_config import (
+    read_libraries,
+    read_setting,
+    read_users,
+    require_setting,
+    save_changes,
+    shell_line,
+)
 from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.user_rules import portable_rules
 from cluster.admin.passwords import without_hashes
@@ -67,6 +74,8 @@ def copy_config(
             for subject, command in commands.items():
                 call(target, *command)
                 copied.append(subject)
+            for name, value in values.items():
+                require_setting(target, name, value)
             is_kept = save_changes(target, has_settings=bool(settings), has_users=bool(users))
         except NodeError as error:
             reason = f"{address} refuses: {error.text}" if isinstance(error, ReplyError) else str(error)

@@ -5,7 +5,7 @@ Gossip does not repair these states, because that would undo CLUSTER RESET or CL
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from cluster.admin.nodes.node_table import NodeRow, count_rows
 from cluster.admin.nodes.view import ClusterNode
@@ -28,13 +28,13 @@ def find(tables: Mapping[ClusterNode, Sequence[NodeRow]]) -> Iterator[tuple[str,
             listed_by = [other for other in tables if other is not node and node.node_id in _ids(tables[other])]
             yield (
                 f"{node.address} knows no other node, but {len(listed_by)} nodes still list it, as after CLUSTER RESET",
-                f"to add it again, {_meet(node, listed_by[0])}; "
+                f"to add it again, {_meet(rows, listed_by[0])}; "
                 f"to remove it, run CLUSTER FORGET {node.node_id} on every other node",
             )
         elif node.node_id not in listed_ids and not is_meeting and (members := _members_known_to(node, tables)):
             yield (
                 f"{node.address} lists other nodes, but none of them lists it: it was forgotten, or its MEET was lost",
-                f"to add it, {_meet(node, members[0])}; to remove it, stop it",
+                f"to add it, {_meet(rows, members[0])}; to remove it, stop it",
             )
 
 
@@ -47,6 +47,8 @@ def _members_known_to(node: ClusterNode, tables: Mapping[ClusterNode, Sequence[N
     return [other for other, table in tables.items() if other.node_id in known and len(table) > 1]
 
 
-def _meet(node: ClusterNode, member: ClusterNode) -> str:
+def _meet(rows: Iterable[NodeRow], member: ClusterNode) -> str:
     bus_port = f" {member.bus_port}" if member.bus_port else ""
-    return f"run CLUSTER MEET {member.address.host} {member.address.port}{bus_port} on it"
+    listed = [row for row in rows if row.node_id == member.node_id and row.host]
+    known = min(listed, key=lambda row: row.is_myself, default=None) or member.address
+    return f"run CLUSTER MEET {known.host} {known.port}{bus_port} on it"

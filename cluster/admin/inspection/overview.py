@@ -14,6 +14,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, Reply, call
 from cluster.admin.errors import NodeError, ReplyError, UsageError
 from cluster.admin.nodes.databases import sum_over_databases
+from cluster.admin.nodes.node_config import require_setting
 from cluster.admin.nodes.view import ClusterNode, ClusterView, report_absent
 from cluster.admin.passwords import shown_command
 from cluster.admin.printable import printable_name
@@ -129,6 +130,7 @@ def set_node_timeout(context: Context, view: ClusterView, timeout_ms: int) -> bo
         try:
             call(node.link, "CONFIG", "SET", "cluster-node-timeout", timeout_ms)
             call(node.link, "CONFIG", "REWRITE")
+            require_setting(node.link, "cluster-node-timeout", str(timeout_ms))
         except NodeError as error:
             reason = error.text if isinstance(error, ReplyError) else str(error)
             console.error(f"ERR setting node-timeout for {node.address}: {reason}")

@@ -5,5 +5,5 @@
 - Changing roles: ``switchover``, ``switchover_plan``.
 - Removing: ``removal``, ``forget``, and ``shrink`` with ``shrink_plan``, ``shrink_names`` and ``shrink_capacity``.
 - Stopping: ``shutdown``, ``shutdown_plan``.
-- ``data_checks`` refuses changes that would lose keys.
+- ``data_checks`` refuses changes that would lose keys, and ``read_back`` confirms the result.
 """

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused
@@ -14,7 +13,7 @@ from cluster.admin.nodes.durable_shards import require_eligible, sole_writes
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
-from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.migration_checks import require_known_types
 
 
@@ -71,15 +70,11 @@ def require_no_import(view: ClusterView, node_id: str) -> None:
         )
 
 
-def require_no_slot_conflicts(context: Context, view: ClusterView, newcomers: Sequence[ClusterNode]) -> None:
-    """Refuse outside nodes that claim slots with keys, because a master deletes the keys of slots that it loses.
-
-    A joining node also brings in all the nodes that it knows.
-    """
+def require_no_slot_conflicts(view: ClusterView, joining: Sequence[ClusterView]) -> None:
+    """Refuse outside nodes that claim slots with keys, because a master deletes the keys of slots that it loses."""
     known = {row.node_id for row in read_nodes(view.contact.link)}
     met = list(view.masters)
-    views = (load_view(context, node.address) for node in newcomers if node.node_id not in known)
-    for newcomer in (master for other in views for master in other.masters if master.node_id not in known):
+    for newcomer in (master for other in joining for master in other.masters if master.node_id not in known):
         for loser, winner in _possible_outcomes(newcomer, met):
             if slots := count_keys(loser, sorted(loser.slots & winner.slots)).keys():
                 raise Refused(

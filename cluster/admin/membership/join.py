@@ -14,11 +14,15 @@ from collections.abc import Sequence
 
 from cluster.admin.address import BUS_PORT_OFFSET, resolve_ip
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, raise_error
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, call, raise_error, read_info
 from cluster.admin.errors import Refused, UsageError
 from cluster.admin.nodes.node_table import NodeRow, ownership
+from cluster.admin.nodes.peer_address import is_local, peer_address
 from cluster.admin.nodes.tokens import require_one_token
+from cluster.admin.nodes.versions import is_redis_from, is_valkey
 from cluster.admin.nodes.view import ClusterNode, read_nodes
+from cluster.net.hosts import is_loopback
 
 _POLL_MS = 100
 # redis-cli repeatedly reports the links that are down, first after 20 seconds and 0.15 more per node. Here they are
@@ -26,26 +30,39 @@ _POLL_MS = 100
 _WARN_AFTER_MS = 20_000
 _WARN_AFTER_MS_PER_NODE = 150
 _GIVE_UP_FACTOR = 3
+_STALL_S = 2
+_BLACKLIST_MS = 60_000
+_BLACKLIST_NOTE = "After del-node or CLUSTER FORGET, a cluster ignores the removed node for a minute."
 _MEET_AGAIN_S = 10  # A busy node can let a handshake time out, and no node repeats it.
 
 
-def meet_command(node: ClusterNode) -> tuple[Argument, ...]:
-    """Return the command that makes its receiver meet ``node``. CLUSTER MEET needs an IP address, not a name."""
-    ip = resolve_ip(node.address.host)
-    if ip is None:
-        raise UsageError(f"Invalid IP address or hostname specified: {node.address.host}")
-    if node.bus_port in (0, node.address.port + BUS_PORT_OFFSET):
-        return ("CLUSTER", "MEET", ip, node.address.port)
-    return ("CLUSTER", "MEET", ip, node.address.port, node.bus_port)
+def meet_command(node: ClusterNode, peers: Sequence[ClusterNode]) -> tuple[Argument, ...]:
+    """Return the command that makes its receiver meet ``node``, which some of ``peers`` may know."""
+    host, port = peer_address(node, peers)
+    # CLUSTER MEET needs an IP address. A peer on the node's machine may know it by a loopback address.
+    ips = [ip for ip in map(resolve_ip, (host, node.address.host)) if ip]
+    if not ips:
+        raise UsageError(f"Invalid IP address or hostname specified: {host}")
+    command = ("CLUSTER", "MEET", min(ips, key=is_loopback), port)
+    return command if node.bus_port in (0, port + BUS_PORT_OFFSET) else (*command, node.bus_port)
 
 
-def introduce(first: ClusterNode, others: Sequence[ClusterNode]) -> None:
-    """Make each of ``others`` meet ``first``. They get to know each other by gossip."""
-    command = meet_command(first)
+def introduce(members: Sequence[ClusterNode], others: Sequence[ClusterNode]) -> None:
+    """Make each of ``others`` meet the first of ``members``. Gossip tells them about the rest.
+
+    If only a loopback address of that member is known, it sends the MEET to the nodes on other machines instead.
+    """
+    first = members[0]
+    command = meet_command(first, members[1:])
+    remote = {node for node in others if is_loopback(str(command[2])) and not is_local(node.address)}
     for node in others:
-        node.link.send(*command)
+        if node in remote:
+            call(first.link, *meet_command(node, ()))
+        else:
+            node.link.send(*command)
     for node in others:
-        raise_error(node.link, node.link.receive())
+        if node not in remote:
+            raise_error(node.link, node.link.receive())
 
 
 class _Tables:
@@ -54,6 +71,7 @@ class _Tables:
     def __init__(self, nodes: Sequence[ClusterNode]) -> None:
         self._nodes = nodes
         self._ids = {node.node_id for node in nodes}
+        self._index = {node.node_id: index for index, node in enumerate(nodes)}
         self._tables: list[list[NodeRow]] = []
         self._known: list[set[str]] = []
         """The ids in each table. A node in handshake has a random placeholder as its id, which does not count."""
@@ -72,12 +90,24 @@ class _Tables:
         """Return whether a node is still alone, or has a handshake that has not ended."""
         return any(len(rows) == 1 or any(row.is_in_handshake for row in rows) for rows in self._tables)
 
+    def count_of_known_nodes(self) -> int:
+        return sum(map(len, self._known))
+
+    def ignoring(self, node: ClusterNode) -> list[ClusterNode]:
+        """Return the members that do not list ``node``, although it is connected to them."""
+        rows = self._tables[self._index[node.node_id]]
+        members = self._ids & self._known[0]
+        reached = [self._index[row.node_id] for row in rows if row.is_connected and row.node_id in members]
+        return [self._nodes[index] for index in reached if node.node_id not in self._known[index]]
+
+    def has_met_first(self, node: ClusterNode) -> bool:
+        return self._nodes[0].node_id in self._known[self._index[node.node_id]] and node.node_id in self._known[0]
+
     def needs_meet(self, node: ClusterNode) -> bool:
         """Return whether a further CLUSTER MEET of ``node`` with the first node is useful and safe."""
-        of_first, its = self._known[0], self._known[[one.node_id for one in self._nodes].index(node.node_id)]
-        has_met = self._nodes[0].node_id in its and node.node_id in of_first
+        of_first, its = self._known[0], self._known[self._index[node.node_id]]
         is_in_other_cluster = bool(its - self._ids - of_first)  # A MEET would merge the two clusters.
-        return not has_met and not is_in_other_cluster
+        return not self.has_met_first(node) and not is_in_other_cluster
 
 
 def wait_for_join(
@@ -93,7 +123,8 @@ def wait_for_join(
     warn_after_ms = _WARN_AFTER_MS + _WARN_AFTER_MS_PER_NODE * len(nodes)
     give_up_after_ms = warn_after_ms * _GIVE_UP_FACTOR
     tables = _Tables(nodes)
-    seconds, has_warned = 0, False
+    seconds, known_count, has_warned = 0, 0, False
+    ignored: ClusterNode | None = None
 
     with console.progress("Joining", len(nodes)) as bar:
 
@@ -104,7 +135,12 @@ def wait_for_join(
             return knowing == len(nodes) and (tables.agree_on_owners() or not must_agree)
 
         def on_wait(waited_ms: int) -> None:
-            nonlocal seconds, has_warned
+            nonlocal seconds, known_count, has_warned, ignored
+            # Once: the links that are down show the operator which port to open, while there is still time.
+            if waited_ms > warn_after_ms and not has_warned:
+                has_warned = True
+                if not _warn_of_missing_links(context, nodes) and (ignored := next(filter(tables.ignoring, new), None)):
+                    console.complain(f"*** Waiting for all nodes to accept {ignored.address}. {_BLACKLIST_NOTE}")
             if waited_ms // 1000 > seconds:
                 seconds += 1
                 if not bar.replaces_lines:
@@ -114,14 +150,23 @@ def wait_for_join(
                     require_one_token(context, nodes)
                 # Every ten seconds: a handshake may have timed out.
                 if seconds % _MEET_AGAIN_S == 0 and (strangers := list(filter(tables.needs_meet, new))):
-                    introduce(nodes[0], strangers)
-            # Once: the links that are down show the operator which port to open, while there is still time.
-            if waited_ms > warn_after_ms and not has_warned:
-                has_warned = True
-                _warn_of_missing_links(context, nodes)
+                    introduce(nodes, strangers)
+                if seconds % _STALL_S == 0:
+                    known_count, earlier = tables.count_of_known_nodes(), known_count
+                    if known_count == earlier:
+                        _meet_directly(tables, nodes, new)
 
         joined = context.wait_until(has_joined, give_up_after_ms, _POLL_MS, on_wait)
+        if not joined and ignored is not None:
+            seconds = 0
+            joined = context.wait_until(has_joined, _BLACKLIST_MS, _POLL_MS, on_wait)
     console.line()
+    if not joined and ignored is not None:
+        raise Refused(
+            f"[ERR] The nodes did not join: {ignored.address} reaches nodes that do not accept it.",
+            hint=f"{_BLACKLIST_NOTE} The nodes must also reach its bus port. To try again:\n"
+            f"  {PROGRAM} meet {nodes[0].address} {ignored.address}",
+        )
     if not joined:
         raise Refused(
             f"[ERR] The nodes did not join within {give_up_after_ms // 1000} seconds.",
@@ -130,14 +175,31 @@ def wait_for_join(
         )
 
 
-def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> None:
+def _meet_directly(tables: _Tables, nodes: Sequence[ClusterNode], new: Sequence[ClusterNode]) -> None:
+    """Introduce new nodes to the members that gossip has not told about them.
+
+    For a minute after CLUSTER FORGET, a member ignores gossip about the node, but accepts its MEET. That does not help
+    with Redis 7.2 or later and Valkey, which tell each other to remove the node again until the minute is over.
+    """
+    unknown: dict[ClusterNode, list[ClusterNode]] = {}
+    for node in filter(tables.has_met_first, new):
+        for member in tables.ignoring(node):
+            unknown.setdefault(member, []).append(node)
+    infos = (read_info(node.link, "server") for node in nodes)
+    if unknown and not any(is_valkey(info) or is_redis_from(info, (7, 2)) for info in infos):
+        for member, strangers in unknown.items():
+            introduce([member, nodes[0]], strangers)
+
+
+def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> bool:
+    """Print the links that are down, and return whether there are any."""
     missing: dict[tuple[str, int, int], list[ClusterNode]] = {}
     for node in nodes:
         for row in read_nodes(node.link, REPLY_TIMEOUT_S):
             if not row.is_myself and (not row.is_connected or row.is_in_handshake):
                 missing.setdefault((row.host, row.port, row.bus_port), []).append(node)
     if not missing:
-        return
+        return False
     context.console.line()
     lines = [f"Warning: {len(missing)} node(s) may be unreachable"]
     for (host, port, bus_port), seen_from in missing.items():
@@ -151,3 +213,4 @@ def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> No
             "Remember that cluster bus ports are different from standard instance ports."
         )
     context.console.error("\n".join(lines))
+    return True

@@ -17,6 +17,7 @@ from cluster.admin.errors import NodeError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
 from cluster.admin.membership.forget import forget
+from cluster.admin.membership.read_back import require_forgotten
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.lookup import find_node_id
 from cluster.admin.nodes.node_table import NodeRow
@@ -79,6 +80,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     _report_unreachable(
         context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members]
     )
+    if all(outcomes):
+        require_forgotten(members.values(), {node_id})
     return all(outcomes)
 
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from cluster.admin.address import Address, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
-from cluster.admin.errors import NodeError, Refused
+from cluster.admin.errors import NodeError, Refused, UsageError
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
 from cluster.machine import MACHINE
@@ -37,6 +37,20 @@ def find_node_id(context: Context, name: str, nodes: Sequence[ClusterNode], aske
 def address_in(name: str) -> Address | None:
     """Return the address in ``host:port`` or a URL, and None for any other name."""
     return parse_url(name).address if is_url(name) else parse_address(name)
+
+
+def without_url(context: Context, word: str) -> str:
+    """Return a URL as ``host:port``, and any other word unchanged.
+
+    All connections share one login, so this raises UsageError for a URL whose login or TLS would be ignored.
+    """
+    if not is_url(word):
+        return word
+    url, given = parse_url(word), context.credentials
+    has_login = url.password in (None, given.password) and url.user in (None, given.user or "default")
+    if not has_login or (url.is_tls and given.tls is None):
+        raise UsageError("[ERR] The login and TLS of a URL apply to all nodes, so give that URL with -u as well.")
+    return str(url.address)
 
 
 def _matches(

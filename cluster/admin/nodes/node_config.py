@@ -19,7 +19,7 @@ from cluster.admin.connection import (
     raise_error,
     read_info,
 )
-from cluster.admin.errors import ReplyError
+from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.printable import printable_name
 
 _OWN_DIRECTIVES: Final = (
@@ -36,6 +36,12 @@ _OWN_DIRECTIVES: Final = (
 def read_setting(link: Link, name: str) -> str | None:
     """Return a directive's value, or None if the node does not tell it. Raises a temporary ReplyError."""
     return _text_pairs(call_optional(link, "CONFIG", "GET", name)).get(name)
+
+
+def require_setting(link: Link, name: str, value: str) -> None:
+    """Raise NodeError if the node reports another value. The error shows no value, which can be a password."""
+    if read_setting(link, name) not in (None, value):
+        raise NodeError(link.address, f"{link.address} has accepted {name}, but reports another value.")
 
 
 def read_replica_priority(link: Link) -> int:

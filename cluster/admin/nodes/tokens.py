@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator, Sequence
 from itertools import product
 
@@ -9,6 +10,7 @@ from cluster.admin.address import BUS_PORT_OFFSET, resolve_ip
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import info_field
 from cluster.admin.errors import Refused
+from cluster.admin.nodes.peer_address import peer_address
 from cluster.admin.nodes.view import ClusterNode
 from cluster.net.hosts import without_colons
 
@@ -35,10 +37,12 @@ def _kept_apart(nodes: Sequence[ClusterNode]) -> Iterator[tuple[ClusterNode, Clu
             infos.append((node, reply.decode(errors="replace")))
     without = [node for node, info in infos if info_field(info, "cluster_token") in (None, "none")]
     yield from product([node for node, info in infos if demands_token(info)], without)
+    bus_address = functools.cache(lambda node: _bus_address(node, nodes[:2]))
     for node, info in infos:
         if addresses := info_field(info, "cluster_token_refused_by"):
-            yield from ((node, other) for other in nodes if _bus_address(other) in addresses.split(","))
+            yield from ((node, other) for other in nodes if bus_address(other) in addresses.split(","))
 
 
-def _bus_address(node: ClusterNode) -> str:
-    return without_colons(f"{resolve_ip(node.address.host)}:{node.bus_port or node.address.port + BUS_PORT_OFFSET}")
+def _bus_address(node: ClusterNode, peers: Sequence[ClusterNode]) -> str:
+    host, port = peer_address(node, peers)
+    return without_colons(f"{resolve_ip(host)}:{node.bus_port or port + BUS_PORT_OFFSET}")

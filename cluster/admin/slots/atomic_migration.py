@@ -11,7 +11,7 @@ The *grant* (job state ``failover-granted``) is the point at which the source le
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 
 import attrs
 
@@ -69,6 +69,10 @@ def _failed_saves(node: ClusterNode) -> list[str]:
 
 class Cancelled(AdminError):
     """A migration that the user has cancelled. Its slots remain at the source."""
+
+
+class PlanOutdated(Refused):
+    """A migration that has not started, because another command has taken some of its slots."""
 
 
 class OutcomeUnknown(AdminError):
@@ -156,6 +160,8 @@ class AtomicMigration:
         running = [job for job in jobs or () if job.is_open]
         job = next((job for job in running if job.name == self._name or job.slots & self.slots), None)
         if job is not None:
+            if job.name != self._name and not self._is_same_migration(job):
+                raise PlanOutdated(f"[ERR] Another migration is moving some of these slots from {source.address}.")
             self._name = job.name
             on_progress(job)
             self._require_disks(job)
@@ -172,6 +178,8 @@ class AtomicMigration:
         if has_target and self.slots <= self.target.master.slots:
             return True
         if not self.slots <= read_myself(source.link).slots:
+            if not self._starts and not self._name:
+                self._require_planned_owner()
             raise NodeError(source.address, f"Neither {source.address} nor its target has all slots of the migration.")
         if stop.is_requested:
             raise Cancelled("*** Stopped.")
@@ -181,6 +189,17 @@ class AtomicMigration:
             raise NodeError(self.target.master.address, f"The shard of {self.target.master.address} has no master.")
         self._start(jobs or [])
         return False
+
+    def _is_same_migration(self, job: Job) -> bool:
+        """Return whether a job that this run has not seen yet does exactly the requested work."""
+        return job.slots == self.slots and self.target.has(job.target_id)
+
+    def _require_planned_owner(self) -> None:
+        """Raise PlanOutdated if another command has moved some of the slots. Waiting helps only in a failover."""
+        source = self.source.master
+        owners = [row.node_id for row in read_nodes(source.link) if not self.slots.isdisjoint(row.slots)]
+        if not any(all(map(shard.has, owners)) for shard in (self.source, self.target)):
+            raise PlanOutdated(f"[ERR] Some of these slots have left {source.address} since the plan was made.")
 
     def _require_disks(self, job: Job) -> None:
         """Raise NodeError while a disk fails after the grant. The nodes wait for it without a limit."""
@@ -254,7 +273,7 @@ class AtomicMigration:
                 raise
             raise Refused(str(error)) from None
         known = {job.name for job in earlier}
-        new = (job for job in read_jobs(source.link) or () if job.name not in known and job.slots & self.slots)
+        new = (job for job in read_jobs(source.link) or () if job.name not in known and self._is_same_migration(job))
         self._name = next((job.name for job in new), "")
 
     def _outage(self, shard: Shard) -> NodeError | None:
@@ -337,24 +356,3 @@ class AtomicMigration:
         node.flags, node.master_id, node.config_epoch = found.flags, found.master_id, found.config_epoch
         node.slots = found.slots
         return True
-
-
-def wait_for_agreement(context: Context, nodes: Iterable[ClusterNode], moves: Sequence[AtomicMigration]) -> None:
-    """Wait until the nodes report the new owners after these migrations."""
-    waiting = list(nodes) if moves else []
-    targets = {member.node_id for move in moves for member in move.target.members}
-
-    def names_old_owner(node: ClusterNode) -> bool:
-        try:
-            slots = {row.node_id: row.slots for row in read_nodes(node.link, only=targets)}
-        except NodeError:
-            return False  # Gossip tells it when it is back.
-        return any(move.slots.difference(*(slots.get(it.node_id, ()) for it in move.target.members)) for move in moves)
-
-    def all_agree() -> bool:
-        waiting[:] = filter(names_old_owner, waiting)
-        return not waiting
-
-    if not context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS // 5):
-        names = ", ".join(str(node.address) for node in waiting)
-        context.console.complain(f"*** The slots have moved, but {names} did not hear of it in time.")

@@ -16,13 +16,13 @@ from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.nodes.lookup import find_node
+from cluster.admin.nodes.lookup import address_in, find_node
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent
 from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
 from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
-from cluster.admin.slots.reshard import maybe_open
+from cluster.admin.slots.reshard import maybe_open, repair_hint
 from cluster.admin.slots.slot_costs import MEASURES
 from cluster.admin.slots.transfers import Route, Transfers, describe_job
 from cluster.slots.hashing import SLOT_COUNT
@@ -127,7 +127,12 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     if check_cluster(context, view, quiet=True).errors:
         raise Refused(
             "*** Please fix your cluster problems before rebalancing",
-            hint=f"Try: redis-cluster-cli fix {view.contact.address}",
+            hint=repair_hint(view),
+        )
+    if empty := [str(node.address) for node in view.masters if node.node_id not in slots_of]:
+        console.complain(
+            f"*** Masters without slots get none: {', '.join(empty)}. To include them:\n"
+            f"  redis-cluster-cli rebalance {view.contact.address} --use-empty-masters{_plan_options(options)}"
         )
     total_weight = sum(weights.values())
     if total_weight <= 0:
@@ -151,6 +156,16 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     _show_balances(context, view, slots_of, plan)
     execute(context, view, plan, move_options, simulate=options.simulate)
     return True
+
+
+def _plan_options(options: RebalanceOptions) -> str:
+    """Return the options that the user has given for the plan, as the end of a command line."""
+    words = ["--simulate"] * options.simulate + ["--by", options.by] * (options.by in MEASURES)
+    if options.threshold_percent != DEFAULT_THRESHOLD_PERCENT:
+        words += ["--threshold", f"{options.threshold_percent:g}"]
+    if options.weights:
+        words += ["--weight", *(f"{address_in(name) or name}={weight:g}" for name, weight in options.weights.items())]
+    return "".join(f" {word}" for word in words)
 
 
 def after_open_jobs(context: Context, view: ClusterView, options: MigrationOptions) -> ClusterView:
@@ -225,6 +240,7 @@ def execute(
             with console.progress("Moving slots", count) as bar:
                 if not _migrate_atomically(transfers, route, bar, stop):
                     _move_key_by_key(mover, route, bar, stop)
+                    transfers.end(route)
                 elif not bar.replaces_lines:
                     console.part("#" * count)
             if not bar.replaces_lines:

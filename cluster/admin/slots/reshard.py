@@ -24,7 +24,7 @@ from cluster.admin.nodes.lookup import find_node
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
 from cluster.admin.passwords import without_logins
-from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown
+from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown, PlanOutdated
 from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import Job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
@@ -92,7 +92,7 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     jobs = jobs_of(view.masters)
     problems = UsageError(
         "*** Please fix your cluster problems before resharding",
-        hint=f"Try: redis-cluster-cli fix {view.contact.address}",
+        hint=repair_hint(view),
     )
     has_problems = bool(check_cluster(context, view).errors)
     if has_problems and not any(job.is_open for job in jobs):  # Nodes disagree while a job's slots change hands.
@@ -107,6 +107,15 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
         raise Aborted("*** Not accepted. Nothing was changed.")
     return execute(transfers, plan, routes)
+
+
+def repair_hint(view: ClusterView) -> str:
+    """Return the next step for a cluster that fails the check."""
+    if len(view.nodes) > 1 and not view.unreachable_masters and not any(node.slots for node in view.nodes):
+        return (
+            f"No node has slots yet. Try: redis-cluster-cli create {' '.join(str(one.address) for one in view.nodes)}"
+        )
+    return f"Try: redis-cluster-cli fix {view.contact.address}"
 
 
 def _plan_by_count(
@@ -128,6 +137,11 @@ def _plan_by_count(
     moves = rest_of_plan(slots_of, slot_count, [job for job in jobs if _goes_to(view, job, target.node_id)])
     if moves is None:
         moves = choose_slots(slots_of, slot_count)
+        if not moves:
+            raise Refused("*** The source nodes have no slots. Nothing was changed.")
+        if len(moves) < slot_count:
+            cause = "the sources have no more" if len(moves) == sum(map(len, slots_of.values())) else "of rounding"
+            context.console.complain(f"*** The plan has only {len(moves)} of {slot_count} slots, because {cause}.")
     else:
         context.console.complain(f"*** Continuing an interrupted reshard: {len(moves)} of {slot_count} slots are left.")
         slot_count = len(moves)
@@ -303,6 +317,7 @@ def execute(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) ->
         for route in routes:
             if not work.migrate_atomically(route):
                 work.move_key_by_key(route)
+                transfers.end(route)
         transfers.settle()
         bar.show(len(plan.moves))
     if bar.replaces_lines:
@@ -337,6 +352,9 @@ class _Work:
             raise _stopped_early(view, plan, self.done) from None
         except KeyboardInterrupt:
             raise Aborted("*** Interrupted.", hint=self._resume_hint(route, is_open=True)) from None
+        except PlanOutdated as error:  # To continue with the same slots would undo the other command's work.
+            error.hint = f"{self.done} of {len(plan.moves)} slots were moved. Reshard the rest when no migration runs."
+            raise
         except AdminError as error:
             advice = self._resume_hint(route, is_open=isinstance(error, OutcomeUnknown))
             error.hint = "\n".join(filter(None, (error.hint, advice)))

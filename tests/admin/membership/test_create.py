@@ -120,11 +120,29 @@ def test_a_node_with_keys() -> None:
     assert str(refusal(cluster, addresses)) == f"[ERR] Node {addresses[3]} {NOT_EMPTY}"
 
 
-def test_a_node_that_knows_another() -> None:
-    cluster, addresses = given_nodes(6)
-    cluster.nodes[1].execute([b"CLUSTER", b"MEET", b"10.0.0.3", b"7000"])
+def test_a_node_that_knows_an_unnamed_one() -> None:
+    cluster, addresses = given_nodes(7)
+    cluster.nodes[1].execute([b"CLUSTER", b"MEET", b"10.0.0.7", b"7000"])
+    error = refusal(cluster, addresses[:6])
 
-    assert str(refusal(cluster, addresses)) == f"[ERR] Node {addresses[1]} {NOT_EMPTY}"
+    assert str(error) == f"[ERR] Node {addresses[1]} {NOT_EMPTY}"
+    assert addresses[6] in error.hint
+
+
+def test_nodes_that_know_each_other_and_have_a_slot() -> None:
+    cluster, addresses = given_nodes(6)
+    cluster.form({addresses[5]: [0]})
+
+    assert NOT_EMPTY in str(refusal(cluster, addresses))
+
+
+@pytest.mark.slow
+def test_nodes_that_know_only_each_other_get_the_roles_of_the_plan() -> None:
+    cluster, addresses = given_nodes(3)
+    cluster.form({}, {addresses[0]: addresses[1]})
+
+    assert create(person_at(cluster), addresses, replicas=0, accept=True)
+    assert [(node.master_id, min(node.slots)) for node in cluster.nodes] == [(None, 0), (None, 5461), (None, 10923)]
 
 
 def test_a_node_that_is_not_in_cluster_mode() -> None:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, ErrorReply, Link, Reply
 from cluster.admin.errors import Refused
+from cluster.admin.inspection.copy_config import copy_config
+from cluster.admin.inspection.overview import set_node_timeout
 from cluster.admin.membership.additions import add_node, meet, replicate
 from cluster.admin.membership.removal import delete_node
+from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
 from tests.admin.fake_user import person_at
 
@@ -310,3 +313,82 @@ def test_a_new_replica_goes_to_a_master_in_another_zone() -> None:
 
     assert add_node(person_at(cluster).context, NEW, A, as_replica=True, master_name=None)
     assert cluster.nodes[3].master_id == cluster.nodes[2].node_id
+
+
+def without_slots() -> ModelCluster:
+    """Return three nodes that know each other, and a new one."""
+    cluster = ModelCluster()
+    for address in (A, B, C):
+        cluster.add(*address)
+    cluster.form({})
+    cluster.add(*NEW)
+    return cluster
+
+
+def blacklist_newcomer(cluster: ModelCluster, until: Callable[[], bool]) -> None:
+    def forget(node: ModelNode, _command: Sequence[bytes]) -> None:
+        new = cluster.nodes[3]
+        if node.address == C:
+            node.known[new.node_id] = new
+            if not until():
+                del node.known[new.node_id]
+
+    cluster.before = forget
+
+
+@pytest.mark.parametrize(("first", "second"), [(A, NEW), (NEW, A)])
+def test_a_member_that_ignores_gossip_about_the_new_node_is_met_directly(first: Address, second: Address) -> None:
+    cluster, direct = without_slots(), (str(NEW), [b"CLUSTER", b"MEET", b"10.0.0.3", b"7000"])
+    blacklist_newcomer(cluster, until=lambda: direct in cluster.trace)
+
+    assert meet(person_at(cluster).context, first, [second])
+    assert direct in cluster.trace
+
+
+@pytest.mark.ci
+def test_the_blacklist_of_valkey_is_named_and_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.membership.join._POLL_MS", 1000)
+    monkeypatch.setattr(ModelNode, "do_info", lambda *_: b"cluster_enabled:1\r\nvalkey_version:9.1.0\r\n")
+    cluster = without_slots()
+    person = person_at(cluster)
+    blacklist_newcomer(cluster, until=lambda: person.clock.now > 130_000)
+
+    with pytest.raises(Refused, match="do not accept it") as refused:
+        meet(person.context, A, [NEW])
+    assert refused.value.hint.endswith(f"meet {A} {NEW}") and "del-node" in person.complaints
+    assert person.clock.now > 120_000
+    assert sum(b"MEET" in command for _, command in cluster.trace) == 1
+
+
+def test_a_removed_node_that_is_listed_again_is_a_failure() -> None:
+    cluster = without_slots()
+    cluster.after = lambda *_: cluster.nodes[1].known.update({cluster.nodes[2].node_id: cluster.nodes[2]})
+
+    with pytest.raises(Refused, match=f"{B} still knows"):
+        delete_node(person_at(cluster).context, A, str(C))
+
+
+def test_a_replica_that_changes_its_master_during_the_sync_is_a_failure() -> None:
+    cluster = without_slots()
+
+    def migrate(node: ModelNode, command: Sequence[bytes]) -> None:
+        if node.master_id and command[0] == b"INFO":
+            node.master_id = cluster.nodes[1].node_id
+
+    cluster.after = migrate
+
+    with pytest.raises(Refused, match="no longer a replica"):
+        replicate(person_at(cluster).context, C, str(A))
+
+
+def test_a_setting_that_is_not_read_back_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    def config(node: ModelNode, command: Sequence[bytes]) -> Reply:
+        return [command[2], b"100" if node.address == B else b"5000"] if command[1] == b"GET" else b"OK"
+
+    monkeypatch.setattr(ModelNode, "do_config", config)
+    person = person_at(without_slots())
+
+    assert not set_node_timeout(person.context, load_view(person.context, A), 5000)
+    assert "2 OK, 1 ERR" in person.seen
+    assert not copy_config(person.context, A, [B], ["timeout"], [], [])
+    assert "timeout, but reports another value" in person.complaints

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.admin.address import Address
-from cluster.admin.errors import Refused
-from cluster.admin.nodes.lookup import find_node_id
+from cluster.admin.connection import Credentials
+from cluster.admin.errors import Refused, UsageError
+from cluster.admin.nodes.lookup import find_node_id, without_url
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import person_at
@@ -48,3 +49,12 @@ def test_names_of_a_node(node_id: str | None, names: list[str]) -> None:
 def test_a_name_of_several_nodes_is_refused(name: str) -> None:
     with pytest.raises(Refused, match="matches several nodes"):
         find(name)
+
+
+@pytest.mark.parametrize("url", ["redis://:other@one:1", "redis://app:secret@one:1", "rediss://one:1"])
+def test_the_login_of_a_url_is_not_ignored(url: str) -> None:
+    context = person_at(ModelCluster(), credentials=Credentials("secret")).context
+
+    assert without_url(context, "redis://default:secret@one:1") == without_url(context, "redis://one:1") == "one:1"
+    with pytest.raises(UsageError, match="with -u"):
+        without_url(context, url)

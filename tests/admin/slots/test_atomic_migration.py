@@ -14,6 +14,7 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply, Reply
+from cluster.admin.console import Console
 from cluster.admin.errors import Aborted, AdminError, ConnectionLost, Refused
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.nodes.view import load_view
@@ -550,3 +551,48 @@ def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monk
     with pytest.raises(Refused, match="has no master"):
         AtomicMigration(context, view, source, target, {0}).find_masters()
     assert len(closed) > 10
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("last_slot", "target", "has_ended"), [(b"2", 2, False), (b"0", 1, False), (b"2", 2, True), (b"0", 1, True)]
+)
+def test_another_migration_since_the_plan_is_refused_at_once(
+    last_slot: bytes, target: int, has_ended: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scene = Scene.make()
+    source, target_id = scene.nodes[0], scene.nodes[target].node_id.encode()
+
+    def answer_late(*_arguments: object) -> str:
+        source.execute([b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", b"0", last_slot, b"NODE", target_id])
+        source.jobs[0]["looks"] = LOOKS * has_ended
+        return "yes"
+
+    monkeypatch.setattr(Console, "ask", answer_late)
+
+    with pytest.raises(Refused, match="since the plan" if has_ended else "Another migration"):
+        scene.reshard(accept=False)
+
+
+@pytest.mark.ci
+def test_another_key_by_key_migration_keeps_its_target(monkeypatch: pytest.MonkeyPatch) -> None:
+    scene = Scene.make()
+    other = {0: scene.nodes[2].node_id}
+    monkeypatch.setattr(Console, "ask", lambda *_: scene.nodes[0].migrating.update(other) or "yes")
+
+    with pytest.raises(Refused, match="Another migration"):
+        scene.reshard(MigrationOptions(key_by_key=True), accept=False)
+    assert scene.nodes[0].migrating == other
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("key_by_key", [False, True])
+def test_slots_that_the_target_lacks_in_the_end_are_a_failure(
+    key_by_key: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.admin.slots.new_owners._AGREEMENT_MS", 0)
+    scene = Scene.make()
+    scene.cluster.after = lambda *_: scene.nodes[1].owners.update({1: scene.nodes[0].node_id})
+
+    with pytest.raises(Refused, match=r"does not have the slots \[1\]"):
+        scene.reshard(MigrationOptions(key_by_key=key_by_key))

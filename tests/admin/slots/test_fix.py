@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 
 import pytest
@@ -33,7 +32,7 @@ def three_masters() -> ModelCluster:
 def fix(cluster: ModelCluster, *answers: str, **options: object) -> tuple[bool, FakeUser]:
     person = person_at(cluster, *answers)
     view = load_view(person.context, cluster.nodes[0].address)
-    return fix_cluster(person.context, view, FixOptions(**options), random.Random(1)), person  # type: ignore[arg-type]
+    return fix_cluster(person.context, view, FixOptions(**options)), person  # type: ignore[arg-type]
 
 
 def assert_whole(cluster: ModelCluster, owner: str) -> None:
@@ -152,7 +151,7 @@ def test_each_master_claims_all_its_uncovered_slots_at_once() -> None:
     fixed, person = fix(cluster, "yes")
 
     assert fixed, person.seen
-    assert sum(words[1] == b"ADDSLOTS" for words in changes(cluster)) == 3
+    assert sum(words[1] == b"ADDSLOTS" for words in changes(cluster)) == 2  # The third has most slots.
 
 
 @pytest.mark.slow
@@ -227,7 +226,7 @@ def test_a_failed_master_that_was_replaced_is_not_needed() -> None:
     one.is_down = True
     person = person_at(cluster)
 
-    fixed = fix_cluster(person.context, load_view(person.context, two.address), FixOptions(), random.Random(1))
+    fixed = fix_cluster(person.context, load_view(person.context, two.address), FixOptions())
 
     assert fixed, person.seen
     cluster.nodes.remove(one)
@@ -397,3 +396,15 @@ def test_fix_repairs_other_slots_and_leaves_those_of_an_atomic_migration_alone()
     assert fixed, person.seen
     assert f">>> Leaving [{SLOT}] alone" in person.seen
     assert {words[2] for words in changes(cluster)} == {b"0"}
+
+
+@pytest.mark.ci
+def test_uncovered_slots_are_assigned_and_printed_as_ranges() -> None:
+    cluster = ModelCluster()
+    nodes = [cluster.add(f"10.0.0.{last}", 7000) for last in (1, 2, 3)]
+    cluster.form({C: range(200, 16384)})
+
+    fixed, person = fix(cluster, "yes")
+
+    assert fixed and nodes[0].slots == set(range(100))
+    assert person.seen.endswith(f">>> Covering slots 0-99 with {A}\n>>> Covering slots 100-199 with {B}\n")

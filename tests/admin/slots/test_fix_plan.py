@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import random
 from typing import Any
 
 import attrs
@@ -35,7 +34,7 @@ def away(name: str, **facts: Any) -> Node:
 
 
 def outcome(nodes: list[Node], gives_up: bool = False) -> Repair | Blocker:
-    plan = plan_repairs(nodes, [SLOT], random.Random(1), gives_up=gives_up)
+    plan = plan_repairs(nodes, [SLOT], gives_up=gives_up)
     results: list[Repair | Blocker] = [*plan.repairs, *plan.blockers]
     (result,) = results
     return result

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import random
 from collections.abc import Sequence
 
 import attrs
@@ -137,7 +136,7 @@ def test_a_cli_that_dies_at_any_step_loses_nothing_and_fix_finishes_its_work(
         scene.cluster.gossip()
     person = person_at(scene.cluster)
     view = load_view(person.context, scene.other.address)
-    assert fix_cluster(person.context, view, FixOptions(), random.Random(1)), person.seen
+    assert fix_cluster(person.context, view, FixOptions()), person.seen
     scene.cluster.gossip()
     assert scene.everything_is_readable()
     assert not any(node.migrating or node.importing for node in scene.cluster.nodes)
@@ -268,7 +267,7 @@ def test_migrate_logs_in_at_the_target_as_we_did(
     scene = given_scene()
     target = scene.view().by_id(scene.target.node_id)
     assert target is not None
-    command = migrate_command(target, [b"k"], 60000, replace, credentials)
+    command = migrate_command(target.address, [b"k"], 60000, replace, credentials)
 
     assert command == ["MIGRATE", "10.0.0.2", 7000, "", 0, 60000, *expected]
 
@@ -403,7 +402,7 @@ def test_a_cli_that_dies_while_it_moves_many_slots_loses_nothing(steps_done: int
 
     person = person_at(scene.cluster)
     view = load_view(person.context, scene.other.address)
-    assert fix_cluster(person.context, view, FixOptions(), random.Random(1)), person.seen
+    assert fix_cluster(person.context, view, FixOptions()), person.seen
     scene.cluster.gossip()
     assert scene.everything_is_readable()
     assert not any(node.migrating or node.importing for node in scene.cluster.nodes)

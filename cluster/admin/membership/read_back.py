@@ -1,0 +1,29 @@
+"""The last step of the commands that change the membership: the nodes must report the requested state.
+
+An accepted request is not enough, because another operator, gossip or a replica migration can undo it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Set
+
+from cluster.admin.errors import Refused
+from cluster.admin.nodes.view import ClusterNode, read_myself, read_nodes
+
+
+def require_master(replica: ClusterNode, master: ClusterNode) -> None:
+    """Raise Refused unless ``replica`` replicates ``master``, or their shard has failed over since."""
+    shard_id = read_myself(replica.link).master_id or replica.node_id
+    if shard_id != master.node_id and shard_id != read_myself(master.link).master_id:
+        raise Refused(
+            f"[ERR] {replica.address} is no longer a replica of {master.address}.",
+            hint="A failover, a replica migration or another command has changed its role. See its log.",
+        )
+
+
+def require_forgotten(nodes: Iterable[ClusterNode], removed_ids: Set[str]) -> None:
+    """Raise Refused if one of the nodes lists a removed node."""
+    for node in nodes:
+        for row in read_nodes(node.link, only=removed_ids):
+            if row.node_id in removed_ids:
+                raise Refused(f"[ERR] {node.address} still knows node {row.node_id}.", hint="Run the command again.")
