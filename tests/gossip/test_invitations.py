@@ -11,7 +11,7 @@ from cluster.errors import CommandError
 from cluster.gossip import invitations, links
 from cluster.gossip.effects import OpenLink, SaveConfig
 from cluster.gossip.nodes import Link, Node, NodeFlags
-from cluster.gossip.nodes_conf.serializer import persistent_fields
+from cluster.gossip.nodes_conf.serializer import NodesConfContent
 from cluster.gossip.wire.messages import Gossip, MessageFlags, MessageType
 from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, stranger
 
@@ -77,12 +77,12 @@ def test_a_ping_resumes_the_handshake_until_it_completes_also_after_a_restart(se
 
 def test_the_invitation_is_saved_before_the_pong_says_so() -> None:
     bench = EngineHarness(cluster_announce_ip="10.0.0.9")
-    before = persistent_fields(bench.state)
+    before = NodesConfContent(bench.state).refresh()
 
     effects = bench.hear(PEER, MessageType.MEET)
 
     assert of_kind(effects, SaveConfig)
-    assert persistent_fields(bench.state) != before
+    assert NodesConfContent(bench.state).refresh() != before
     assert MessageFlags.MEET_SAVED in sent(effects, MessageType.PONG)[0].header.mflags
 
 

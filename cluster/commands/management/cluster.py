@@ -10,6 +10,7 @@ Source: clusterCommand in cluster.c of Redis 7.0.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
@@ -31,6 +32,7 @@ from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.causes import Cause, Trigger
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
+from cluster.gossip.nodes_conf.checkpoint import Scope, scope_of_removal, scope_of_slots
 from cluster.gossip.nodes_conf.serializer import describe_nodes, node_line
 from cluster.keyspace.strings import atoll
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
@@ -42,6 +44,7 @@ from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.ledger import Phase
+from cluster.slots.ranges import bits_to_slots, ranges_to_bits
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
@@ -209,9 +212,9 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     return bulk_array(db.visible_slot_keys(slot, limit))
 
 
-def _set_slots(client: Session, operation: Callable[[], list[LocalEffect]]) -> bytes:
+def _set_slots(client: Session, slots: list[int], operation: Callable[[], list[LocalEffect]]) -> bytes:
     """Add or delete slots. In a durable shard, the reply waits for a majority."""
-    reply = carry_out(client, operation)
+    reply = carry_out(client, operation, scope_of_slots(cluster_state(client), slots))
     client.server.shard.slots_were_set()
     return reply
 
@@ -221,7 +224,7 @@ def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
     refuse_during_migration(client, zip(slots, slots, strict=True))
-    return _set_slots(client, lambda: operations.add_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
+    return _set_slots(client, slots, lambda: operations.add_slots(zip(slots, slots, strict=True), clock.monotonic_ms()))
 
 
 @command("cluster|delslots")
@@ -229,19 +232,30 @@ def cluster_delslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
     refuse_during_migration(client, zip(slots, slots, strict=True))
-    return _set_slots(client, lambda: operations.delete_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
+    return _set_slots(
+        client, slots, lambda: operations.delete_slots(zip(slots, slots, strict=True), clock.monotonic_ms())
+    )
 
 
 @command("cluster|addslotsrange")
 def cluster_addslotsrange(client: Session, argv: list[bytes]) -> bytes:
     refuse_during_migration(client, _ranges(argv))
-    return _set_slots(client, lambda: cluster_operations(client).add_slots(_ranges(argv), clock.monotonic_ms()))
+    operations = cluster_operations(client)
+    return _set_slots(client, _slots_in(argv), lambda: operations.add_slots(_ranges(argv), clock.monotonic_ms()))
 
 
 @command("cluster|delslotsrange")
 def cluster_delslotsrange(client: Session, argv: list[bytes]) -> bytes:
     refuse_during_migration(client, _ranges(argv))
-    return _set_slots(client, lambda: cluster_operations(client).delete_slots(_ranges(argv), clock.monotonic_ms()))
+    operations = cluster_operations(client)
+    return _set_slots(client, _slots_in(argv), lambda: operations.delete_slots(_ranges(argv), clock.monotonic_ms()))
+
+
+def _slots_in(argv: list[bytes]) -> list[int]:
+    """Return the slots of all ranges, or none if one is invalid. The operation reports that in Redis's order."""
+    with suppress(CommandError):
+        return list(bits_to_slots(ranges_to_bits(_ranges(argv))))
+    return []
 
 
 def _ranges(argv: list[bytes]) -> Iterator[tuple[int, int]]:
@@ -261,7 +275,8 @@ def _ranges(argv: list[bytes]) -> Iterator[tuple[int, int]]:
 @command("cluster|flushslots")
 def cluster_flushslots(client: Session, argv: list[bytes]) -> bytes:
     refuse_during_migration(client)
-    return _set_slots(client, lambda: cluster_operations(client).flush_slots(clock.monotonic_ms()))
+    slots = list(bits_to_slots(cluster_state(client).myself.slot_bits))
+    return _set_slots(client, slots, lambda: cluster_operations(client).flush_slots(clock.monotonic_ms()))
 
 
 @command("cluster|flushslot")
@@ -322,12 +337,14 @@ def cluster_meet(client: Session, argv: list[bytes]) -> bytes:
     bus_port = parse_integer(argv[4], invalid % (b"bus", argv[4])) if len(argv) == 5 else port + BUS_PORT_INCREMENT
     if checks_range and not 0 < bus_port <= PORT_MAX:
         raise CommandError(b"ERR Cluster bus port number is out of range")
-    return carry_out(client, lambda: operations.meet(argv[2].decode("latin-1"), port, bus_port, clock.monotonic_ms()))
+    ip = argv[2].decode("latin-1")
+    return carry_out(client, lambda: operations.meet(ip, port, bus_port, clock.monotonic_ms()), Scope((), ()))
 
 
 @command("cluster|forget")
 def cluster_forget(client: Session, argv: list[bytes]) -> bytes:
-    return carry_out(client, lambda: cluster_operations(client).forget(_node_id(argv[2]), clock.monotonic_ms()))
+    scope = scope_of_removal(cluster_state(client), _node_id(argv[2]))
+    return carry_out(client, lambda: cluster_operations(client).forget(_node_id(argv[2]), clock.monotonic_ms()), scope)
 
 
 @command("cluster|replicate")
@@ -398,7 +415,7 @@ def cluster_bumpepoch(client: Session, argv: list[bytes]) -> bytes:
         bumped, effects = operations.bump_epoch(clock.monotonic_ms())
         return effects
 
-    carry_out(client, operation)
+    carry_out(client, operation, Scope([cluster_state(client).myself], ()))
     return simple(b"%b %d" % (b"BUMPED" if bumped else b"STILL", cluster_state(client).myself.config_epoch))
 
 

@@ -23,7 +23,7 @@ from cluster.commands.management.cluster_shared import (
 from cluster.compat.families import Family
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
-from cluster.gossip.nodes_conf.checkpoint import Scope
+from cluster.gossip.nodes_conf.checkpoint import Scope, scope_of_slots
 from cluster.keyspace.strings import INT64_MAX
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.waits import AckWaiter
@@ -113,10 +113,8 @@ def apply_replicated_setslot(client: Session, note: bytes) -> None:
 
 def _scope_of_assignment(state: ClusterState, slots: list[int], target: Node | None) -> Scope | None:
     """Return what SETSLOT NODE can change; None if this master may lose its last slot, and become a replica."""
-    if 0 < state.myself.slot_count <= len(slots):
-        return None
-    nodes = {state.myself, target, *(state.owners[slot] for slot in slots)}
-    return Scope([node for node in nodes if node is not None], slots)
+    is_last = 0 < state.myself.slot_count <= sum(map(state.myself.owns, slots))
+    return None if is_last else scope_of_slots(state, slots, target)
 
 
 def _timeout_ms(options: list[bytes]) -> int:

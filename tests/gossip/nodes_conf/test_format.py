@@ -12,11 +12,11 @@ from cluster.errors import ConfigError
 from cluster.gossip.nodes import NO_FLAGS, Link, Node, NodeFlags
 from cluster.gossip.nodes_conf.parser import CORRUPTED, parse
 from cluster.gossip.nodes_conf.serializer import (
+    NodesConfContent,
     describe_nodes,
     format_flags,
     format_nodes_conf,
     node_line,
-    persistent_fields,
 )
 from cluster.gossip.state import ClusterState, new_state
 from cluster.slots.hashing import SLOT_COUNT
@@ -281,8 +281,10 @@ def test_round_trip(state: ClusterState) -> None:
 @pytest.mark.ci
 @given(states(), states())
 def test_essences_are_equal_exactly_when_the_files_say_the_same(one: ClusterState, other: ClusterState) -> None:
-    assert persistent_fields(one) == persistent_fields(one)
-    assert (persistent_fields(one) == persistent_fields(other)) == (format_nodes_conf(one) == format_nodes_conf(other))
+    assert NodesConfContent(one).refresh() == NodesConfContent(one).refresh()
+    assert (NodesConfContent(one).refresh() == NodesConfContent(other).refresh()) == (
+        format_nodes_conf(one) == format_nodes_conf(other)
+    )
 
 
 CHANGES: list[Callable[[ClusterState], object]] = [
@@ -305,10 +307,10 @@ CHANGES: list[Callable[[ClusterState], object]] = [
 @pytest.mark.parametrize("change", CHANGES)
 def test_whatever_a_restart_would_read_is_of_the_essence(change: Callable[[ClusterState], object]) -> None:
     state = parse(WRITTEN_BY_REDIS, NOW_MS).state
-    before = persistent_fields(state)
+    before = NodesConfContent(state).refresh()
     state.nodes[B].pong_received_ms += 1
     state.nodes[B].flags ^= NodeFlags.MEET | NodeFlags.MIGRATE_TO
     state.nodes[B].link = Link(1, inbound=False, node=state.nodes[B], created_ms=1)
-    assert persistent_fields(state) == before
+    assert NodesConfContent(state).refresh() == before
     change(state)
-    assert persistent_fields(state) != before
+    assert NodesConfContent(state).refresh() != before

@@ -8,7 +8,7 @@ from cluster.failover.operations import FailoverMode
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.gossip.nodes import Node
-from cluster.gossip.nodes_conf.serializer import persistent_fields
+from cluster.gossip.nodes_conf.serializer import NodesConfContent
 from cluster.gossip.wire.messages import MessageType
 from cluster.replication.data_files import DataFiles, Provenance
 from cluster.slots.hashing import SLOT_COUNT
@@ -137,11 +137,11 @@ def test_a_backup_that_an_operator_has_put_in_place_keeps_the_deleted_keys_for_f
 
 def test_a_change_of_the_record_alone_is_saved() -> None:
     bench = Master()
-    saved = persistent_fields(bench.state)
+    saved = NodesConfContent(bench.state).refresh()
 
     bench.state.stale_keys.outdated = 1 << MOVED
 
-    assert persistent_fields(bench.state) != saved
+    assert NodesConfContent(bench.state).refresh() != saved
 
 
 @pytest.mark.parametrize("has_restarted", [False, True])
