@@ -151,7 +151,8 @@ class QuorumCheck:
 
     def _pending_since_ms(self, node: Node) -> int:
         """Return the time at which the timeout of the pending PING started, or the current time if there is none."""
-        if not node.ping_sent_ms:
+        # Only answers arrive on the outbound link. Input on the other one also arrives in a one-way partition.
+        if not node.ping_sent_ms or self.ctx.has_unread_input(node.link):
             return self.ctx.now_ms
         if self._asked_ms.get(node, 0) <= _last_answer_ms(node):
             self._asked_ms[node] = max(node.ping_sent_ms, _last_answer_ms(node))

@@ -19,7 +19,7 @@ BusError before it is buffered.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cache
+from functools import cache, lru_cache
 from struct import Struct
 from typing import Any, Final, final
 
@@ -103,6 +103,8 @@ _EXT_DATA: Final = int(MessageFlags.EXT_DATA)
 _NO_NODE_ID: Final = bytes(NODE_ID_LENGTH)
 _MESSAGE_TYPES: Final = tuple(MessageType)
 _KNOWN_CONDITIONS: Final = (1 << len(Condition)) - 1
+_new_tuple: Final[Any] = tuple.__new__
+"""Creates a named tuple without the call of its constructor, which is Python code."""
 _conditions: Final = cache(Condition)
 _node_flags: Final = cache(NodeFlags)
 _message_flags: Final = cache(MessageFlags)
@@ -133,7 +135,7 @@ def encode(message: Message) -> bytes:
     match body:
         case Gossip():
             count = len(body.entries)
-            payload = b"".join([_encode_entry(entry) for entry in body.entries])
+            payload = _encode_entries(body.entries) if count else b""
             for kind, content in _extensions(body):
                 extensions += 1
                 padded = content + bytes(-len(content) % EXTENSION_ALIGNMENT)
@@ -195,6 +197,11 @@ def _encode_run(head: bytes, run: list[Publish]) -> bytes:
             front = FRAME_HEAD.pack(SIGNATURE, length) + after_length + PUBLISH_HEAD.pack(len(channel), len(payload))
         parts += front, channel, payload
     return b"".join(parts)
+
+
+@lru_cache(maxsize=2)  # In a large cluster, all messages have the same entries about suspects.
+def _encode_entries(entries: tuple[GossipEntry, ...]) -> bytes:
+    return b"".join([_encode_entry(entry) for entry in entries])
 
 
 def _encode_entry(entry: GossipEntry) -> bytes:
@@ -371,18 +378,17 @@ def _decode_gossip(packet: bytes, kind: MessageType, count: int, extensions: int
         position += extension_bytes
     if position != length:
         return _wrong_length(kind, length, position)
-    entries = tuple([_decode_entry(packet, start) for start in range(HEADER_BYTES, end_of_entries, GOSSIP_ENTRY_BYTES)])
+    entries = _decode_entries(packet[HEADER_BYTES:end_of_entries]) if count else ()
     return _gossip_with(others, entries, hostname, pong_times)
 
 
-def _decode_entry(packet: bytes, start: int) -> GossipEntry:
-    node_id, ping_sent_s, pong_received_s, ip, port, bus_port, flags, plain_port = GOSSIP_ENTRY.unpack_from(
-        packet, start
-    )
-    flags = _node_flags(flags & _KNOWN_NODE_FLAGS)
-    return GossipEntry(
-        _identifier(node_id), ping_sent_s, pong_received_s, _c_string(ip), port, bus_port, flags, plain_port
-    )
+def _decode_entries(data: bytes) -> tuple[GossipEntry, ...]:
+    entries = []
+    for node_id, ping_s, pong_s, ip, port, bus_port, bits, plain_port in GOSSIP_ENTRY.iter_unpack(data):
+        flags = _node_flags(bits & _KNOWN_NODE_FLAGS)
+        fields = (_identifier(node_id), ping_s, pong_s, _c_string(ip), port, bus_port, flags, plain_port)
+        entries.append(_new_tuple(GossipEntry, fields))
+    return tuple(entries)
 
 
 def _gossip_with(

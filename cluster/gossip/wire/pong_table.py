@@ -71,12 +71,15 @@ def members_of(ids: tuple[str, ...]) -> Members:
 class PongTable:
     """The times of the last PONGs that any node received from each member."""
 
-    __slots__ = ("_origin", "_times", "members")
+    __slots__ = ("_bytes", "_origin", "_times", "_times_in_bytes", "members")
 
     def __init__(self, members: Members, origin: int = 0, times: int = 0) -> None:
         self.members = members
         self._origin = origin
         self._times = times
+        self._bytes = b""
+        """A copy of ``_times_in_bytes`` for reading single fields. A shift would copy the table for each of them."""
+        self._times_in_bytes = -1
 
     def with_members(self, ids: Iterable[str]) -> PongTable:
         """Return a table with these members, in which those of this table keep their times."""
@@ -103,7 +106,12 @@ class PongTable:
     def time_of(self, node_id: str) -> int:
         """Return the Unix time of a node's last PONG in milliseconds; 0 if it is not known."""
         position = self.members.positions.get(node_id)
-        time = 0 if position is None else self._times >> position * FIELD_BITS & TIME_MAX
+        if position is None:
+            return 0
+        if self._times_in_bytes != self._times:
+            self._bytes = self._times.to_bytes(2 * len(self.members.ids), "little")
+        self._times_in_bytes = self._times  # The same object compares in constant time.
+        time = self._bytes[2 * position] | self._bytes[2 * position + 1] << 8
         return (self._origin + time) * UNIT_MS if time else 0
 
     def unresponsive_since(self, unix_ms: int) -> Iterable[str]:

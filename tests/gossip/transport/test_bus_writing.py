@@ -186,7 +186,7 @@ class TestWriting:
             await until(lambda: len(bench.engine.links) == 2)
             writes: list[int] = []
             encoded: list[Message] = []
-            real_write = bench.bus._write
+            real_write = bench.bus._outbox._write
 
             def write(connection: Any) -> None:
                 writes.append(connection.link.link_id)
@@ -196,7 +196,7 @@ class TestWriting:
                 encoded.append(message)
                 return encode(message)
 
-            monkeypatch.setattr(bench.bus, "_write", write)
+            monkeypatch.setattr(bench.bus._outbox, "_write", write)
             monkeypatch.setattr(bus_module, "encode", count)
             both = tuple(bench.engine.links)
             messages = [message(MessageType.PUBLISH, Publish(b"c", b"%d" % n)) for n in range(3)]
