@@ -8,7 +8,7 @@ from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.effects import Effect, OpenLink, SaveConfig, Send
 from cluster.gossip.engine import GOSSIP_SAVE_MS, MIGRATION_SAVE_MS
 from cluster.gossip.failure_detection.crashes import suspect_early
-from cluster.gossip.failure_detection.failure_detector import COLLECTING_MS
+from cluster.gossip.failure_detection.failure_detector import COLLECTING_MS, suspect_if_unresponsive
 from cluster.gossip.failure_detection.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
 from cluster.gossip.membership import start_handshake
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
@@ -510,3 +510,27 @@ def test_a_candidate_that_has_missed_a_move_is_told_its_epoch_at_once() -> None:
 
     assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)]
     assert epochs_named(effects) == {saved_epoch + 17}
+
+
+def test_the_next_message_shows_each_change_of_the_suspects() -> None:
+    bench, (asker, first, second, *_) = given_crowd()
+    bench.engine.suspect([first.node_id], bench.now_ms)
+    assert named_to(bench, asker) == {first}
+    bench.engine.suspect([second.node_id], bench.now_ms)
+    assert named_to(bench, asker) == {first, second}
+    bench.answer(first)
+    assert named_to(bench, asker) == {second}
+    bench.hear(second, MessageType.PING, port=7000)
+    assert [entry.port for entry in gossip_to(bench, asker, digest_of(bench)).entries] == [7000]
+    first.ping_sent_ms = first.data_received_ms = bench.now_ms - 2 * TIMEOUT_MS
+    assert suspect_if_unresponsive(bench.engine.context, first)
+    assert named_to(bench, asker) == {first, second}
+
+
+def test_a_renewed_report_does_not_keep_an_older_one_from_expiring() -> None:
+    bench, (renewing, other, suspect, *_) = given_crowd()
+    for reporter, pause_ms in ((renewing, 0), (other, TIMEOUT_MS), (renewing, TIMEOUT_MS + 1)):
+        bench.report(reporter, suspect, NodeFlags.PFAIL)
+        bench.now_ms += pause_ms
+
+    assert bench.engine.operations.count_failure_reports(suspect.node_id, bench.now_ms) == 1

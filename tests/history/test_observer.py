@@ -59,3 +59,13 @@ def test_a_new_node_notes_its_own_arrival_and_not_that_of_the_old_members() -> N
 
     noted = [(event.kind, event.node.node_id[0]) for event in journal.events()]
     assert noted == [(EventKind.JOINED, "m"), (EventKind.JOINED, "c"), (EventKind.LEFT, "c")]
+
+
+@pytest.mark.parametrize(("nodes", "lost"), [(KEPT, KEPT - 1), (3 * KEPT, KEPT + 1)])
+def test_the_journal_keeps_a_whole_mass_failure(nodes: int, lost: int) -> None:
+    journal, kinds = Journal(range(nodes)), (EventKind.FAILED, EventKind.FAILOVER, EventKind.BACK)
+    events = [Event(kind, 1, Party(str(number))) for kind in kinds for number in range(lost)]
+    for event in events:
+        journal.put(event)
+
+    assert journal.events() == events

@@ -228,6 +228,7 @@ def test_the_report_that_completes_a_quorum_declares_fail() -> None:
     """Cluster spec: PFAIL is escalated to FAIL when the majority of masters signalled it."""
     # Given five masters, and a peer that this one holds as PFAIL
     bench, (a, b, c, bad) = five_masters()
+    bench.settings.loglevel = "verbose"
     bad.flags |= NodeFlags.PFAIL
 
     # When two others report it
@@ -279,6 +280,7 @@ def test_a_report_counts_for_two_node_timeouts(age_ms: int, counts: bool) -> Non
 
 def test_a_reporter_that_changes_its_mind_takes_its_report_back() -> None:
     bench, (a, b, _, bad) = five_masters()
+    bench.settings.loglevel = "verbose"
     bad.flags |= NodeFlags.PFAIL
     bench.report(a, bad, FAILING)
 

@@ -215,3 +215,20 @@ def test_answers_that_wait_behind_a_slow_command_are_not_missing() -> None:
     bench.ticks(TIMEOUT_MS, answering=peers)
 
     assert bench.state.health is OK and not bench.state.health_clock.among_minority_ms
+
+
+@pytest.mark.parametrize("is_inbound", [False, True])
+def test_unread_input_postpones_a_suspicion_and_only_an_unread_answer_keeps_the_quorum(is_inbound: bool) -> None:
+    bench, (peer,) = given_masters(2)
+    bench.hear(peer, MessageType.PING)
+    link = peer.inbound_link if is_inbound else peer.link
+    assert link is not None
+
+    for _ in range(2 * TIMEOUT_MS // 250):
+        link.unread_ms = bench.now_ms + 250
+        bench.tick(250)
+
+    assert not peer.is_pfail and link.is_open
+    assert bench.state.health is (FAIL if is_inbound else OK)
+    bench.tick()  # The input has been read, and was no message.
+    assert peer.is_pfail and bench.state.health is FAIL

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from unittest.mock import Mock
 
+import attrs
 import pytest
 
+from cluster.commands.management import cluster as handlers
+from cluster.commands.management.cluster_setslot import cluster_setslot
+from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations, FailoverMode
+from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.nodes_conf.checkpoint import Scope
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.simulation.checkers.records import inconsistency
@@ -97,3 +103,48 @@ def test_a_checkpoint_for_one_slot_restores_it_without_a_look_at_all_slots(slot:
 
     assert (format_nodes_conf(state), list(state.recent_migrations.imported.items()), state.owners) == before
     assert inconsistency(state) is None
+
+
+def content_of(value: object, *, is_root: bool = False) -> object:
+    """Return a deep copy for comparisons, in which other nodes and links stay references."""
+    if attrs.has(kind := type(value)) and (is_root or kind not in (Node, Link)):
+        return [content_of(getattr(value, field.name)) for field in attrs.fields(kind)]
+    return value.copy() if isinstance(value, list | dict | set | bytearray) else value
+
+
+@pytest.mark.parametrize(
+    "request_text",
+    [
+        *("addslots 7", "addslots 7 100", "addslotsrange 7 9", "addslotsrange 7 9 x y", "flushslots", "bumpepoch"),
+        *("delslots 1 100", "delslotsrange 0 1 100 101", "meet 127.0.0.1 1", "forget A", "forget B", "forget unknown"),
+        *("setslot 1 node A", "setslot 101 node M", "setslot 1 migrating A", "setslot 1,100 migrating A"),
+    ],
+)
+def test_a_command_copies_no_bystander_and_is_still_undone_completely(request_text: str) -> None:
+    bench = EngineHarness(slots=range(5), epoch=1)
+    state, peer, bystander = bench.state, bench.peer("a", slots=[100, 101], epoch=2), bench.peer("z", slots=[300])
+    bench.peer("b", of=peer)
+    bench.report(peer, bench.peer("c"), NodeFlags.PFAIL)
+    state.set_importing(101, peer)
+    records = [state, *(each for node in state.nodes.values() for each in (node, node.link, node.inbound_link))]
+    before = [content_of(record, is_root=True) for record in records]
+
+    def fail_to_save(operation: Callable[[], object], scope: Scope) -> None:
+        assert bystander not in scope.nodes
+        checkpoint = bench.engine.checkpoint(scope)
+        try:
+            operation()
+        finally:
+            checkpoint.restore()
+        raise OSError("the disk is full")
+
+    server = Mock(cluster=state, engine=bench.engine, settings=bench.settings, migrations=None)
+    server.bus.apply_and_save.side_effect = fail_to_save
+    words = [node_id(word.lower()) if word.isupper() else word for word in request_text.split()]
+    handler = cluster_setslot if words[0] == "setslot" else getattr(handlers, f"cluster_{words[0]}")
+    with pytest.raises(CommandError):
+        handler(Mock(server=server, is_plain=False, is_master_link=False), [b"cluster", *map(str.encode, words)])
+
+    assert server.bus.apply_and_save.called
+    assert [content_of(record, is_root=True) for record in records] == before
+    assert bench.engine.before_sleep(bench.now_ms) == []

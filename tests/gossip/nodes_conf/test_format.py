@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import attrs
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.compat.table import VALKEY_9_1
 from cluster.errors import ConfigError
 from cluster.gossip.nodes import NO_FLAGS, Link, Node, NodeFlags
 from cluster.gossip.nodes_conf.parser import CORRUPTED, parse
@@ -19,6 +21,8 @@ from cluster.gossip.nodes_conf.serializer import (
     node_line,
 )
 from cluster.gossip.state import ClusterState, new_state
+from cluster.gossip.wire.profiles import Profile
+from cluster.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT
 
 A = "a" * 40
@@ -307,10 +311,26 @@ CHANGES: list[Callable[[ClusterState], object]] = [
 @pytest.mark.parametrize("change", CHANGES)
 def test_whatever_a_restart_would_read_is_of_the_essence(change: Callable[[ClusterState], object]) -> None:
     state = parse(WRITTEN_BY_REDIS, NOW_MS).state
-    before = NodesConfContent(state).refresh()
+    content = NodesConfContent(state)
+    before = content.refresh()
     state.nodes[B].pong_received_ms += 1
     state.nodes[B].flags ^= NodeFlags.MEET | NodeFlags.MIGRATE_TO
     state.nodes[B].link = Link(1, inbound=False, node=state.nodes[B], created_ms=1)
-    assert NodesConfContent(state).refresh() == before
+    assert content.refresh() == before
     change(state)
-    assert NodesConfContent(state).refresh() != before
+    assert content.refresh() != before
+    assert content.text() == format_nodes_conf(state)
+
+
+@pytest.mark.parametrize("node_id", [B, C])
+def test_no_change_of_a_field_leaves_a_stale_line(node_id: str) -> None:
+    state, settings = parse(WRITTEN_BY_REDIS, NOW_MS).state, Settings(compatible_with=VALKEY_9_1)
+    state.set_replica_of(state.nodes[C], state.nodes[B])
+    content, node = NodesConfContent(state, settings), state.nodes[node_id]
+    content.refresh()
+    values = {int: 77, str: "changed", Profile: Profile("changed")}
+    for field in attrs.fields(Node):
+        if field.name != "slot_count" and (value := values.get(type(getattr(node, field.name)))):
+            setattr(node, field.name, value)
+            content.refresh()
+            assert content.text() == format_nodes_conf(state, settings), field.name

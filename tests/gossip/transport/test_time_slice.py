@@ -1,0 +1,78 @@
+"""The bus works through a burst in time slices, and serves its links in turn."""
+
+from __future__ import annotations
+
+import itertools
+import select
+import socket
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from cluster import clock
+from cluster.gossip.effects import OpenLink, Send
+from cluster.gossip.transport import time_slice
+from cluster.gossip.transport.connection import READ_BYTES
+from cluster.gossip.transport.listener import NEW_LINKS_PER_ROUND
+from tests.support.cluster_bus import DEADLINE_S, HELLO, HELLO_BYTES, Harness, in_trio, receive, running, until
+from tests.support.engines import stranger
+
+
+@pytest.fixture(autouse=True)
+def _slow_cpu(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time_slice, "UNCOUNTED_NS", 0)
+    monkeypatch.setattr(clock.SOURCE, "thread_s", itertools.count(1.0).__next__)
+
+
+@asynccontextmanager
+async def four_peers(path: Path) -> AsyncIterator[tuple[Harness, list[socket.socket]]]:
+    async with running(path) as bench:
+        with ExitStack() as stack:
+            peers = [stack.enter_context(bench.peer()) for _ in range(4)]
+            await until(lambda: len(bench.engine.links) == 4)
+            yield bench, peers
+
+
+@in_trio
+async def test_a_busy_link_starves_no_other_and_a_tick_marks_the_unread_ones(tmp_path: Path) -> None:
+    async with four_peers(tmp_path) as (bench, peers):
+        for peer, connection in zip(peers, bench.bus._connections.values(), strict=True):
+            peer.send(HELLO_BYTES * (2 * READ_BYTES // len(HELLO_BYTES) if peer is peers[0] else 1))
+            assert select.select([connection.sock], [], [], DEADLINE_S)[0]
+        bench.engine.state.add_node(stranger("s"))
+        bench.bus._tick()
+        assert {link.unread_ms for link in bench.engine.links} == {bench.engine.ticks[-1][0]}
+
+        for count in (1, 2, 3, 4):
+            bench.bus.read_batch()
+            assert len({link for _, link, _ in bench.engine.of("message")}) == count
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+@in_trio
+async def test_a_broadcast_takes_several_slices_and_leaves_no_buffer(tmp_path: Path, is_stopping: bool) -> None:
+    async with four_peers(tmp_path) as (bench, peers):
+        connections = bench.bus._connections.values()
+        bench.engine.state.myself.is_stopping = is_stopping
+
+        bench.say(Send(tuple(bench.engine.links), HELLO))
+
+        assert any(each.chunks for each in connections) is not is_stopping
+        for peer in peers:
+            assert await receive(peer, len(HELLO_BYTES)) == HELLO_BYTES
+        assert not any(each.unsent.obj or each.link.send_buffer_bytes for each in connections)
+
+
+@in_trio
+async def test_many_links_are_dialled_in_several_rounds(tmp_path: Path) -> None:
+    async with running(tmp_path) as bench:
+        count = 4 * NEW_LINKS_PER_ROUND
+        bench.bus.refused_ports = frozenset({bench.port})
+        bench.say(*[OpenLink(bench.engine.outbound(), "127.0.0.1", bench.port) for _ in range(count)])
+
+        while (before := len(bench.engine.of("failed"))) < count:
+            await trio.lowlevel.checkpoint()  # This task may run first in one round and last in the next.
+            assert len(bench.engine.of("failed")) - before <= 2 * NEW_LINKS_PER_ROUND
