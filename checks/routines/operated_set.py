@@ -126,10 +126,11 @@ class OperatedSet:
     def _take(self, step: Step, least_seconds: float) -> float:
         """Take a step, and return its duration. It ends with a write, so that clients have seen the step's effect."""
         began, processes = time.monotonic(), [self._numbered[index] for index in step.nodes]
-        if step.kind in (*STOPS, *CRASH_KINDS):
-            self._note_masters(processes)
-        if step.kind == "start":  # A slower server is away for longer.
+        is_stop = step.kind in (*STOPS, *CRASH_KINDS)
+        if is_stop or step.kind == "start":  # Waiting first keeps a server away for as long as in the slower set.
             time.sleep(least_seconds)
+        if is_stop:
+            self._note_masters(processes)
         if step.kind == "wait":
             time.sleep(step.duration_ms / 1000)
         else:
