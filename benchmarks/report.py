@@ -161,6 +161,23 @@ SHOWN: Final = {
         ("`restore` of a million keys; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
         ("`import` of a million keys; {peak MB} MB", "restore-speed", "import, 1,000,000 keys"),
     ),
+    "One master among 1,000 played nodes": (
+        ("CPU time at rest", "large-cluster", "at rest"),
+        ("longest stall when a third of the nodes fails", "large-cluster", "a third fails, stall"),
+        ("peak memory then", "large-cluster", "a third fails, memory"),
+        ("CPU time of a vote and the promotion that follows", "large-cluster", "election"),
+        ("longest stall in a minority", "large-cluster", "minority, stall"),
+        ("CPU time in a minority", "large-cluster", "minority, CPU time"),
+        ("`CLUSTER SETSLOT`, CPU time", "large-cluster", "SETSLOT"),
+    ),
+    "The CLI with 1,000 played nodes": (
+        ("`check`, CPU time", "large-cluster-cli", "check, CPU time"),
+        ("`check`, peak memory", "large-cluster-cli", "check, memory"),
+        ("`doctor`, CPU time", "large-cluster-cli", "doctor, CPU time"),
+        ("`doctor`, peak memory", "large-cluster-cli", "doctor, memory"),
+        ("`rebalance --simulate`, CPU time", "large-cluster-cli", "rebalance, CPU time"),
+        ("`rebalance --simulate`, peak memory", "large-cluster-cli", "rebalance, memory"),
+    ),
     "Servers for tests": (
         ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
         ("six nodes for a test, again", "test-servers", "six nodes, the next"),
@@ -181,6 +198,8 @@ PEER_OF_SECTION: Final = {
     "production": VALKEY,
     "deployment": VALKEY,
     "large-values": VALKEY,
+    "large-cluster": VALKEY,
+    "large-cluster-cli": f"{REDIS}, `check` of `redis-cli`",
     "full-load": VALKEY,
     "sentinel": f"{REDIS} with Sentinel",
     "lost-machine": f"{REDIS} with Sentinel",
@@ -240,6 +259,12 @@ their ratios vary between runs.
 
 After SIGSTOP the master's kernel still responds, so the failover has to wait for `cluster-node-timeout`, which is 15
 s by default.
+
+*Played nodes* are one script that speaks for all other members of a cluster. These figures show what one real node or
+the CLI costs at that size, and not that 1,000 real nodes converge. Half of the nodes are masters, and the node timeout
+is 15 s. They mirror the real node's gossip, and fail in the same way for both servers. A *stall* is the CPU time that
+the node spends while a client's `PING` waits, so it excludes waits for the disk. The figures during failures include
+50 such `PING`s a second.
 
 A machine is "unplugged" by making the bridge drop the packets of its network namespace, and the outage lasts until a
 client on another machine can write again. Servers use their default timeouts unless the row says otherwise, and the
