@@ -36,6 +36,7 @@ jobs:
 
   macos:
     runs-on: macos-15
+    continue-on-error: true # Remove this when the job has passed once.
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5

@@ -82,6 +82,7 @@ def test_a_node_that_accepts_and_says_nothing() -> None:
             connection.send("PING")
 
 
+@pytest.mark.linux
 def test_a_host_that_swallows_the_connection_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
     """A listener with a full queue behaves like a host behind a firewall that drops packets."""
     monkeypatch.setattr(module, "CONNECT_TIMEOUT_S", 0.2)

@@ -172,6 +172,7 @@ def test_a_target_that_cannot_be_replaced_leaves_no_temp_file(tmp_path: Path) ->
     assert os.listdir(tmp_path) == ["dump.rdb"]
 
 
+@pytest.mark.linux
 def test_a_full_disk_leaves_the_old_snapshot(tmp_path: Path) -> None:
     """/dev/full refuses all writes."""
     (tmp_path / "dump.rdb").write_bytes(b"old")

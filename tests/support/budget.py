@@ -1,7 +1,7 @@
 """The budget of the first tier, as a pytest plugin.
 
 A test of `make test` fails if it starts a process, unless it has the marker `story`. A test that takes too much CPU
-time is only named at the end of the run, because that time depends on the machine.
+time is only named, and only with --durations, because that time depends on the machine.
 """
 
 from __future__ import annotations
@@ -55,6 +55,8 @@ def pytest_runtest_makereport(
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
     if tiers.chosen_tiers(config) != {tiers.TEST}:
         return  # Other runs have more examples and larger sizes.
+    if config.getoption("--durations") is None:
+        return
     passed = terminalreporter.stats.get("passed", [])
     times = [(dict(report.user_properties).get("cpu_s", 0), report.nodeid) for report in passed]
     if too_slow := sorted((each for each in times if each[0] > CPU_MAX_S), reverse=True):

@@ -131,7 +131,7 @@ def names_with(result: str, output: str) -> set[str]:
 
 @pytest.mark.ci
 def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
-    output = run_suite(tmp_path, TIERS)
+    output = run_suite(tmp_path, TIERS, "--durations=1")
 
     assert names_with("PASSED", output) == {"unit", "costly", "property", "story[ours]", "variant[usual]"}
     assert names_with("FAILED", output) == {"node", "program"}

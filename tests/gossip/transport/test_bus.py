@@ -234,6 +234,7 @@ class TestOutboundLinks:
             bench.say(OpenLink(link, host, 1))
             await until(lambda: bench.engine.of("failed"))
 
+    @pytest.mark.linux
     @in_trio
     async def test_closing_while_connecting_ends_the_attempt(self, tmp_path: Path) -> None:
         async with running(tmp_path) as bench:

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import itertools
 import socket
-import struct
 from collections.abc import Iterator
 from typing import NoReturn
 
 import pytest
 
-from cluster import system
 from cluster.gossip.transport import probes
 from cluster.gossip.transport.probes import Probe
 from cluster.gossip.wire.codec import FrameDecoder
@@ -21,9 +18,9 @@ from cluster.machine.network import Network
 from cluster.settings import Settings
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(not system.IS_LINUX, reason="only Linux tells which bytes are confirmed")
+pytestmark = pytest.mark.linux  # Only Linux tells which bytes are confirmed.
 
-SO_ATTACH_FILTER, SO_DETACH_FILTER = 26, 27
+IP_MINTTL = 21
 
 
 class Peer:
@@ -54,9 +51,8 @@ def peer() -> Iterator[Peer]:
 
 
 def drop_packets(sock: socket.socket) -> None:
-    """Give a socket the filter ``return 0``. Its kernel then ignores all packets for it."""
-    program = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
-    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
+    """Make the kernel ignore all packets for a socket, by requiring a higher TTL than senders use."""
+    sock.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 255)
 
 
 def test_a_process_that_neither_accepts_nor_reads_is_not_unresponsive(peer: Peer) -> None:
@@ -81,7 +77,7 @@ def test_a_machine_that_drops_packets_is_unresponsive_until_a_new_connection_rea
 
     assert [peer.look() for _ in range(20)] == [False] * 20
 
-    peer.listener.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
+    peer.listener.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 0)
     peer.await_answers()
 
 

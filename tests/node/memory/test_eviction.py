@@ -517,7 +517,7 @@ def test_a_percentage_is_one_of_maxmemory() -> None:
     ],
 )
 def test_a_limit_that_was_mistyped_can_be_set_back(name: str, mistake: str) -> None:
-    with ServerHarness() as bench:
+    with ServerHarness(maxclients=100) as bench:  # The default needs more open files than a user may have.
         client = bench.connect()
         client.ask("CONFIG", "SET", "maxmemory-clients", "100mb")  # With this limit, the server checks more.
         before = client.ask("CONFIG", "GET", name).split(b"\r\n")[4]
