@@ -118,7 +118,7 @@ def has_unread_input(server: OurNode) -> bool:
     return any(row[1].endswith(f":{server.port:04X}") and int(row[4].partition(":")[2], 16) for row in rows)
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_failover_imports_nothing_and_waits_for_no_import(nodes) -> None:
     master, replica, voter = nodes
     for each in nodes:

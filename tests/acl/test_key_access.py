@@ -161,8 +161,8 @@ def check_all(mode: str, monkeypatch: pytest.MonkeyPatch, seed: int, count: int,
     assert not found, "\n".join(found)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mode", COMPAT_MODES)
-@pytest.mark.slow
 def test_a_sample_of_each_command(mode: str, monkeypatch: pytest.MonkeyPatch) -> None:
     check_all(mode, monkeypatch, list(COMPAT_MODES).index(mode), count=0, count_if_keywords=30)
 

@@ -18,6 +18,8 @@ from tests.support.servers import Server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
 
+pytestmark = pytest.mark.slow
+
 KEYS = 200
 PING_INTERVAL_MS = 250
 """Only pings spread an announced port, and a long node timeout makes them rare by default."""

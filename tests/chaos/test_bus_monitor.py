@@ -11,6 +11,8 @@ from tests.support.clusters import ClusterFixture
 from tests.support.servers import REPOSITORY
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def cluster():

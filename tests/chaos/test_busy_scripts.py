@@ -12,6 +12,8 @@ from tests.support.clusters import ClusterFixture
 from tests.support.servers import OurNode
 from tests.support.waiting import PATIENCE, eventually
 
+pytestmark = pytest.mark.slow
+
 FOREVER = "while true do end"
 
 

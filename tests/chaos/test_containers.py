@@ -19,6 +19,8 @@ from tests.support.machines import Network, machines_missing
 from tests.support.servers import REPOSITORY
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 EXAMPLES = REPOSITORY / "examples" / "containers"
 (ENTRYPOINT,) = map(json.loads, re.findall(r"^ENTRYPOINT (.*)", (EXAMPLES / "Dockerfile").read_text(), re.MULTILINE))
 

@@ -14,6 +14,8 @@ from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually
 from tests.support.writers import ContinuousWriter
 
+pytestmark = pytest.mark.slow
+
 DEFAULTS = {"cluster-node-timeout": 15_000}
 """Other tests use a shorter time."""
 MASTERS = 5

@@ -10,6 +10,8 @@ import pytest
 from tests.support.cuttable_links import RELAY_HOST, CuttableLinks, address_of
 from tests.support.servers import OurNode
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def nodes() -> Iterator[list[OurNode]]:

@@ -15,6 +15,8 @@ from tests.support.relay import Relay
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DurableCluster]:

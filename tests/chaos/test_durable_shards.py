@@ -17,6 +17,8 @@ from tests.support.servers import OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
 
+pytestmark = pytest.mark.slow
+
 
 @contextmanager
 def stopped(nodes: list[Server]) -> Iterator[None]:

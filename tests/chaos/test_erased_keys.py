@@ -5,10 +5,14 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
+import pytest
+
 from cluster.recovery.safety_snapshots import State, from_description
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
 
 
 def states(node: Server) -> list[State]:

@@ -14,6 +14,8 @@ from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 from tests.support.writers import ContinuousWriter
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def cluster() -> Iterator[ClusterFixture]:

@@ -11,6 +11,8 @@ from tests.support.machine_clusters import ClusterOnMachines, Writer, numbers_on
 from tests.support.machines import Network, machines_missing
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 NODE_TIMEOUT_MS = 600_000
 """Ten times the patience of each wait, so only the silence of the master's kernel can explain a successor."""
 

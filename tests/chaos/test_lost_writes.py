@@ -27,6 +27,8 @@ from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import KINDS, Kind, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["ours", pytest.param("real", marks=pytest.mark.real_redis)])
 def pair(request: pytest.FixtureRequest) -> Iterator[tuple[OurNode, Server]]:

@@ -11,6 +11,8 @@ from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 SLOT = key_slot(b"b")
 
 

@@ -17,6 +17,8 @@ from tests.support.plain_shard import PlainShard
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection
 
+pytestmark = pytest.mark.slow
+
 CHANNEL = "+switch-master"
 _LOSSES: dict[str, Callable[[hashslot.Shard, hashslot.Server], object]] = {
     "stopped": lambda shard, master: os.kill(master.pid, signal.SIGTERM),

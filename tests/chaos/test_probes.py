@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster
 from tests.support.metrics import await_ready, get, metrics_ports, scrape
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_rolling_restart_never_takes_the_majority_of_a_durable_shard() -> None:

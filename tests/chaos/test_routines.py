@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from checks.routines.operated_set import perform
 from checks.routines.steps import SCENARIOS, Routine, Shape, step, wait
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_cluster_whose_replicas_save_nothing_keeps_its_keys_through_a_stop_of_all_nodes() -> None:

@@ -19,6 +19,8 @@ from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import ReplyError
 from tests.support.writers import ContinuousWriter
 
+pytestmark = pytest.mark.slow
+
 FAILOVER = PATIENCE
 LONGEST_GAP = 20.0  # This is long, because the machine may be busy with other tests.
 

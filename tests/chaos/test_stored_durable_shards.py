@@ -12,6 +12,8 @@ import pytest
 
 from tests.support.durable import DurableCluster
 
+pytestmark = pytest.mark.slow
+
 STORED = json.loads(Path(__file__).with_name("shards_of_fa12688.json").read_text())
 DIRECTIVES = {
     "append-only files after kill -9": {"appendonly": "yes", "appendfsync": "always"},

@@ -20,7 +20,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import load_view
 from tests.support.clusters import SLOTS
 
-pytestmark = pytest.mark.linux
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 
 @pytest.mark.ci

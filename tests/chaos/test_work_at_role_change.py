@@ -24,6 +24,8 @@ from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import Argument, RawConnection, ReplyError, encode
 
+pytestmark = pytest.mark.slow
+
 Phases = Iterator[None]
 CLOSED = "closed"
 MOVING_SLOT = key_slot(b"f")  # The first of three masters has this slot, and that of the tag {b}.

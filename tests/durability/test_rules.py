@@ -229,8 +229,8 @@ def test_a_reply_of_an_earlier_term_is_dropped_when_its_index_is_committed_in_a_
 # -- held replies -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("members", "needed"), [(2, 1), (3, 1), (4, 2), (5, 2)])
-@pytest.mark.slow
 def test_a_reply_is_held_until_a_majority_has_the_write(members: int, needed: int) -> None:
     shard = ShardHarness(members)
     master, *replicas = shard.nodes

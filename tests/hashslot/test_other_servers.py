@@ -14,6 +14,7 @@ NEWER = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["redis-server", *NEWER])
 def test_a_cluster_moves_slots_and_replaces_a_master(program: str) -> None:
     with hashslot.Cluster(server=program, password="secret") as servers:
@@ -30,6 +31,7 @@ def test_a_cluster_moves_slots_and_replaces_a_master(program: str) -> None:
         assert master in servers.replicas
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["redis-server", *NEWER])
 def test_sentinels_replace_a_master(program: str) -> None:
     with hashslot.Sentinel(1, 1, server=program, username="app", password="secret") as servers:
@@ -42,6 +44,7 @@ def test_sentinels_replace_a_master(program: str) -> None:
         assert servers.client().get("order:17") == b"paid"
 
 
+@pytest.mark.slow
 def test_faults_that_only_hashslot_has_are_refused_with_a_reason() -> None:
     faults = ["partition", "delay", "refuse_connections", "loading", "read_only", "lose_reply", "fail_next", "record"]
     with hashslot.Node(server="redis-server") as server:
@@ -59,6 +62,7 @@ def test_three_sentinels_do_not_undo_the_failover_of_one() -> None:
         assert master in servers.replicas
 
 
+@pytest.mark.slow
 def test_the_clock_of_another_server_cannot_be_set() -> None:
     with hashslot.Node(server="redis-server") as server, hashslot.Clock() as clock:
         assert server.client().ping()

@@ -52,6 +52,7 @@ def test_only_a_strict_server_lacks_the_additions_of_redis_8(strict: bool) -> No
         assert (server.call("COMMAND", "INFO", "hexpire") == [None]) == strict
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 @pytest.mark.parametrize(
     ("version", "program"),

@@ -43,6 +43,7 @@ def test_nan_repeats_no_position() -> None:
         assert sorted(first_of(keys, len(keys))) == list(range(len(keys)))
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 def test_equal_ones_are_where_redis_has_them() -> None:
     """GEOSEARCH sorts the found members by distance. Here, many members have few places, and are found by name."""

@@ -83,7 +83,7 @@ def test_batches_change_no_order_and_no_reducer(pauses: Pauses) -> None:
         assert pauses.reply(client) == [12, *(f"h:{number}" for number in numbers)]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_documents_that_change_in_every_pause_come_once(pauses: Pauses) -> None:
     def write() -> None:
         pauses.other.pipeline(*(("HINCRBY", f"h:{number}", "price", 1) for number in range(12)))

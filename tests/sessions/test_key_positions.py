@@ -81,6 +81,7 @@ def connection() -> Iterator[RawConnection]:
         yield asked
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 @settings(max_examples=examples(600))
 @given(name=st.sampled_from(sorted(_WITH_KEYS)), arguments=st.lists(_WORDS, max_size=9))
@@ -121,6 +122,7 @@ _counting_request = st.tuples(
 _stream_request = st.tuples(st.sampled_from(["xread", "xreadgroup"]), st.lists(_STREAM_WORDS, max_size=9))
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 @settings(max_examples=examples(600))
 @given(request=st.one_of(_any_request, _counting_request, _stream_request))

@@ -42,6 +42,7 @@ def test_a_cluster_is_formed_and_written_to(kind: Kind) -> None:
             assert client.get("key:7") == account.acknowledged["key:7"].encode()
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 def test_a_cluster_is_formed_by_redis_cli(kind: Kind) -> None:
     with ClusterFixture(masters=3, replicas=0, kind=kind, create="redis-cli") as cluster:

@@ -142,7 +142,7 @@ def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_the_later_tiers_divide_the_rest_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
+def test_the_later_tiers_run_the_rest_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
     broken = {
         "tests/test_skipped.py": "import pytest; pytest.importorskip('no_such_module')",
         "tests/test_renamed.py": "import pytest\n@pytest.mark.release(except_for=['old'])\ndef test_renamed(): pass",
@@ -157,8 +157,9 @@ def test_the_later_tiers_divide_the_rest_and_no_skip_passes_in_ci(tmp_path: Path
     assert names_with("FAILED", second) == {"skipped"}
     assert "ERROR tests/test_skipped.py" in second
     assert "ERROR tests/test_renamed.py" in second
+    assert "--sample " in second
     assert "size 250" in second
-    assert names_with("PASSED", third) == {"property", "size", "release", "variant[rare]"} | (SAMPLED - sample)
+    assert names_with("PASSED", third) == {"property", "size", "release", "variant[rare]"} | SAMPLED
     assert "100 examples" in third
     assert "size 1000" in third
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import re
-import zlib
 from collections.abc import Generator
 from pathlib import Path
 from typing import Final
@@ -19,33 +18,21 @@ from typing import Final
 import hypothesis
 import pytest
 
-from tests.support import real_servers
+from tests.support import real_servers, sample
 
 TEST: Final = "test"
 TEST_ALL: Final = "test-all"
 RELEASE: Final = "release"
 
 _SAMPLED: Final = "sampled"
-"""In place of a tier: `test-all` for one test in SAMPLE_ONE_IN, and `release` for the others."""
-SAMPLE_ONE_IN: Final = 10
+"""In place of a tier: `release`, and also `test-all` for the tests that sample.py draws."""
 
-_RULES: Final = {
-    "release": RELEASE,
-    "tests/clients/": RELEASE,
-    "story": TEST,
-    "ci": TEST_ALL,
-    "slow": _SAMPLED,
-    "tests/interop/": TEST_ALL,
-    "real_redis": _SAMPLED,
-    "newer_servers": _SAMPLED,
-    "tests/chaos/": _SAMPLED,
-    "tests/hashslot/": TEST_ALL,
-    "tests/laptop/": TEST_ALL,
-    "tests/native/": TEST_ALL,
-    "isolated": TEST_ALL,
-}
-"""The tier for each marker and directory. The first rule that applies to a test decides."""
-_LATER_MARKERS: Final = "|".join(rule for rule, tier in _RULES.items() if tier != TEST and "/" not in rule)
+_MARKERS: Final = {"release": RELEASE, "story": TEST, "ci": TEST_ALL, "slow": _SAMPLED}
+"""The first of these markers that a test has decides its tier. CI always runs a test that has none."""
+_NEEDS: Final = ("real_redis", "newer_servers", "isolated")
+_LATER_DIRECTORIES: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/native/")
+"""Tests here, and those with one of `_NEEDS`, need processes or programs that `make test` does not have."""
+_LATER_MARKERS: Final = "|".join((*(marker for marker, tier in _MARKERS.items() if tier != TEST), *_NEEDS))
 _MARKS_WHOLE_FILE: Final = re.compile(rf"^pytestmark = .*\bpytest\.mark\.({_LATER_MARKERS})\b(?!\()", re.MULTILINE)
 _PROFILES: Final = {frozenset({TEST}): "quick", frozenset({TEST_ALL}): "quarter"}
 _DIRECTORIES_WITH_SERVERS: Final = (
@@ -69,17 +56,20 @@ _WORKERS_MAX: Final = 12
 
 
 def tier_of(item: pytest.Item) -> str:
-    """Return the first tier that runs a test."""
+    """Return the first tier that always runs a test, or `_SAMPLED`."""
     markers = {mark.name for mark in item.iter_markers() if _case_of(item) not in _exceptions(mark)}
-    tier = _first_rule(item.nodeid, markers)
-    if tier == _SAMPLED:
-        return RELEASE if zlib.crc32(item.nodeid.encode()) % SAMPLE_ONE_IN else TEST_ALL
-    return tier
+    return _tier_by(item.nodeid, markers)
 
 
-def _first_rule(path: str, markers: set[str]) -> str:
-    applying = (tier for rule, tier in _RULES.items() if (path.startswith(rule) if "/" in rule else rule in markers))
-    return next(applying, TEST)
+def _tier_by(path: str, markers: set[str]) -> str:
+    usual = TEST_ALL if path.startswith(_LATER_DIRECTORIES) or markers.intersection(_NEEDS) else TEST
+    if path.startswith("tests/clients/"):
+        return RELEASE
+    return next((tier for marker, tier in _MARKERS.items() if marker in markers), usual)
+
+
+def is_always_in_ci(markers: set[str]) -> bool:
+    return _tier_by("", markers) in (TEST, TEST_ALL)
 
 
 def _case_of(item: pytest.Item) -> str | None:
@@ -91,9 +81,11 @@ def _exceptions(mark: pytest.Mark) -> list[str]:
     return list(mark.kwargs.get("except_for", ()))
 
 
-def tiers_of(item: pytest.Item) -> set[str]:
+def _tiers_of(item: pytest.Item, drawn: set[str]) -> set[str]:
     """Return all tiers that run a test. `release` repeats those that gain by more examples or larger sizes."""
     tier = tier_of(item)
+    if tier == _SAMPLED:
+        return {TEST_ALL, RELEASE} if item.nodeid in drawn else {RELEASE}
     if tier == TEST_ALL and _uses_tested_build(item):
         return {tier}  # `make release` repeats these with --only-servers, against the Python build.
     return {tier, RELEASE} if _is_random(item) or item.get_closest_marker("scaled") else {tier}
@@ -139,6 +131,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--only-servers", action="store_true", help="leave out the tests that start no server of the tested build"
     )
+    parser.addoption("--sample", metavar="SEED", help="the sample of slow tests. Default: a digest of cluster/")
     parser.addoption("--quick", action="store_true", help="leave out the tests with the marker `story`")
 
 
@@ -147,6 +140,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Let each of the first two tiers draw fewer examples. Hypothesis's own option comes later, and wins."""
     tiers = chosen_tiers(config)
     config.option.tier = sorted(tiers)  # The workers of pytest-xdist get the options, but not the source of the paths.
+    if TEST_ALL in tiers and RELEASE not in tiers and config.option.sample is None:
+        config.option.sample = sample.seed_of(config.rootpath / "cluster")
     if profile := _PROFILES.get(frozenset(tiers)):
         hypothesis.settings.load_profile(profile)
 
@@ -158,7 +153,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     source = collection_path.read_text(encoding="utf-8")
     markers = set(_MARKS_WHOLE_FILE.findall(source)) | ({"story"} if "pytest.mark.story" in source else set())
     path = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
-    return _first_rule(path, markers) != TEST or None
+    return _tier_by(path, markers) != TEST or None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -172,13 +167,29 @@ def pytest_pycollect_makeitem(collector: pytest.Collector, name: str) -> Generat
     return made
 
 
+def _draw_sample(config: pytest.Config, items: list[pytest.Item]) -> set[str]:
+    if config.option.sample is None:
+        return set()
+    tiers = {item.nodeid: tier_of(item) for item in items}
+    always = [test for test, tier in tiers.items() if tier in (TEST, TEST_ALL)]
+    named = [argument for argument in config.args if "::" in argument]  # The rest of such a file was not collected.
+    return sample.draw([test for test, tier in tiers.items() if tier == _SAMPLED], always + named, config.option.sample)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    if (seed := config.option.sample) is not None:
+        terminalreporter.line(f'To repeat this sample of the slow tests: make test-all PYTEST_ARGS="--sample {seed}"')
+
+
+@pytest.hookimpl(tryfirst=True)  # -k and -m do not change the sample.
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     tiers, only_servers = chosen_tiers(config), config.getoption("--only-servers")
     is_quick = config.getoption("--quick")
+    drawn = _draw_sample(config, items)
     others = {
         item: None
         for item in items
-        if not tiers & tiers_of(item)
+        if not tiers & _tiers_of(item, drawn)
         or (only_servers and not _uses_tested_build(item))
         or (is_quick and item.get_closest_marker("story"))
     }

@@ -134,6 +134,7 @@ def test_a_node_keeps_its_events_over_restarts_and_no_name_controls_the_terminal
         assert history(node.port)[0]["events"] == []
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 def test_a_node_of_redis_is_named_as_one_without_events() -> None:
     with RealRedis(cluster=True) as node:

@@ -36,7 +36,7 @@ REQUESTS = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 def test_totals_equal_a_recount(seed: int, still_time: FakeClock) -> None:
     rng = random.Random(seed)

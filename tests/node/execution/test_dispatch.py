@@ -34,7 +34,7 @@ def two_benches() -> Iterator[tuple[ServerHarness, ServerHarness]]:
         yield quick, careful
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @given(requests=_REQUESTS, cuts=st.lists(st.integers(0, 400), max_size=4))
 def test_skipped_checks_and_series_change_no_reply_and_no_count(
     two_benches: tuple[ServerHarness, ServerHarness], requests: list[list[bytes]], cuts: list[int]

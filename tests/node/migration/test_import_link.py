@@ -275,6 +275,7 @@ def test_the_link_waits_for_a_busy_script(source: HandSource) -> None:
     assert stored_keys(source.replica) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.newer_servers
 def test_a_replica_follows_an_import_of_valkey_through_snapshot_stream_and_its_own_file() -> None:
     kinds: list[Kind] = ["valkey-9.1", "valkey-9.1", "valkey-9.1", "ours"]

@@ -187,6 +187,7 @@ def test_a_rewrite_replaces_a_file_at_its_size_limit(node: OurNode, end: str) ->
     assert node.call("GET", "count") == b"2"
 
 
+@pytest.mark.ci
 @pytest.mark.linux
 def test_always_keeps_its_word_on_a_full_disk() -> None:
     with OurNode(appendonly="yes", appendfsync="always") as node:

@@ -36,6 +36,7 @@ def worst_system(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(system_checks, "read_setting", lambda path: WORST[Path(path).name])
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 def test_check_system_answers_as_redis_server_does() -> None:
     require_real_redis()

@@ -387,6 +387,7 @@ def test_a_sample_is_enough_only_without_a_note() -> None:
     assert evidence_for_snapshot(attrs.evolve(directory, note=Note("name")), lambda: Match.SAMPLE) is None
 
 
+@pytest.mark.slow
 @pytest.mark.real_redis
 @pytest.mark.parametrize("appendonly", ["yes", "no"])
 def test_only_an_ignored_aof_is_kept_in_the_directory_of_a_redis_that_has_shut_down(appendonly: str) -> None:
