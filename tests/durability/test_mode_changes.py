@@ -31,7 +31,7 @@ def test_the_switch_is_refused_until_an_absent_node_is_removed(mode: str) -> Non
     master, _, absent = shard.nodes
     before = master.settings.durable_writes
     shard.cut(absent)
-    with pytest.raises(CommandError, match=f"Node {absent.node_id} is away.*CLUSTER FORGET"):
+    with pytest.raises(CommandError, match=f"Node {absent.node_id} is unreachable.*CLUSTER FORGET"):
         switch(master, mode)
     assert master.settings.durable_writes == before
     shard.forget(master, absent)

@@ -108,7 +108,7 @@ def test_a_shard_begins_with_all_nodes_and_refuses_changes_without_a_majority() 
     master, replica = world.nodes
     switch_on = ("CONFIG", "SET", "durable-writes", "yes")
     with stopped(replica):
-        with pytest.raises(CommandError, match=f"Node {replica.node_id} is away or not in step"):
+        with pytest.raises(CommandError, match=f"Node {replica.node_id} is unreachable or not in sync"):
             master.command(*switch_on, wait_ms=TIMEOUT_MS)
         assert "durable_state" not in info(master)
     world.run(100)

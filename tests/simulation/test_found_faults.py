@@ -535,3 +535,12 @@ def test_the_step_grow_adds_a_shard_although_a_replica_has_changed_its_master() 
         grow; heal; reshard master-of-grown; expect grown in-shard-with-slots
     """
     tell(Story(0, steps_in(steps)))
+
+
+@pytest.mark.parametrize(("shard", "mode", "fact"), [("3", "yes", "durable"), ("3:yes", "no", "not-durable")])
+def test_a_script_repeats_a_refused_change_of_the_mode(shard: str, mode: str, fact: str) -> None:
+    steps = f"""
+        cluster {shard}; kill node1; meanwhile wait 2000, start node1
+        switch-until-accepted node0 {mode}; heal; expect node0 {fact}
+    """
+    tell(Story(0, steps_in(steps)))

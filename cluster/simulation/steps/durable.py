@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from cluster.bootstrap.node_info import Stage
 from cluster.durability.commits import format_ack
+from cluster.durability.members import ANSWER_MS_MAX
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait
@@ -28,16 +30,39 @@ _OTHER_DIR: Final = "/elsewhere"
 
 def switch(node: Node, mode: str) -> None:
     """Send CONFIG SET durable-writes, and do not wait for the reply. The checker takes an OK as a promise."""
+    _request_mode(node, mode)
+
+
+def switch_until_accepted(world: World, nodes: list[Node], mode: str) -> Iterator[Wait]:
+    """Repeat ``switch`` at the node's present master until that answers OK, as the CLI does.
+
+    Even without a fault, a master refuses while a replica needs a full sync.
+    """
+    deadline_ms = world.now_ms + world.patience_ms
+    while world.now_ms < deadline_ms:
+        replies = _request_mode(nodes[0].master, mode)
+        yield Wait(2 * ANSWER_MS_MAX, partial(len, replies))
+        if replies == [b"OK"]:
+            return
+        yield Wait(REPEAT_MS)
+    world.fail(f"{nodes[0].master} keeps refusing durable-writes {mode}")
+
+
+def _request_mode(node: Node, mode: str) -> list[Reply]:
+    """Return the list that will receive the reply."""
     world = node.world
+    received: list[Reply] = []
 
     def on_replies(replies: list[Reply]) -> None:
         world.trace(node.name, f"answers durable-writes {mode} with {replies[0]}")
         world.checker.majorities.answered(node, mode, is_ok=replies == [b"OK"])
+        received.extend(replies)
 
     if node.is_ready and node.is_awake:
         world.checker.majorities.mode_requested(node, mode)
         node.request([["CONFIG", "SET", "durable-writes", mode]], on_replies)
         node.process.run_now()
+    return received
 
 
 def _awaits_assignment(node: Node) -> bool:
@@ -164,6 +189,7 @@ def expect_own_shards(world: World, nodes: list[Node]) -> None:
 
 STEPS: Final[Steps] = {
     "switch": for_each(switch),
+    "switch-until-accepted": switch_until_accepted,
     "introduce": introduce,
     "rejoin": rejoin,
     "change-dir": for_each(change_dir),
