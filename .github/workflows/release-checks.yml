@@ -33,8 +33,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 75
     container:
-      # Both images are Debian 12. The action setup-python cannot add the second Python, because it supports only Ubuntu.
-      image: ${{ matrix.step == 'pythons' && 'python:3.13-bookworm' || 'debian:12' }}
+      # All images are Debian 12. The action setup-python cannot add the second Python, because it supports only Ubuntu.
+      image: ${{ matrix.step == 'pythons' && 'python:3.13-bookworm' || matrix.step == 'newest' && 'python:3-bookworm' || 'debian:12' }}
       # The steps mount small file systems and create network namespaces. --init reaps orphaned processes.
       options: --privileged --init
     env:
@@ -48,7 +48,7 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install Debian's Python beside that of the image
-        if: matrix.step == 'pythons'
+        if: matrix.step == 'pythons' || matrix.step == 'newest'
         run: .ci/install-packages python3-dev
       - name: Install Node.js
         if: matrix.step == 'clients'

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import signal
 import subprocess
 import threading
@@ -23,7 +22,6 @@ _TIMEOUT_S: Final = 3 * BUDGET_S
 _CLEAN_UP_S: Final = 30
 _POLL_S: Final = 0.1
 _SHOWN_LINES: Final = 30
-_LINE_OF_MAKE: Final = re.compile(r"make(\[\d+\])?: ")
 _NARROWING_VARIABLES: Final = (
     *("ONLY", "PYTEST_ARGS", "PYTEST_ADDOPTS", "TARGETS", "INPUT", "INPUTS", "MINUTES", "SEED"),
     *("HASHSLOT_PACKAGE", "HASHSLOT_SERVER"),
@@ -69,9 +67,8 @@ class Runner:
         if Source(self._root).fingerprint(step) != fingerprint:
             print(f"{step.name}: not recorded, because its source changed while it ran", flush=True)
             return
-        lines = (self._root / log).read_text(errors="replace").strip().splitlines() or [""]
-        summary = next((line for line in reversed(lines) if not _LINE_OF_MAKE.match(line)), lines[-1])
-        result = Result(outcome, time.monotonic() - began, source.commit, summary)
+        lines = (self._root / log).read_text(errors="replace").strip().splitlines()
+        result = Result(outcome, time.monotonic() - began, source.commit)
         self._record.write(step.name, fingerprint, result)
         shown = [] if outcome == PASSED else [f"    {line}" for line in lines[-_SHOWN_LINES:]]
         print("\n".join([f"{step.name}: {outcome} after {result.seconds / 60:.1f} minutes", *shown]), flush=True)

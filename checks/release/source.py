@@ -6,19 +6,21 @@ import hashlib
 import os
 import re
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from checks.release.steps import Step
+from checks.release.steps import SIMULATOR, Step
 
 _READ_BY_NO_STEP: Final = ("checks/release/", "checks/CHECKS.md", ".github/")
 _READ_BY_SOME_STEPS: Final = (
-    *("docs/", "benchmarks/", "checks/"),
+    *("docs/", "benchmarks/", "checks/", SIMULATOR),
     *("tests/README.md", "tests/clients/", "tests/simulation/mutations/"),
 )
 _TOP_LEVEL_PAGE: Final = re.compile(r"[^/]+\.md")
-_TEST_FILE: Final = re.compile(r"tests/(?:.*/)?(test_\w+)\.py")
-_IMPORT: Final = re.compile(rb"^ *(?:from|import) tests\b(?:[^(\n]*\([^)]*|.*)", re.MULTILINE)
+_TEST_FILE: Final = re.compile(r"tests/(?:.*/)?test_\w+\.py")
+_MODULE: Final = re.compile(r"\b((?:tests|checks|benchmarks|cluster\.simulation)\b[\w.]*)(?: import (\([^)]*|.*))?")
+"""A module's name, in an import or in a command line, and the names that are imported from it."""
 
 
 class Source:
@@ -27,28 +29,46 @@ class Source:
     def __init__(self, root: Path) -> None:
         listed = _git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
         self._digests: dict[str, bytes] = {}
-        self._imported_tests: set[str] = set()
+        self._modules: dict[str, set[str]] = {}
         for name in sorted(set(listed)):
             if (path := root / name).is_file() and not name.startswith(_READ_BY_NO_STEP):
                 content = path.read_bytes()
                 self._digests[name] = hashlib.sha256(content).digest() + bytes([os.access(path, os.X_OK)])
                 if name.endswith(".py"):
-                    self._imported_tests.update(re.findall(r"\btest_\w+", b" ".join(_IMPORT.findall(content)).decode()))
+                    self._modules[name] = set(_modules_in(content.decode(errors="replace")))
         self.commit = _git(root, "describe", "--always", "--dirty", "--exclude=*").strip()
 
     def fingerprint(self, step: Step) -> str:
         """Return a digest of the step's command and of every file that can affect its result."""
         digest = hashlib.sha256(step.command.encode())
+        used = self._used_by(step)
         for name, file_digest in self._digests.items():
-            if name.startswith(step.reads) or self._affects_every_step(name):
+            if name in used or _affects_every_step(name):
                 digest.update(b"\0" + os.fsencode(name) + b"\0" + file_digest)
         return digest.hexdigest()
 
-    def _affects_every_step(self, name: str) -> bool:
-        if name.startswith(_READ_BY_SOME_STEPS) or _TOP_LEVEL_PAGE.fullmatch(name):
-            return False
-        test = _TEST_FILE.fullmatch(name)
-        return test is None or test[1] in self._imported_tests
+    def _used_by(self, step: Step) -> set[str]:
+        """Return the files that a step reads, and the tests, checks, benchmarks and simulator that these import."""
+        used: set[str] = set()
+        prefixes = step.reads
+        while found := {name for name in self._digests if name.startswith(prefixes)} - used:
+            used |= found
+            prefixes = tuple({prefix for name in found for prefix in self._modules.get(name, ())})
+        return used
+
+
+def _affects_every_step(name: str) -> bool:
+    return not (name.startswith(_READ_BY_SOME_STEPS) or _TOP_LEVEL_PAGE.fullmatch(name) or _TEST_FILE.fullmatch(name))
+
+
+def _modules_in(text: str) -> Iterator[str]:
+    """Yield the path prefixes of the modules that a file names. The simulator and each check count as a whole."""
+    for module, names in _MODULE.findall(text):
+        for name in (module, *(f"{module}.{word}" for word in re.findall(r"\w+", names))):
+            parts = name.split(".")
+            yield "/".join(parts) + ".py"
+            if len(parts) > 1 and parts[0] != "tests":
+                yield f"{parts[0]}/{parts[1]}/"
 
 
 def _git(root: Path, *arguments: str) -> str:

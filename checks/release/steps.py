@@ -17,14 +17,22 @@ class Step(NamedTuple):
     command: str
     """A shell command, which runs in the checkout."""
     reads: tuple[str, ...] = ()
-    """Path prefixes of the tests, checks and pages on which the result depends. Every step depends on the product."""
+    """Path prefixes of the tests, checks and pages that it uses. source.py adds their imports, and the server."""
     has_timeouts: bool = True
     """A step without timeouts runs at low priority beside the others, on the CPU time that they leave."""
 
 
-_CHECKS: Final = ("checks/",)
-_READ_BY_TESTS: Final = ("docs/", "README.md", "benchmarks/", "checks/")
-_ALL_TESTS: Final = ("tests/", *_READ_BY_TESTS)
+SIMULATOR: Final = "cluster/simulation/"
+_MANUAL: Final = ("docs/", "README.md")
+_ALL_TESTS: Final = ("tests/", "benchmarks/", "checks/", *_MANUAL)
+_READ_BY_GROUP: Final = {
+    "simulation": ("docs/how-it-works/",),
+    "hashslot": (SIMULATOR, *_MANUAL),
+    "interop": _MANUAL,
+    "chaos": ("docs/how-to/run-in-containers.md",),
+}
+"""What a directory of tests uses without importing it."""
+_TESTS_OF_C: Final = ("tests/native/", "tests/persistence/test_kernel.py", "tests/persistence/test_lzf.py")
 _PYTHON: Final = ".venv/bin/python"
 _WITH_WHEEL: Final = "make build/wheel/.done && "
 _PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
@@ -49,11 +57,12 @@ _OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
 
 
 def _tests(group: str, command: str) -> Step:
-    return Step(f"tests-{group}".replace("_", "-"), f"{command} tests/{group}", (f"tests/{group}/", *_READ_BY_TESTS))
+    reads = (f"tests/{group}/", *_READ_BY_GROUP.get(group, ()))
+    return Step(f"tests-{group}".replace("_", "-"), f"{command} tests/{group}", reads)
 
 
 def _check(name: str, arguments: str) -> Step:
-    return Step(name, f"{_PYTHON} -m checks.{arguments}", _CHECKS)
+    return Step(name, f"{_PYTHON} -m checks.{arguments}", (f"checks/{arguments.partition(' ')[0]}",))
 
 
 def _cross_wheel(name: str, target: str, tag: str) -> Step:
@@ -64,7 +73,7 @@ def _cross_wheel(name: str, target: str, tag: str) -> Step:
 def _mutations(part: int) -> Step:
     names = f"{_PYTHON} -m tests.simulation.mutations --list | awk 'NR % {_MUTATION_PARTS} == {part} {{ print $1 }}'"
     command = f'make mutations ONLY="$({names} | xargs)"'
-    return Step(f"mutations-{part + 1}", command, ("tests/", *_CHECKS), has_timeouts=False)
+    return Step(f"mutations-{part + 1}", command, ("tests/",), has_timeouts=False)
 
 
 def _redis_suites(name: str, files: str) -> Step:
@@ -87,18 +96,23 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         _check("backups", "backups"),
         _check("cli-faults", f"tool_faults --seed {seed}"),
         _check("bootstrap", f"forming --seed {seed}"),
-        Step("spurious-elections", f".ci/install-packages nftables && {_PYTHON} -m checks.busy_moments", _CHECKS),
+        Step(
+            "spurious-elections",
+            f".ci/install-packages nftables && {_PYTHON} -m checks.busy_moments",
+            ("checks/busy_moments.py",),
+        ),
         _check("upgrade", "upgrade"),
-        Step("kubernetes", "make test-kubernetes", ("checks/", "docs/how-to/run-in-containers.md")),
+        Step("kubernetes", "make test-kubernetes", ("checks/kubernetes/", "docs/how-to/run-in-containers.md")),
         Step("images", "make images", ("checks/images/", "README.md")),
         *(_tests(group, command) for group, command in _TEST_GROUPS.items()),
         Step("tests-other", f"make docs && .ci/install-browser && {_ON_WHEEL} {without_groups}", _ALL_TESTS),
         Step("python-build", "make test-python-build", _ALL_TESTS),
         Step("lowest", "make test-lowest", ("tests/",)),
-        Step("pythons", "make test-pythons", _ALL_TESTS),
-        Step("platforms", "make test-platforms", ("tests/",)),
-        Step("sanitizer", "make test-sanitizer", ("tests/",)),
-        Step("clients", "make test-clients", ("tests/clients/", *_READ_BY_TESTS)),
+        Step("pythons", "make test-pythons", ("tests/",)),
+        Step("newest", ".ci/test-newest", _ALL_TESTS),
+        Step("platforms", "make test-platforms", _TESTS_OF_C),
+        Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/keyspace/", "tests/scripting/")),
+        Step("clients", "make test-clients", ("tests/clients/", SIMULATOR, *_MANUAL)),
         Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),
         _redis_suites("unit", "type unit"),
         _redis_suites("integration", "integration"),
@@ -106,7 +120,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         _redis_suites("cluster", _OTHER_CLUSTER_FILES),
         *(_redis_suites(f"cluster-{number}", files) for number, files in _SLOW_CLUSTER_FILES.items()),
         *(_mutations(part) for part in range(_MUTATION_PARTS)),
-        Step("simulate", f"make simulate MINUTES={minutes:g} SEED={seed}", has_timeouts=False),
+        Step("simulate", f"make simulate MINUTES={minutes:g} SEED={seed}", (SIMULATOR,), has_timeouts=False),
         Step("fault-matrix", "make fault-matrix", ("checks/fault_matrix/",), has_timeouts=False),
         Step("models", ".ci/install-packages spin && checks/models/verify", ("checks/models/",), has_timeouts=False),
         _cross_wheel("wheel-musl", "x86_64-linux-musl", "musllinux*_x86_64"),

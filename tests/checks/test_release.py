@@ -18,12 +18,15 @@ FILES = {
     ".gitignore": "build/\n",
     "CHANGELOG.md": "",
     "checks/CHECKS.md": "",
-    "checks/chaos.py": "",
+    "checks/chaos.py": "from checks.shared.writer import write\n",
+    "checks/other.py": "",
+    "checks/shared/writer.py": "",
+    "cluster/simulation/world.py": "",
     "cluster/server.py": "",
     "docs/index.md": "",
     "tests/support/servers.py": "",
     "tests/a/test_own.py": "from tests.b import (\n    test_imported,\n)\n",
-    "tests/b/test_imported.py": "",
+    "tests/b/test_imported.py": "from cluster.simulation.story import tell\n",
     "tests/b/test_other.py": "",
     "tests/clients/package.json": "",
 }
@@ -65,7 +68,10 @@ def test_a_second_run_repeats_only_the_failed_step(root):
         ("cluster/server.py", ["chaos", "tests"]),
         ("cluster/uncommitted.py", ["chaos", "tests"]),
         ("tests/support/servers.py", ["chaos", "tests"]),
-        ("tests/b/test_imported.py", ["chaos", "tests"]),
+        ("tests/b/test_imported.py", ["tests"]),
+        ("cluster/simulation/world.py", ["tests"]),
+        ("checks/shared/writer.py", ["chaos"]),
+        ("checks/other.py", []),
         ("tests/a/test_own.py", ["tests"]),
         ("docs/index.md", ["tests"]),
         ("checks/chaos.py", ["chaos"]),
@@ -76,7 +82,7 @@ def test_a_second_run_repeats_only_the_failed_step(root):
     ],
 )
 def test_a_change_repeats_the_steps_that_it_can_affect(root, changed, repeated):
-    steps = step("chaos", reads=("checks/",)), step("tests", reads=("tests/a/", "docs/"))
+    steps = step("chaos", reads=("checks/chaos",)), step("tests", reads=("tests/a/", "docs/"))
     run(root, *steps)
     (root / changed).write_text(FILES.get(changed, "") + "# changed\n")
     assert run(root, *steps) == (repeated, [PASSED, PASSED])
@@ -119,25 +125,14 @@ def test_the_callers_variables_cannot_narrow_a_step(root, monkeypatch):
     assert run(root, step("a", "make"))[1] == [PASSED]
 
 
-def test_the_summary_of_a_failed_target_is_not_the_error_of_make(root):
-    (root / "Makefile").write_text("all:\n\t@echo 2 failed; false\n")
-    failing = step("a", "make")
-    run(root, failing)
-    assert Runner(root).results([failing])["a"].summary == "2 failed"
-
-
 def test_the_table_replaces_only_the_generated_part(tmp_path):
     page = tmp_path / "page.md"
     page.write_text(f"before\n{results.BEGIN}old\n{results.END}after\n")
-    results.publish(page, results.table({"a": Result(PASSED, BUDGET_S + 6, "abc", "== 3 passed ==="), "b": None}))
+    results.publish(page, results.table({"a": Result(PASSED, BUDGET_S + 6, "abc"), "b": None}))
     lines = page.read_text().splitlines()
     assert (lines[0], lines[-1], "old" in lines) == ("before", "after", False)
-    assert "| a | passed | 20.1, over budget | abc | `3 passed` |" in lines
-    assert "| b | not run on this source | | | |" in lines
-
-
-def test_the_table_has_no_colour_codes():
-    assert "| `a: PASSED` |" in results.table({"a": Result(PASSED, 1, "abc", "a: \x1b[32mPASSED\x1b[0m")})
+    assert "| a | passed | 20.1, over budget | abc |" in lines
+    assert "| b | not run on this source | | |" in lines
 
 
 def test_each_file_of_the_cluster_suite_is_in_one_step():
