@@ -67,7 +67,7 @@ def measure_tools(size: int, progress: Progress) -> Section:
             run = ports.run([sys.executable, "tools/redis_cluster_cli.py", name, address, *options])
             # doctor finds problems, because the played replicas repeat the INFO of a master.
             assert run.status == status and "Traceback" not in run.output, (run.status, run.output[-500:])
-            progress(f"{name}: {run.output.splitlines()[-1]}")
+            progress(f"{name}: {run.cpu_s:.1f} s")
             rows.append(Row(f"{name}, CPU time", [run.cpu_s], [peer.cpu_s], unit="s"))
             rows.append(Row(f"{name}, memory", [run.peak_mb], [peer.peak_mb], unit="MB"))
     return Section(command=f"the client ports of {size:,} played nodes, one run", unit="", rows=rows)

@@ -10,7 +10,7 @@ from typing import Final, final
 
 from cluster import clock
 
-SLICE_S: Final = 0.008
+SLICE_S: Final = 0.004
 UNCOUNTED_NS: Final = 1_000_000
 """Nearly all batches end within this time, and so avoid the system call that reads the CPU clock."""
 
