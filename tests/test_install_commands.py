@@ -40,6 +40,7 @@ def test_install_commands_name_a_path_or_a_dependency() -> None:
     paths = [*ROOT.iterdir(), *(path for directory in DIRECTORIES for path in (ROOT / directory).rglob("*"))]
     texts = [path for path in paths if path.suffix in SUFFIXES and path.is_file() and not path.samefile(__file__)]
     texts = [path for path in texts if path.parent.suffix != ".egg-info"]  # pip writes these.
+    texts.remove(ROOT / "tools/readme_for_pypi.py")  # Only PyPI shows its text.
     found = [
         f"{path.relative_to(ROOT)}: {line.strip()}"
         for path in texts

@@ -1,10 +1,12 @@
-# Publishes a tag such as v0.6.0. CONTRIBUTING.md lists the settings that it needs.
+# Publishes a tag such as v0.7.0. CONTRIBUTING.md lists the settings that it needs.
+# A run by hand is a dry run, which builds and checks everything, and publishes nothing.
 # This workflow passes actionlint, but has not yet run on GitHub.
 name: Publish
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -25,14 +27,55 @@ jobs:
         with: {persist-credentials: false}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Compare the tag with the version
+        if: github.event_name == 'push'
         run: test "$GITHUB_REF_NAME" = "v$(python -c 'import cluster; print(cluster.__version__)')"
       - run: make dist PYTHON=/usr/local/bin/python REPOSITORY_URL="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
         env: {TARGETS: "${{ matrix.targets }}"}
       - uses: actions/upload-artifact@v4
         with: {name: "dist-${{ matrix.python }}", path: "dist/${{ matrix.files }}"}
 
+  images:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - run: make images
+      - run: docker save --output images.tar hashslot hashslot-test-cluster
+      - uses: actions/upload-artifact@v4
+        with: {name: images, path: images.tar}
+
+  manual:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - run: make docs
+      - uses: actions/upload-pages-artifact@v4
+        with: {path: build/site}
+
+  # The jobs from here on publish. PyPI never accepts a version twice, so it follows the images.
+  push-images:
+    if: github.event_name == 'push'
+    needs: [distributions, images, manual]
+    runs-on: ubuntu-24.04
+    permissions: {packages: write}
+    steps:
+      - uses: actions/download-artifact@v5
+        with: {name: images}
+      - env: {TOKEN: "${{ github.token }}"}
+        run: |
+          docker load --input images.tar
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          version=${GITHUB_REF_NAME#v}
+          for image in hashslot hashslot-test-cluster; do
+            for tag in "$version" latest; do
+              docker tag "$image:$version" "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/$image:$tag"
+              docker push "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/$image:$tag"
+            done
+          done
+
   pypi:
-    needs: distributions
+    needs: push-images
     strategy:
       fail-fast: false
       matrix: {project: [hashslot, hashslot_kit]}
@@ -45,31 +88,10 @@ jobs:
       - run: mkdir dist && mv all/${{ matrix.project }}-* dist
       - uses: pypa/gh-action-pypi-publish@release/v1
 
-  images:
-    needs: distributions
-    runs-on: ubuntu-24.04
-    permissions: {contents: read, packages: write}
-    steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false}
-      - run: make images
-      - env: {TOKEN: "${{ github.token }}"}
-        run: |
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          for image in {hashslot,hashslot-test-cluster}:"${GITHUB_REF_NAME#v}"; do
-            docker tag "$image" "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/$image"
-            docker push "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/$image"
-          done
-
-  manual:
-    needs: distributions
+  pages:
+    needs: pypi
     runs-on: ubuntu-24.04
     environment: github-pages
-    permissions: {contents: read, pages: write, id-token: write}
+    permissions: {pages: write, id-token: write}
     steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false}
-      - run: make docs
-      - uses: actions/upload-pages-artifact@v4
-        with: {path: build/site}
       - uses: actions/deploy-pages@v4

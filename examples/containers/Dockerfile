@@ -1,10 +1,11 @@
 # In the root of the checkout: docker build -t hashslot:local -f examples/containers/Dockerfile .
 # The first stage has a C compiler, so the image gets the compiled build.
 FROM python:3.11 AS build
-COPY pyproject.toml setup.py MANIFEST.in README.md LICENSE /src/
+COPY pyproject.toml setup.py MANIFEST.in README.md LICENSE constraints.txt /src/
 COPY cluster /src/cluster
 COPY hashslot /src/hashslot
 COPY tools /src/tools
+ENV PIP_CONSTRAINT=/src/constraints.txt PIP_BUILD_CONSTRAINT=/src/constraints.txt
 RUN HASHSLOT_COMPILE=1 pip wheel --no-cache-dir --wheel-dir /wheels '/src[fast]'
 
 FROM python:3.11-slim AS installed

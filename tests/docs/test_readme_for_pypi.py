@@ -2,7 +2,7 @@
 
 import re
 
-from readme_for_pypi import REPOSITORY, with_absolute_links
+from readme_for_pypi import REPOSITORY, with_absolute_links, with_pip
 
 URL = "https://example.org/owner/name"
 
@@ -19,3 +19,9 @@ def test_the_readme_keeps_no_relative_link():
     targets = re.findall(r"""(?:\]\(|^\[.*\]: |href=["']|src=["'])([^)\s]+)""", readme, re.M)
     assert targets
     assert [target for target in targets if not target.startswith(("https://", "#"))] == []
+
+
+def test_no_page_on_pypi_asks_for_a_clone():
+    readme = with_pip((REPOSITORY / "README.md").read_text())
+    assert "pip install" in readme and "redis-cluster-cli create" in readme
+    assert re.findall("clone|checkout", readme + (REPOSITORY / "kit/README.md").read_text()) == []
