@@ -1,4 +1,4 @@
-"""The node's interface to the operating system: files.py, network.py, process.py and loop.py.
+"""The node's interface to the operating system: files.py, network.py, poller.py, process.py and loop.py.
 
 All I/O of the server goes through ``MACHINE``, whose parts make the real system calls and contain no logic. The
 simulator replaces them (cluster/simulation/system/) and the clocks (cluster/clock.py) to run the real node, so a new

@@ -1,4 +1,4 @@
-"""Pollers for the client sockets: epoll on Linux, the platform's selector elsewhere.
+"""Pollers for sockets: epoll on Linux, the platform's selector elsewhere.
 
 Each has one file descriptor that a trio task can wait for, and a non-blocking ``poll``.
 """
