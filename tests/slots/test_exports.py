@@ -255,7 +255,7 @@ def test_the_claim_of_valkey_is_its_answer(claimed: int, phase: Phase) -> None:
 
 def test_a_successor_does_not_claim_granted_slots() -> None:
     bench = Harness(SLOTS, Phase.GRANTED, is_export=True)
-    for hook in bench.owners.hooks.on_promotion:
+    for hook in bench.owners.on_promotion:
         hook()
     assert bench.owners.own == 0
 
@@ -306,7 +306,7 @@ def test_a_replica_sees_in_the_stream_whether_granted_slots_return(phase: Phase,
 def test_a_successor_obeys_entries_that_it_applies_after_its_promotion(found: Phase, late: Phase, own: int) -> None:
     bench = Harness(SLOTS, found, is_export=True)
     bench.owners.epoch = 1
-    for hook in bench.owners.hooks.on_promotion:
+    for hook in bench.owners.on_promotion:
         hook()
     bench.engine.follow(Entry(NAME, True, late, SLOTS, PEER, 0, NAME))
     bench.run()
