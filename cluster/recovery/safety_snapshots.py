@@ -149,7 +149,8 @@ def restore_command(address: str, path: str, slots: str) -> str:
 
 def listed_in(info: str) -> list[SafetySnapshot]:
     """Return the safety snapshots that a reply to INFO names."""
-    return [file for text in _INFO_LINE.findall(info) if (file := from_description(text)) is not None]
+    texts = _INFO_LINE.findall(info) if INFO_FIELD in info else []
+    return [file for text in texts if (file := from_description(text)) is not None]
 
 
 def _number(text: str) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import functools
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -66,9 +67,14 @@ class Diagnostics:
     shares_users: bool = False  # Only nodes with requirepass are asked.
     disabled_connections: Mapping[str, int] = attrs.field(factory=dict)  # Disabled user → its open connections.
 
+    @functools.cached_property
+    def fields(self) -> Mapping[str, str]:
+        """The fields of INFO."""
+        return info_fields(self.info)
+
     def text(self, field: str) -> str:
         """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
-        return info_field(self.info, field) or info_field(self.cluster_info, field) or ""
+        return self.fields.get(field) or info_field(self.cluster_info, field) or ""
 
     def number(self, field: str) -> int:
         """Return a numeric field; 0 if it is missing or no number."""
@@ -87,7 +93,7 @@ def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
             except NodeError as error:
                 context.console.left_out("node", str(node.address), str(error))
     with_users = [report for report in reports if report.users is not None]
-    for oldest in sorted(with_users, key=lambda report: release(info_fields(report.info))):
+    for oldest in sorted(with_users, key=lambda report: release(report.fields)):
         with contextlib.suppress(NodeError):
             reports[reports.index(oldest)] = attrs.evolve(oldest, categories=read_categories(oldest.node.link))
             break

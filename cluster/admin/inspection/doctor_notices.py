@@ -7,7 +7,6 @@ from hashlib import sha256
 from typing import Final
 
 from cluster.admin.command_table import PROGRAM
-from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
 from cluster.admin.nodes.indexes import build_percent
 from cluster.admin.nodes.node_config import redis_cli
@@ -30,7 +29,7 @@ def lost_shards(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 def index_builds(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the nodes that build search indexes."""
     for report in reports:
-        if (percent := build_percent(info_fields(report.info))) is not None:
+        if (percent := build_percent(report.fields)) is not None:
             yield Finding(
                 Severity.WARNING,
                 f"{report.node.address} is building search indexes: {percent}% done",

@@ -46,7 +46,7 @@ def facts_of(cluster: ModelCluster) -> list[Diagnostics]:
 
 
 def with_info(facts: Diagnostics, *lines: str) -> Diagnostics:
-    return attrs.evolve(facts, info="\r\n".join([*lines, facts.info]))
+    return attrs.evolve(facts, info="\r\n".join([facts.info, *lines]))
 
 
 def texts(findings: list[Finding]) -> list[str]:
