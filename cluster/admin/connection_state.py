@@ -33,11 +33,14 @@ class ConnectionState:
 
     def note(self, commands: Sequence[tuple[bytes, ...]]) -> None:
         """Record the effects of commands that are about to be sent."""
-        for command in commands:
-            name = command[0].upper()
-            self._is_asking = name == b"ASKING"
-            if name in _WITH_STATE:
-                self._note(name, command)
+        if not commands:
+            return
+        self._is_asking = commands[-1][0].upper() == b"ASKING"
+        names = {command[0] for command in commands}  # A long pipeline has few names.
+        if with_state := {name for name in names if name.upper() in _WITH_STATE}:
+            for command in commands:
+                if command[0] in with_state:
+                    self._note(command[0].upper(), command)
 
     def _note(self, name: bytes, command: tuple[bytes, ...]) -> None:
         subcommand = command[1].upper() if name == b"CLIENT" and command[1:] else b""

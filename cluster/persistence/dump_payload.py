@@ -20,7 +20,7 @@ from cluster.native.snapshots import rdb_runs, read_keys
 from cluster.native.table import PackedValue
 from cluster.persistence.added_types import added_type_in, module_id_in, shown_id
 from cluster.persistence.collection_types import encode_value
-from cluster.persistence.crc64 import crc64
+from cluster.persistence.crc64 import EXTENSION_MISSING, crc64, short_crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import (
     RDB_VERSION,
@@ -46,24 +46,25 @@ def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None
     """Return the payload of ``value`` for DUMP and MIGRATE. ``family`` selects the layout of expiring hash fields."""
     if type(value) is bytes and len(value) < COMPRESS_MIN_BYTES:
         # Most values are short texts, and resharding sends very many of them.
-        return _with_checksum(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))
+        return with_checksum(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))
     compress_up_to = COMPRESS_MAX_BYTES if settings.rdbcompression else 0
     if type(value) is PackedValue and len(value) <= COMPRESS_MAX_BYTES:
         ((entry, _count, _key, _value),) = rdb_runs({b"": value}, {}, MOST_BYTES, compress_up_to > 0)
-        return _with_checksum(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.
+        return with_checksum(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.
     family = family or settings.compat_mode.family
     code, pieces = encode_value(value, settings, compress_up_to=compress_up_to, family=family)
     version = VERSION_WITH_EXPIRING_FIELDS[family].to_bytes(2, "little") if has_times(value) else _VERSION
-    return _with_checksum(b"".join((bytes((code,)), *pieces, version)))
+    return with_checksum(b"".join((bytes((code,)), *pieces, version)))
 
 
-def _with_checksum(body: bytes) -> bytes:
+def with_checksum(body: bytes) -> bytes:
+    """Complete a payload that ends with its version."""
     return body + checksum(body).to_bytes(8, "little")
 
 
 def checksum(body: bytes | memoryview) -> int:
     """Return the CRC64 of the payload before the checksum."""
-    return crc64(body)
+    return crc64(body) if EXTENSION_MISSING or len(body) > MOST_BYTES else short_crc64(body, 0)
 
 
 def version_of(payload: bytes) -> int:
@@ -74,6 +75,8 @@ def version_of(payload: bytes) -> int:
 def only_reader(payload: bytes) -> Family | None:
     """Return the only family that accepts the version of a payload, or None if both do."""
     version = version_of(payload)
+    if version <= RDB_VERSION:
+        return None
     return Family.REDIS if version in REDIS_8_VERSIONS else Family.VALKEY if version in VALKEY_VERSIONS else None
 
 
@@ -83,7 +86,7 @@ def verify(payload: bytes, *, check_crc: bool = True) -> None:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
     if version_of(payload) >= VALKEY_VERSIONS.stop:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
-    if check_crc and crc64(payload):  # Bytes that end with their checksum have the checksum 0.
+    if check_crc and checksum(payload):  # Bytes that end with their checksum have the checksum 0.
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
 
 

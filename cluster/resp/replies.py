@@ -45,6 +45,7 @@ _INT64_MAX: Final = (1 << 63) - 1
 _is_number: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch
 _match_string_header: Final = re.compile(rb"\$(0|[1-9][0-9]{0,8})\r\n").match
 _match_usual: Final = re.compile(rb"(?:\+OK|:(0|-?[1-9][0-9]{0,17})|\$(0|[1-9][0-9]{0,4}))\r\n").match
+_match_integers: Final = re.compile(rb"(?::(?:0|-?[1-9][0-9]{0,17})\r\n){2,1024}").match
 _KINDS: Final = (b"+", b"-", b":", b"$", b"*", b"%", b"")
 """The first bytes of all replies, and the empty string for a reply that has not begun to arrive."""
 
@@ -127,6 +128,10 @@ class ReplyReader:
         if len(buffer) - position >= 5 * most and buffer.startswith(b"+OK\r\n" * most, position):
             self._position += 5 * most
             return [b"OK"] * most
+        if (run := _match_integers(buffer, position)) is not None:
+            lines = run[0].split(b"\r\n", most)
+            position = run.end() - len(lines.pop())
+            replies = [int(line[1:]) for line in lines]
         while len(replies) < most and (found := _match_usual(buffer, position)) is not None:
             end = found.end()
             if found.lastindex is None:

@@ -16,7 +16,7 @@ import hashlib
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 import attrs
 
@@ -74,7 +74,8 @@ class ImportOptions:
     with_functions: bool = True
 
 
-class _Read(NamedTuple):
+@attrs.define
+class _Read:
     """A key as it was read at the source."""
 
     entry: Entry
@@ -375,19 +376,20 @@ class _Import:
 
     def _held(self, reads: list[_Read]) -> list[_Read]:
         """Return the keys that the target can hold, and name the others."""
+        for version in {read.entry.version for read in reads} - self._newer_versions:
+            if is_newer(version):
+                self._newer_versions.add(version)
+                self._console.warn(f"*** WARNING: {describe_newer(version)}")
         held = []
         for read in reads:
             entry = read.entry
-            if is_newer(entry.version) and entry.version not in self._newer_versions:
-                self._newer_versions.add(entry.version)
-                self._console.warn(f"*** WARNING: {describe_newer(entry.version)}")
             try:
                 self._loader.check(entry)
                 size = self._memory_of(entry) if self._evicts else 0
             except CannotHold as kind:
                 self._leave_out(entry, f"The target cannot hold {kind}.")
             else:
-                held.append(read._replace(entry=entry._replace(size=size)) if size > entry.size else read)
+                held.append(attrs.evolve(read, entry=entry._replace(size=size)) if size > entry.size else read)
         return held
 
     def _write(self, entries: list[Entry], written: set[bytes], meanwhile: Work) -> list[Entry]:
@@ -442,7 +444,7 @@ class _Import:
     def _ask(self, database: int, requests: Sequence[Request]) -> list[Reply]:
         replies = self._source.run(database, requests)
         for reply in replies:
-            if isinstance(reply, ErrorReply):
+            if type(reply) is ErrorReply:
                 raise Refused(f"[ERR] Source {self._options.source} replied with error:\n{reply}")
         return replies
 

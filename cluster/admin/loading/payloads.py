@@ -26,8 +26,7 @@ from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
 from cluster.persistence.added_types import added_type_in, added_type_of, module_id_in
 from cluster.persistence.aof_base_writer import commands_of
-from cluster.persistence.crc64 import crc64
-from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of
+from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of, with_checksum
 from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_entries import SKIPPED_TYPES, Entry
 from cluster.persistence.rdb_format import (
@@ -216,13 +215,13 @@ def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:
 
 def sealed(body: bytes, version: int = RDB_VERSION) -> bytes:
     """Return a DUMP payload: the body followed by the RDB version and a CRC64."""
-    body += version.to_bytes(2, "little")
-    return body + crc64(body).to_bytes(8, "little")
+    return with_checksum(body + version.to_bytes(2, "little"))
 
 
 def entry_of(database: int, key: bytes, payload: bytes, expire_ms: int | None) -> Entry:
     """Return the entry for a reply to DUMP."""
-    return Entry(database, key, payload[:-FOOTER_BYTES], version_of(payload), expire_ms, len(payload))
+    fields = database, key, payload[:-FOOTER_BYTES], version_of(payload), expire_ms, len(payload), 0
+    return tuple.__new__(Entry, fields)  # Entry() would run a Python function.
 
 
 def module_of(entry: Entry) -> str | None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.late_imports import JSON, LATE_IMPORTS, NUMPY, SEARCH, features_of_indexes, has_vector_field
 from cluster.persistence.added_types import DOCUMENT, added_type_in
+from cluster.persistence.rdb_format import RdbType
 from cluster.scripting.engine import has_lua
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import BlockedState
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
     from cluster.node.server import Server
 
+_MODULE_TYPE: Final = bytes([RdbType.MODULE_2])
 _LOAD_LUA: Final = (b"function|load", b"function|restore")
 
 
@@ -26,7 +28,7 @@ def awaits_import(cmd: Command | None, argv: list[bytes]) -> bool:
             return LATE_IMPORTS.is_pending(*features_of_indexes(b" ".join(argv)))
         # The CLI sends FT._DEFINITIONS to nodes without indexes too, which must not load search for that.
         return cmd.name != b"ft._definitions" and LATE_IMPORTS.is_pending(SEARCH)
-    return LATE_IMPORTS.is_missing(JSON) and _uses_json(cmd, argv) and LATE_IMPORTS.is_pending(JSON)
+    return _uses_json(cmd, argv) and LATE_IMPORTS.is_missing(JSON) and LATE_IMPORTS.is_pending(JSON)
 
 
 def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True) -> str:
@@ -48,7 +50,9 @@ def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True)
 
 
 def _uses_json(cmd: Command, argv: list[bytes]) -> bool:
-    return cmd.name.startswith(b"json.") or (len(argv) > 3 and added_type_in(argv[3]) is DOCUMENT)  # RESTORE
+    if cmd.name.startswith(b"json."):
+        return True
+    return len(argv) > 3 and argv[3].startswith(_MODULE_TYPE) and added_type_in(argv[3]) is DOCUMENT  # RESTORE
 
 
 class ImportWaits:
