@@ -126,3 +126,13 @@ def test_a_long_string_is_neither_copied_nor_searched_while_it_arrives(monkeypat
     assert peak_bytes < 1.5 * count * len(chunk)  # A copy of the buffer would double it.
     reader.feed(b"\r\n")
     assert len(reader.gets()) == count * len(chunk)
+
+
+@pytest.mark.parametrize("most", range(6))
+def test_a_run_of_integers_leaves_the_other_replies(most: int) -> None:
+    reader = ReplyReader()
+    reader.feed(b":1\r\n:-2\r\n:0\r\n+OK\r\n:4")
+    replies = reader.gets_usual(most)
+    assert len(replies) == min(most, 4)
+    reader.feed(b"5\r\n")
+    assert [*replies, *iter(reader.gets, INCOMPLETE)] == [1, -2, 0, b"OK", 45]

@@ -71,7 +71,7 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
         raise Refused(f"[ERR] No other master answers, so the replicas of node {name} would have none.")
     console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
     remove_member(context, masters, node_id)
-    outcomes = [_forget(context, other, node_id, masters) for other in members.values()]
+    outcomes = [_forget(context, other, node_id, masters) for other in console.track("Removing", members.values())]
     if node is None:
         console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")
     elif all(outcomes):

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
+from cluster.admin.cli_context import Context
 from cluster.admin.connection import call_text, info_field
 from cluster.admin.errors import ReplyError
 from cluster.admin.inspection.check import count_keys
 from cluster.admin.nodes.databases import selected
 from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.node_table import NodeRow, ownership
-from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_nodes
+from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_tables
 from cluster.admin.slots.fix_plan import Node
 
 
-def read_evidence(view: ClusterView, slots: Collection[int]) -> list[Node]:
+def read_evidence(context: Context, view: ClusterView, slots: Collection[int]) -> list[Node]:
     """Return the state of every node that any node knows, with the keys of ``slots``."""
-    tables = {node: read_nodes(node.link) for node in view.nodes}
-    keys = {node: count_keys(node, sorted(slots)) for node in view.masters}
+    tables = read_tables(context, view.nodes)
+    keys = {node: count_keys(node, sorted(slots)) for node in context.console.track("Counting keys", view.masters)}
     in_use = {index for by_slot in keys.values() for counts in by_slot.values() for index in counts}
     # Nodes that agree share one map of the slots, which takes half a megabyte.
     distinct = {ownership(rows): rows for rows in tables.values()}
