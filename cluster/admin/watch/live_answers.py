@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 
 import attrs
@@ -11,6 +12,17 @@ from cluster.admin.connection import info_fields
 from cluster.admin.inspection.history_merge import EventReport
 from cluster.admin.nodes.node_table import NodeRow, parse_nodes
 from cluster.admin.slots.migration_jobs import Job
+
+_USED_FIELD = re.compile(
+    r"\n(hashslot_version|valkey_version|server_name|run_id|connected_clients|used_memory|maxmemory|loading"
+    r"|total_commands_processed|role|master_link_status|slave_repl_offset|master_repl_offset|cluster_enabled"
+    r"|sentinel_masters|db\d+):([^\r\n]*)"
+)
+
+
+def used_fields(info: str) -> dict[str, str]:
+    """Return the fields of INFO that ``watch`` reads. Parsing all 200 would take a quarter of its CPU time."""
+    return dict(_USED_FIELD.findall(f"\n{info}"))
 
 
 @attrs.frozen
@@ -45,7 +57,7 @@ class Monitored:
 class Answer:
     """The replies of one server in one polling round."""
 
-    info: Mapping[str, str]  # Empty if the server refused the login.
+    info: Mapping[str, str]  # See used_fields. Empty if the server refused the login.
     at_ms: int  # Unix time.
     cluster_info: Mapping[str, str] = attrs.field(factory=dict)
     rows: tuple[NodeRow, ...] = ()  # Empty outside of cluster mode, and unless the node is in the sample.
@@ -58,7 +70,7 @@ class Answer:
     def parse(cls, texts: Sequence[str], at_ms: int) -> Answer:
         """Parse the replies to INFO, CLUSTER INFO and CLUSTER NODES. Raises ValueError for any other replies."""
         info, cluster_info, nodes = texts
-        return cls(info_fields(info), at_ms, info_fields(cluster_info), tuple(parse_nodes(nodes)))
+        return cls(used_fields(info), at_ms, info_fields(cluster_info), tuple(parse_nodes(nodes)))
 
     @property
     def myself(self) -> NodeRow:

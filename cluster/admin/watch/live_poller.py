@@ -17,12 +17,12 @@ import attrs
 import hiredis
 
 from cluster.admin.address import Address
-from cluster.admin.connection import Credentials, info_fields
+from cluster.admin.connection import Credentials
 from cluster.admin.inspection.history_merge import EventReport, parse_event_report
 from cluster.admin.nodes.versions import is_hashslot, is_valkey
 from cluster.admin.slots.migration_jobs import parse_jobs
 from cluster.admin.tls import make_context
-from cluster.admin.watch.live_answers import Answer, Instance, Monitored
+from cluster.admin.watch.live_answers import Answer, Instance, Monitored, used_fields
 from cluster.admin.watch.live_model import LiveModel, Report
 from cluster.history.events import Party
 from cluster.resp.replies import INCOMPLETE, ReplyReader
@@ -138,7 +138,7 @@ class Poller:
         if not isinstance(reply, bytes) and str(reply).startswith(("NOAUTH", "NOPERM")):
             self._drop(address)
             return Answer({}, at_ms)
-        info = info_fields(_text(reply))
+        info = used_fields(_text(reply))
         if info.get("cluster_enabled") == "1":
             if address not in self._sample:
                 if info.get("loading") == "1":
