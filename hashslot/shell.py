@@ -212,11 +212,14 @@ def _ask(arguments: argparse.Namespace, do: str, **request: Any) -> Any:
         with _refusals():
             return background.ask(arguments.port, do, **request)
     except background.NotRunning:
-        raise Refused(
-            f"[ERR] No servers were started on port {arguments.port}.",
-            hint=f"Start some with: {_program()} up --port {arguments.port}\n"
+        hints = [
+            f"Start some with: {_program()} up --port {arguments.port}",
             "If they are running, give the first of their ports as --port.",
-        ) from None
+        ]
+        if do == "fail_over":
+            address = next((word for word in arguments.words if ":" in word), "host:port")
+            hints.append(f"For any cluster: {_program()} switchover {address}")
+        raise Refused(f"[ERR] No servers were started on port {arguments.port}.", hint="\n".join(hints)) from None
 
 
 def _warn(console: Console, status: dict[str, Any]) -> None:

@@ -133,4 +133,4 @@ def test_every_command_has_one_section_or_row() -> None:
 
 def test_the_options_described_once_apply_where_the_page_says() -> None:
     assert {name for name in COMMANDS if "`--json`" not in all_options(name)} == {"watch", "monitor", "run"}
-    assert all("`--port N`" in all_options(name) for name, command in COMMANDS.items() if command.is_local)
+    assert all("`-p`, `--port N`" in all_options(name) for name, command in COMMANDS.items() if command.is_local)
