@@ -144,6 +144,7 @@ def test_refused_nodes_in_the_same_words(trouble: str, port: int) -> None:
             node.data[b"k"] = b"v"
         case "company":
             node.execute([b"CLUSTER", b"MEET", b"127.0.0.3", b"%d" % port])
+            node.owners[0] = node.node_id  # Unlike redis-cli, the CLI accepts such nodes while they have no slots.
         case "no cluster":
             node.cluster_enabled = False
         case "password":

@@ -17,6 +17,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, call, raise_error, read_info
 from cluster.admin.errors import Refused, UsageError
+from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.node_table import NodeRow, ownership
 from cluster.admin.nodes.peer_address import is_local, peer_address
 from cluster.admin.nodes.tokens import require_one_token
@@ -55,6 +56,8 @@ def introduce(members: Sequence[ClusterNode], others: Sequence[ClusterNode]) -> 
     first = members[0]
     command = meet_command(first, members[1:])
     remote = {node for node in others if is_loopback(str(command[2])) and not is_local(node.address)}
+    if remote and _binds_only_loopback(first):
+        remote.clear()  # They can only be on its machine, under another of that machine's addresses.
     for node in others:
         if node in remote:
             call(first.link, *meet_command(node, ()))
@@ -63,6 +66,10 @@ def introduce(members: Sequence[ClusterNode], others: Sequence[ClusterNode]) -> 
     for node in others:
         if node not in remote:
             raise_error(node.link, node.link.receive())
+
+
+def _binds_only_loopback(node: ClusterNode) -> bool:
+    return all(is_loopback(host.removeprefix("-")) for host in (read_setting(node.link, "bind") or "*").split())
 
 
 class _Tables:
@@ -140,6 +147,7 @@ def wait_for_join(
             if waited_ms > warn_after_ms and not has_warned:
                 has_warned = True
                 if not _warn_of_missing_links(context, nodes) and (ignored := next(filter(tables.ignoring, new), None)):
+                    console.line()
                     console.complain(f"*** Waiting for all nodes to accept {ignored.address}. {_BLACKLIST_NOTE}")
             if waited_ms // 1000 > seconds:
                 seconds += 1

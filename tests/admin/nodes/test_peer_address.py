@@ -51,3 +51,12 @@ def test_a_lone_node_tells_its_address(announced: bytes, ip: str, monkeypatch: p
     node = load_view(person_at(behind_tunnel(1)).context, LOCAL).contact
 
     assert meet_command(node, [node]) == ("CLUSTER", "MEET", ip, 7000)
+
+
+def test_a_node_that_binds_only_loopback_is_met_there(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ModelNode, "do_config", lambda *_: [b"bind", b"127.0.0.1 -::1"])
+    cluster = ModelCluster()
+    first, new = cluster.add("127.0.0.1", 7000), cluster.add("10.0.0.1", 7001)
+
+    assert meet(person_at(cluster).context, first.address, [new.address])
+    assert [sender for sender, command in cluster.trace if b"MEET" in command] == [str(new.address)]
