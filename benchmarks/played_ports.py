@@ -9,6 +9,7 @@ import contextlib
 import os
 import random
 import re
+import signal
 import socket
 import subprocess
 import tempfile
@@ -69,7 +70,7 @@ class PlayedPorts:
                 peak = peak_mb(tool.pid) or peak  # The figure of wait4 is never below the memory of this process.
                 self._sockets.serve(0.01)
                 if time.monotonic() > deadline:
-                    tool.kill()
+                    os.kill(tool.pid, signal.SIGKILL)  # Popen.kill would also reap it.
             tool.returncode = os.waitstatus_to_exitcode(ended[1])
             log.seek(0)
             return Run(tool.returncode, log.read(), ended[2].ru_utime + ended[2].ru_stime, peak)
