@@ -14,7 +14,7 @@ from cluster.admin.nodes.node_table import NodeRow, parse_nodes
 from cluster.admin.slots.migration_jobs import Job
 
 _USED_FIELD = re.compile(
-    r"\n(hashslot_version|valkey_version|server_name|run_id|connected_clients|used_memory|maxmemory|loading"
+    r"\n(hashslot_version|valkey_version|run_id|connected_clients|used_memory|maxmemory|loading"
     r"|total_commands_processed|role|master_link_status|slave_repl_offset|master_repl_offset|cluster_enabled"
     r"|sentinel_masters|db\d+):([^\r\n]*)"
 )
