@@ -3,56 +3,60 @@
 from __future__ import annotations
 
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
+from benchmarks.everyday import PEERS
 from benchmarks.figures import Progress, Row, Section
 from benchmarks.throughput import own_all_slots
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.wire import ReplyError, encode
 
-ORDER: tuple[Kind, Kind] = ("ours", "real")
 STRINGS = 500_000
 HASHES = 50_000
 FIELDS = 10
+EXPIRY = ("EX", "86400")
 SETTLE_SECONDS = 1.0
 PIPELINE = 1000
 
 
 def measure(scale: float, progress: Progress) -> Section:
-    """Fill a new server of each kind with strings, and others with small collections."""
-    strings = "string of 64 bytes"
-    hashes = f"hash of {FIELDS} fields"
-    sets = f"set of {FIELDS} members"
-    sorted_sets = f"sorted set of {FIELDS} members"
-    short = "string of 3 bytes in cluster mode"
-    sizes: dict[tuple[str, Kind], list[float]] = defaultdict(list)
+    """Fill a new server of each kind for each row, and compare with the peer that needs least."""
+    strings, collections = int(STRINGS * scale), int(HASHES * scale)
     fillings: dict[str, Callable[[], Iterator[bytes]]] = {
-        strings: lambda: string_requests(int(STRINGS * scale)),
-        hashes: lambda: hash_requests(int(HASHES * scale)),
-        sets: lambda: set_requests(int(HASHES * scale)),
-        sorted_sets: lambda: sorted_set_requests(int(HASHES * scale)),
-        short: lambda: short_requests(int(STRINGS * scale)),
+        "string of 64 bytes": lambda: string_requests(strings),
+        "string of 64 bytes in cluster mode": lambda: string_requests(strings),
+        "string of 64 bytes with an expiry time": lambda: string_requests(strings, *EXPIRY),
+        "string of 64 bytes with an expiry time in cluster mode": lambda: string_requests(strings, *EXPIRY),
+        "string of 3 bytes in cluster mode": lambda: short_requests(strings),
+        f"hash of {FIELDS} fields": lambda: hash_requests(collections),
+        f"set of {FIELDS} members": lambda: set_requests(collections),
+        f"sorted set of {FIELDS} members": lambda: sorted_set_requests(collections),
     }
-    for name, requests in fillings.items():
-        for kind in ORDER:
-            sizes[name, kind].append(bytes_per_key(kind, requests(), cluster=name == short))
-        progress(f"{name}: " + ", ".join(f"{kind} {sizes[name, kind][-1]:.0f}" for kind in ORDER))
+    rows = []
+    for name, make_requests in fillings.items():
+        requests, cluster = list(make_requests()), name.endswith("in cluster mode")
+        ours = bytes_per_key("ours", requests, cluster=cluster)
+        peers = {peer: bytes_per_key(kind, requests, cluster=cluster) for kind, peer in PEERS.items()}
+        best = min(peers, key=peers.__getitem__)
+        notes = {peer: f"{size:.0f}" for peer, size in peers.items()}
+        rows.append(Row(name, [ours], [peers[best]], {"peer": best, **notes}))
+        progress(f"{name}: Hashslot {ours:.0f}, " + ", ".join(map(" ".join, notes.items())))
     return Section(
         command="growth of `VmRSS`, divided by the number of keys",
         unit="bytes",
-        rows=[Row(name, sizes[name, "ours"], sizes[name, "real"]) for name in fillings],
+        rows=rows,
         remark=(
-            f"{int(STRINGS * scale):,} strings and {int(HASHES * scale):,} collections. Keys have 16 bytes, fields 7 "
-            "bytes, their values and members 16. The compiled build keeps small collections packed."
+            f"{strings:,} strings and {collections:,} collections. Keys have 16 bytes, fields 7 bytes, their values "
+            "and members 16. In cluster mode, one node has all slots. The compiled build keeps small collections "
+            "packed."
         ),
     )
 
 
-def string_requests(count: int) -> Iterator[bytes]:
+def string_requests(count: int, *options: str) -> Iterator[bytes]:
     for number in range(count):
-        yield encode("SET", b"key:%012d" % number, b"%064d" % number)
+        yield encode("SET", b"key:%012d" % number, b"%064d" % number, *options)
 
 
 def short_requests(count: int) -> Iterator[bytes]:
@@ -77,7 +81,7 @@ def sorted_set_requests(count: int) -> Iterator[bytes]:
         yield encode("ZADD", b"key:%012d" % number, *words)
 
 
-def bytes_per_key(kind: Kind, requests: Iterator[bytes], *, cluster: bool) -> float:
+def bytes_per_key(kind: Kind, requests: Iterable[bytes], *, cluster: bool) -> float:
     with KINDS[kind](cluster=cluster) as server:
         if cluster:
             own_all_slots(server)

@@ -97,6 +97,10 @@ SHOWN: Final = {
     ),
     "Memory and start": (
         ("memory of a string of 64 bytes", "key-memory", "string of 64 bytes"),
+        ("the same in cluster mode", "key-memory", "string of 64 bytes in cluster mode"),
+        ("the same with an expiry time instead", "key-memory", "string of 64 bytes with an expiry time"),
+        ("the same with both", "key-memory", "string of 64 bytes with an expiry time in cluster mode"),
+        ("memory of a string of 3 bytes in cluster mode", "key-memory", "string of 3 bytes in cluster mode"),
         ("memory of a hash of 10 fields", "key-memory", "hash of 10 fields"),
         ("memory of an idle node", "memory", "resident memory"),
         ("startup time", "start", "exec to first PONG"),
@@ -191,6 +195,7 @@ BEST: Final = "best of three servers"
 PEER_OF_SECTION: Final = {
     "everyday": BEST,
     "every-command": BEST,
+    "key-memory": BEST + ": {peer}",
     "json": "{peer}",
     "full-text": "FTS5 of SQLite {sqlite}",
     "durable": f"{REDIS}, `SET` and `WAIT 1`",
@@ -256,6 +261,10 @@ Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisati
 In the everyday and per-command cases, all servers receive the same requests and only the server's CPU time counts.
 Each case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1. The per-command samples are short, so
 their ratios vary between runs.
+
+Besides its name and value, a key takes 27 bytes of header and 16 in the index, so that the table grows one
+bucket at a time and picks random keys in constant time. Cluster mode adds 16 bytes that link the keys of a slot,
+where Valkey has a table for each slot, and an expiry time adds 16.
 
 After SIGSTOP the master's kernel still responds, so the failover has to wait for `cluster-node-timeout`, which is 15
 s by default.
