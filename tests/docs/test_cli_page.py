@@ -81,7 +81,7 @@ def entry(name: str) -> str:
         summary(command) if name in _EXPLAINED_BY_HAND else f"{summary(command)}\n{marked(command.more)}".rstrip(),
         option_table(options),
         reference,
-        f"Example: `{PROGRAM} {command.example}`",
+        f"Example: `{PROGRAM} {command.example}`" if " --" in command.example or "=" in command.example else "",
     ]
     return "\n\n".join(filter(None, paragraphs))
 

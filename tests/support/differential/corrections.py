@@ -1,6 +1,6 @@
 """The wrong results of Redis 7.0, which comparisons with that server leave out.
 
-docs/reference/differences.md lists them.
+docs/reference/differences.md lists those that users can notice.
 The comparisons with Redis 8.0 and Valkey run the same code, and leave out only the effects that ours adds.
 """
 
