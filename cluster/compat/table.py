@@ -1,7 +1,7 @@
 """The servers that a node can answer like (``compatible-with``), and every point in which they differ.
 
-Code reads a row as ``settings.compat_mode.NAME``. The comment on the first line of each row is its entry in
-docs/reference/compatibility-table.md; ``# --- title`` lines are the headings there.
+Code reads a row as ``settings.compat_mode.NAME``. The comment on the first line of each row describes it, and
+docs/reference/compatibility-table.md shows the main rows under the headings of the ``# --- title`` lines.
 """
 
 from __future__ import annotations

@@ -47,6 +47,9 @@ TITLES = {
 OFFERED = (b"client|durable", b"cluster|events", b"cluster|monitor")
 """The subcommands that a cluster node adds to its table."""
 
+INTERNAL = {"ft._definitions", "ft._part", "ft._purge"}
+"""The search commands that only nodes and the CLI send, and that Redis lacks."""
+
 ALWAYS_FAILING = {"module|load", "module|loadex", "module|unload"}
 
 
@@ -91,6 +94,8 @@ def label_of(name: str) -> str:
     conditions = [only_with([compat_mode for compat_mode in COMPAT_MODES if name in rows_of(compat_mode)])]
     if name in BACKPORTED_FROM_REDIS_8_8:
         conditions.insert(0, "from Redis 8.8")
+    elif name in INTERNAL:
+        conditions.insert(0, "Hashslot's own, for internal use")
     elif name in module_commands():
         conditions.insert(0, "from Redis 8.0")
     elif not any(name in names_of_real_server(compat_mode) for compat_mode in COMPAT_MODES):

@@ -1,4 +1,4 @@
-"""docs/reference/compatibility-table.md lists the table of compatibility modes.
+"""docs/reference/compatibility-table.md lists the main rows of the table of compatibility modes.
 
 ``make reference`` brings the page up to date.
 """
@@ -13,7 +13,18 @@ from tests.support.pages import REPOSITORY, cells, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "compatibility-table.md"
 TABLE = REPOSITORY / "cluster" / "compat" / "table.py"
-PLACEHOLDER = re.compile(r"%(\(\w+\))?b|\{[\w.]*\}")
+
+LISTED = {
+    "server_name", "version", "redis_version", "has_valkey_words", "has_valkey_defaults", "family", "has_ifeq",
+    "bitcount_end_is_optional", "has_more_listpacks", "scan_pages_small_collections", "has_valkey_field_grammar",
+    "has_short_doubles", "has_scan_noscores", "has_polygons", "notes_every_read_attempt", "shows_consumer_activity",
+    "replies_first", "limits_whole_input", "queues_at_maxmemory", "has_more_client_filters", "acl_repeats_rules",
+    "acl_has_database_rules", "acl_load_keeps_clients", "has_server_api", "eval_scripts_max",
+    "time_stands_still_in_scripts", "xread_takes_block_in_scripts", "has_bgsave_cancel", "has_shutdown_safe",
+    "has_cluster_databases", "sorts_by_pattern_of_one_slot", "replicates_setslot", "groups_failed_master", "shows_zone",
+    "spreads_forget", "announces_both_ports", "saves_node_name",
+}  # fmt: skip
+"""The rows that can affect a user's choice of a mode. The others concern wording and edge cases."""
 
 
 def rows_by_heading() -> dict[str, list[tuple[str, str]]]:
@@ -34,18 +45,16 @@ def shown(value: object) -> str:
             return "yes" if value else "no"
         case Family():
             return value.value
-        case tuple():
-            return " and ".join(map(shown, value))
-        case bytes():
-            return shown(value.decode())
         case str():
-            return f"`{PLACEHOLDER.sub('…', value).strip()}`" if value else "none"
+            return f"`{value}`"
     return str(value)
 
 
 def updated(document: str) -> str:
     lines = []
-    for heading, rows in rows_by_heading().items():
+    for heading, all_rows in rows_by_heading().items():
+        if not (rows := [(name, text) for name, text in all_rows if name in LISTED]):
+            continue
         lines += ["", f"## {heading}", "", cells("", *(f"`{name}`" for name in COMPAT_MODES)), "|---|---|---|---|"]
         lines += [cells(text, *(shown(getattr(each, name)) for each in COMPAT_MODES.values())) for name, text in rows]
     return with_generated(document, "\n".join(lines[1:]))
@@ -54,6 +63,7 @@ def updated(document: str) -> str:
 def test_the_document_lists_the_table_as_it_is() -> None:
     document = DOCUMENT.read_text()
 
+    assert ROWS.keys() >= LISTED
     assert document == updated(document), "bring it up to date: make reference"
 
 

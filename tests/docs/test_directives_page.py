@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import re
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import attrs
 import pytest
@@ -73,7 +73,8 @@ def generated() -> str:
         lines = [f"### {heading}", "", *HEADER.split("\n")]
         for field, meaning in fields:
             if field in rows:
-                lines.append(row_text(rows[field], meaning))
+                if rows[field].effect is not Effect.REMEMBERED:
+                    lines.append(row_text(rows[field], meaning))
             else:
                 value, file_effect = FILE_ONLY[field]
                 lines.append(
@@ -83,14 +84,15 @@ def generated() -> str:
     return "\n\n".join(parts)
 
 
-def own_directives() -> str:
-    """Return the names of the directives that no real server knows."""
-    names = ", ".join(f"`{row.name}`" for row in TABLE if row.flags & Flag.OWN)
+def names_of(rows: Iterable[Directive]) -> str:
+    names = ", ".join(f"`{row.name}`" for row in rows)
     return textwrap.fill(names, 120, break_long_words=False, break_on_hyphens=False)
 
 
 def updated(document: str) -> str:
-    return with_generated(document, own_directives(), generated())
+    own = names_of(row for row in TABLE if row.flags & Flag.OWN)
+    ignored = names_of(row for row in TABLE if row.effect is Effect.REMEMBERED)
+    return with_generated(document, own, generated(), ignored)
 
 
 @functools.cache
@@ -133,4 +135,5 @@ def test_every_directive_is_listed_once() -> None:
     tables = DOCUMENT.read_text().partition("\n## All directives\n")[2]
 
     for row in TABLE:
-        assert tables.count(f"| `{row.name}`") == 1, row.name
+        cell = "" if row.effect is Effect.REMEMBERED else "| "
+        assert tables.count(f"{cell}`{row.name}`") == 1, row.name

@@ -1,6 +1,6 @@
 """Comparison of the newer compatibility modes with Redis 8.0 and Valkey 9.1: random requests, scripts and stories.
 
-The requests are those of the comparisons with Redis 7.0. docs/reference/compatibility-modes.md lists the allowed
+The requests are those of the comparisons with Redis 7.0. docs/reference/compatibility-modes.md lists the main
 differences.
 """
 
@@ -54,7 +54,7 @@ def collate_alike(both: BothServers) -> None:
 
 
 class CompatModePair(GrammarPair):
-    """Two servers with the differences that docs/reference/compatibility-modes.md lists."""
+    """Two servers, compared except for their known differences."""
 
     def connect(self) -> None:
         collate_alike(self)
