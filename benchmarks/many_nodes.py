@@ -62,6 +62,7 @@ STEPS: Final = (
     *(MANY_FAILOVERS.format(run + 1) for run in range(RUNS)),
 )
 CELL: Final = "Hashslot / Redis 7.0 / Valkey 9.1"
+_IDLE_CAVEAT: Final = "Forked nodes also share CPU caches, so the table understates the idle cost of separate ones."
 
 Outcome: TypeAlias = float | str
 """A figure, or the words that stand in its place."""
@@ -121,11 +122,25 @@ def page(section: Section) -> str:
     cells = {row.name: row.notes[CELL] for row in section.rows}
     sizes = list(dict.fromkeys(name.partition(": ")[0] for name in cells))
     steps = dict.fromkeys(name.partition(": ")[2] for name in cells)
+    runs = [MANY_FAILOVERS.format(run + 1) for run in range(RUNS)]
     lines = [[CELL, *sizes], ["---"] * (1 + len(sizes))]
-    lines += [[step, *(cells[f"{size}: {step}"] for size in sizes)] for step in steps]
+    lines += [[step, *(cells[f"{size}: {step}"] for size in sizes)] for step in steps if step not in runs]
+    ranges = (_ranges([cells[f"{size}: {run}"] for run in runs]) for size in sizes)
+    lines.append([f"the same for ten masters at once, range of up to {RUNS} runs, s", *ranges])
     table = "".join(f"| {' | '.join(line)} |\n" for line in lines).replace(" / ".join([_NOT_RUN] * 3), _NOT_RUN)
     remark = section.remark.replace(". ", ".\n")
-    return f"\n## Many nodes\n\n{table}\nEach figure is of {section.command}.\n{remark}\n"
+    return f"\n## Many nodes\n\n{table}\nEach figure is of {section.command}.\n{remark}\n{_IDLE_CAVEAT}\n"
+
+
+def _ranges(cells: Sequence[str]) -> str:
+    """Merge the cells of several runs into each server's lowest and highest figure, followed by its failures."""
+    merged = []
+    for outcomes in zip(*(cell.split(" / ") for cell in cells), strict=True):
+        figures = sorted({each for each in outcomes if each.replace(".", "").isdigit()}, key=float)
+        failures = [each for each in outcomes if each not in (*figures, _NOT_RUN)]
+        span = [f"{figures[0]}–{figures[-1]}"] if len(figures) > 1 else figures
+        merged.append(", ".join(span + failures) or _NOT_RUN)
+    return " / ".join(merged)
 
 
 def _text(outcome: Outcome) -> str:

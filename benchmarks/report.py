@@ -6,6 +6,7 @@ import os
 import platform
 import statistics
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -26,17 +27,14 @@ from benchmarks.figures import (
 )
 from tests.support.servers import OurNode
 
-COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
 WORST: Final = "; longest {longest s} s; lost writes: {lost}"
 SHOWN: Final = {
     "Requests": (
         ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
         ("the same with pipelines of 16 requests", "commands", "geometric mean, -P 16"),
         ("CPU time of a request, mean of 48 everyday cases", "everyday", "all cases, -P 1"),
-        ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 1"),
         ("of these, the worst case ({case})", "everyday", "worst case, -P 1"),
         ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
-        ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 16"),
         ("of these, the worst case ({case})", "everyday", "worst case, -P 16"),
         ("the 48 cases in pipelines with Python {python}", "everyday", "all cases, -P 16, Python not optimised"),
         ("a case for each command that can be repeated, pipelines of 16", "every-command", "all cases, -P 16"),
@@ -60,7 +58,6 @@ SHOWN: Final = {
         ("indexing a text of 50 words; SQLite commits once for all texts", "full-text", "indexing a text"),
         ("the same if SQLite commits each text", "full-text", "indexing a text, a commit for each"),
         ("ranked query for a common word in 20,000 texts", "full-text", "ranked query, a common word"),
-        ("the same for eight common words", "full-text", "ranked query, eight common words"),
     ),
     "Production workloads": (
         ("CPU time of a web application's request on a master with a replica", "production", "replica only, master"),
@@ -79,20 +76,17 @@ SHOWN: Final = {
             "BGSAVE, 200 bytes, 1 %",
         ),
         ("the same if 25 % change", "deployment", "BGSAVE, 200 bytes, 25 %"),
-        ("the same if 1 % of 3 kB values change", "deployment", "BGSAVE, 3000 bytes, 1 %"),
-        ("the same if 25 % of them change", "deployment", "BGSAVE, 3000 bytes, 25 %"),
+        ("the same if 25 % of 3 kB values change", "deployment", "BGSAVE, 3000 bytes, 25 %"),
     ),
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
         ("`SET` in a durable shard", "durable", "SET; redis-server: then WAIT 1"),
         ("`GET` through a replica's plain port, CPU time", "passed-on", "GET, -P 1"),
-        ("the same for `SET`", "passed-on", "SET, -P 1"),
         ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
     ),
     "Caches": (
         ("new key in a full cache (`allkeys-lru`), CPU time", "cache", "new keys at maxmemory, allkeys-lru"),
         ("`SETEX` of a session, CPU time", "cache", "SETEX on existing keys"),
-        ("`HSET` of a session with six fields, CPU time", "cache", "HSET of six fields on existing hashes"),
         ("max latency in a full cache", "cache-waits", "new keys at maxmemory"),
     ),
     "Memory and start": (
@@ -108,16 +102,13 @@ SHOWN: Final = {
     "Snapshots": (
         ("`BGSAVE` of 1,000,000 keys", "persistence", "BGSAVE"),
         ("loading them at startup", "loading", "load at start"),
-        ("the same without the startup time of the process", "loading", "load without the start of the process"),
         ("full sync to a new replica", "persistence", "full synchronisation, diskless"),
     ),
     "Large values": (
         ("`RESTORE` of a list of {elements} elements; Valkey {Valkey} ms", "large-values", "RESTORE, list"),
         ("the same for a stream; Valkey {Valkey} ms", "large-values", "RESTORE, stream"),
-        ("the same for a hash; Valkey {Valkey} ms", "large-values", "RESTORE, hash"),
         ("max latency during a `SET` of 100 MB", "large-values", "wait, SET"),
         ("the same during `RESTORE`", "large-values", "wait, RESTORE"),
-        ("the same at a replica", "large-values", "wait, replica"),
         ("the same at the target of an atomic migration of large collections", "large-values", "wait, whole move"),
     ),
     "Failovers": (
@@ -139,11 +130,6 @@ SHOWN: Final = {
         (f"durable shard of three{WORST}", "lost-machine", "three members"),
         (f"the same{WORST}", "lost-machine", "beside a hasty Sentinel"),
         (f"the same{WORST}", "lost-machine", "beside etcd"),
-        (f"five members{WORST}", "lost-machine", "five members"),
-        (f"three members with TLS{WORST}", "lost-machine", "TLS"),
-        (f"two shards of three{WORST}", "lost-machine", "two shards"),
-        (f"through the plain port of each replica{WORST}", "lost-machine", "passed on"),
-        (f"redis-py's Sentinel client on the plain ports{WORST}", "lost-machine", "Sentinel client"),
     ),
     "Moving slots": (
         ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
@@ -159,7 +145,6 @@ SHOWN: Final = {
     ),
     "Backup, restore and import": (
         ("`backup` of 100,000 keys; the CLI needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
-        ("`backup` of ten times the keys; {peak MB} MB", "backup-speed", "backup, 1,000,000 keys"),
         ("`restore` of 100,000 keys; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
         ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
         ("`restore` of a million keys; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
@@ -221,11 +206,9 @@ PEER_OF_ROW: Final = {
     ("monitoring", "scrape"): f"{REDIS} with redis_exporter",
     ("large-values", "RESTORE, list"): REDIS,
     ("large-values", "RESTORE, stream"): REDIS,
-    ("large-values", "RESTORE, hash"): REDIS,
     ("lost-machine", "beside a hasty Sentinel"): f"{REDIS} with Sentinel, `down-after-milliseconds 1000`",
     ("lost-machine", "beside etcd"): "etcd {etcd}",
     ("backup-speed", "backup, 100,000 keys"): f"{REDIS}, `backup` of `redis-cli`",
-    ("backup-speed", "backup, 1,000,000 keys"): f"{REDIS}, `backup` of `redis-cli`",
 }
 """The rows whose peer is not that of their section."""
 
@@ -234,12 +217,13 @@ HEAD: Final = """\
 
 This page compares Hashslot's throughput, latency and memory use with those of a peer, usually Redis or Valkey. Each
 ratio is Hashslot's figure divided by the peer's from the same run, so higher is better for rates (/s) and lower is
-better for everything else. Where two figures are separated by a slash, Hashslot's comes first. The last two columns
-give the version of Hashslot that was measured, and refer to the table of [methods](#method).
+better for everything else. Where two figures are separated by a slash, Hashslot's comes first. Each table names the
+version of Hashslot that was measured, and the *part* of the benchmarks, whose [method](#method) is given below.
 
 ![Hashslot's time and memory as multiples of the peer's; the tables below have the figures](results/results.svg)
 """
-COLUMNS: Final = "| | Hashslot | peer | ratio | compared with | version | method |\n|---|---|---|---|---|---|---|\n"
+CAPTIONS: Final = {"compared with": "The peer is {}.", "version": "Measured on {}.", "part": "The part is {}."}
+"""The sentence that replaces a column if all rows of a table have the same value in it."""
 METHOD: Final = """
 ## Method
 
@@ -255,8 +239,7 @@ the two. The ratio repeats much better than the times do. A median leaves out ra
 files also give the ratio of the sums. The other parts alternate between longer samples, and their ratios vary more.
 
 Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisation, unless a row names
-[another build](../docs/reference/builds.md). `make bench` also prefers an optimised Python;
-[Machines](#machines) shows which one each part used.
+[another build](../docs/reference/builds.md).
 
 In the everyday and per-command cases, all servers receive the same requests and only the server's CPU time counts.
 Each case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1. The per-command samples are short, so
@@ -280,30 +263,40 @@ client on another machine can write again. Servers use their default timeouts un
 Sentinel and etcd clients retry after 0.2 s. Sentinel with its default timeout is run only three times. To measure
 lost writes, another client is unplugged along with the master and keeps writing to it; every acknowledged write is
 looked up afterwards, and the losses of all runs are summed. A load above 2 means that other work kept both cores
-busy.
+busy. This part needs root, `ip` and `etcd`.
 
 """
 
 
 def results() -> str:
     """Return the text of RESULTS.md, from the saved sections. It leaves out what was never measured."""
-    parts, names = [HEAD], []
-    methods: dict[str, list[str]] = {}
+    parts = [HEAD]
+    names: list[str] = []
     for heading, rows in SHOWN.items():
-        if any(is_saved(name, row_name) for _, name, row_name in rows):
-            parts.append(f"\n## {heading}\n\n{COLUMNS}")
-        for text, name, row_name in rows:
-            if is_saved(name, row_name):
-                section, row = saved_row(name, row_name)
-                methods.setdefault(section.command, []).append(name)
-                method = list(methods).index(section.command) + 1
-                cells = [text.format_map(row.notes), *_cells(row, section.unit), _peer(name, row), saved_version(name)]
-                parts.append(f"| {' | '.join(cells)} | {method} |\n")
-                names.append(name)
+        if measured := [(text, name, row_name) for text, name, row_name in rows if is_saved(name, row_name)]:
+            parts.append(f"\n## {heading}\n\n{_captioned_table([_columns(*each) for each in measured])}")
+            names += [name for _, name, _ in measured]
+    methods = _methods(names)
     if (RESULTS / "many-nodes.json").exists():
         parts += [many_nodes.page(saved("many-nodes")), f"Measured on Hashslot {saved_version('many-nodes')}.\n"]
         names.append("many-nodes")
-    return "".join([*parts, METHOD, *_methods(methods), *_machines(names)])
+    return "".join([*parts, METHOD, *methods, *_machines(names)])
+
+
+def _columns(text: str, name: str, row_name: str) -> dict[str, str]:
+    """Return the cells of a row of `SHOWN`, by the titles of their columns."""
+    section, row = saved_row(name, row_name)
+    cells = [text.format_map(row.notes), *_cells(row, section.unit), _peer(name, row), saved_version(name), f"`{name}`"]
+    return dict(zip(("", "Hashslot", "peer", "ratio", *CAPTIONS), cells, strict=True))
+
+
+def _captioned_table(rows: list[dict[str, str]]) -> str:
+    first = rows[0]
+    shared = [title for title in CAPTIONS if all(row[title] == first[title] for row in rows)]
+    caption = " ".join(CAPTIONS[title].format(first[title]) for title in shared if first[title] != "–")
+    titles = [title for title in first if title not in shared]
+    head, *body = (f"| {' | '.join(line)} |\n" for line in [titles, *([row[t] for t in titles] for row in rows)])
+    return "".join([caption and f"{caption}\n\n", head, "|---" * len(titles), "|\n", *body])
 
 
 def _peer(name: str, row: Row) -> str:
@@ -313,21 +306,24 @@ def _peer(name: str, row: Row) -> str:
     return PEER_OF_ROW.get((name, row.name), PEER_OF_SECTION.get(name, REDIS)).format_map(row.notes)
 
 
-def _methods(methods: dict[str, list[str]]) -> list[str]:
-    """Return the lines of a table that numbers the methods, and names the sections of each."""
-    lines = ["| method | measured with | parts |\n|---|---|---|\n"]
-    for number, (method, names) in enumerate(methods.items(), 1):
-        lines.append(f"| {number} | {method} | {', '.join(f'`{name}`' for name in dict.fromkeys(names))} |\n")
-    return lines
+def _grouped(names: list[str], describe: Callable[[str], str]) -> dict[str, str]:
+    """Map each description to the names of the sections that have it."""
+    groups: dict[str, list[str]] = {}
+    for name in dict.fromkeys(names):
+        groups.setdefault(describe(name), []).append(f"`{name}`")
+    return {description: ", ".join(group) for description, group in groups.items()}
+
+
+def _methods(names: list[str]) -> list[str]:
+    """Return the lines of a list that gives the method of each section."""
+    return [f"- {group}: {method}\n" for method, group in _grouped(names, lambda name: saved(name).command).items()]
 
 
 def _machines(names: list[str]) -> list[str]:
-    """Return the lines of a table that names the machine of each section."""
-    sections: dict[str, list[str]] = {}
-    for name in dict.fromkeys(names):
-        sections.setdefault(saved_machine(name), []).append(f"`{name}`")
-    rows = (f"| {machine} | {', '.join(measured)} |\n" for machine, measured in sections.items())
-    return ["\n## Machines\n\n| machine | parts |\n|---|---|\n", *rows]
+    """Return the lines of a list that names the machine of each section."""
+    groups = _grouped(names, saved_machine)
+    lines = (f"- {group if len(groups) > 1 else 'All parts'}: {machine}\n" for machine, group in groups.items())
+    return ["\n## Machines\n\n", *lines]
 
 
 def table(section: Section, peer: str = "redis-server") -> list[str]:
@@ -341,7 +337,12 @@ def table(section: Section, peer: str = "redis-server") -> list[str]:
 
 def _cells(row: Row, unit: str) -> list[str]:
     share, unit = ratio(row), row.unit or unit
-    return [_figure(row.ours, unit), _figure(row.real, unit), "–" if share is None else f"{share:.2f}"]
+    return [_figure(row.ours, unit), _figure(row.real, unit), "–" if share is None else _ratio(share)]
+
+
+def _ratio(share: float) -> str:
+    """Return two decimals, or two significant digits if that is more."""
+    return f"{share:#.2g}" if 0 < share < 0.1 else f"{share:.2f}"
 
 
 def _figure(samples: Samples | None, unit: str) -> str:

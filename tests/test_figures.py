@@ -8,11 +8,11 @@ from functools import partial
 
 import pytest
 
-from benchmarks import headlines, other_tools, report
+from benchmarks import headlines, many_nodes, other_tools, report
 from benchmarks.chart import chart
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
-from benchmarks.figures import DIRECTORY, RESULTS, ratio, saved, saved_row
+from benchmarks.figures import DIRECTORY, RESULTS, Row, Section, ratio, saved, saved_row
 from benchmarks.full_load import pause_and_loss
 from benchmarks.turns import alternate, paired_row
 from cluster.compat.table import REDIS_7_0
@@ -46,6 +46,16 @@ def test_each_named_peer_belongs_to_a_shown_row() -> None:
 
     assert report.PEER_OF_ROW.keys() <= shown
     assert report.PEER_OF_SECTION.keys() <= {name for name, _ in shown}
+
+
+def test_merged_runs_show_their_range_and_each_failure() -> None:
+    cells = ["9.50 / 29.2 / –", "10.1 / – / –", "failed / – / –", "9.90 / – / –", "– / – / –"]
+    rows = [
+        Row(f"100 nodes: {many_nodes.MANY_FAILOVERS.format(run)}", [], notes={many_nodes.CELL: cell})
+        for run, cell in enumerate(cells, 1)
+    ]
+
+    assert "| 9.50–10.1, failed / 29.2 / – |" in many_nodes.page(Section("", "", rows))
 
 
 def test_the_servers_take_turns_in_changing_order() -> None:
