@@ -280,7 +280,7 @@ class World:
         """Wait for convergence, and let each client read its item. That closes all loss windows."""
         self.converge()
         self.checker.converged()
-        with self.clients.resting():
+        with self.clients.without_writes():
             self.run_while(
                 lambda: (
                     convergence.why_not_converged(self) or convergence.lag(self) or convergence.pending_deletion(self)

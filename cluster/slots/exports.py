@@ -48,19 +48,30 @@ NOT_OWNED: Final = "Slots are no longer owned by this node"
 class State(enum.Enum):
     """The states of an export. The first word of a value is the state in CLUSTER GETSLOTMIGRATIONS."""
 
+    # In the ledger: Phase.EXPORTING
     CONNECTING = "connecting"
     SNAPSHOTTING = "snapshotting"
     REPLICATING = "replicating"
     WAITING_TO_PAUSE = "waiting-to-pause"
     PAUSED = "failover-paused"
+    # Phase.GRANTED
     RECORDING_GRANT = "failover-paused (recording)"
     GRANTED = "failover-granted"
     RESUMING = "failover-granted (resuming)"
     TAKING_BACK = "failover-granted (taking back)"
+    # Phase.RELEASED
     DELETING = "cleaning-up"
 
 
-_BEFORE_GRANT: Final = tuple(State)[: tuple(State).index(State.GRANTED)]
+_BEFORE_GRANT: Final = (
+    State.CONNECTING,
+    State.SNAPSHOTTING,
+    State.REPLICATING,
+    State.WAITING_TO_PAUSE,
+    State.PAUSED,
+    State.RECORDING_GRANT,
+)
+"""The states in which the grant has not been sent, so that the source may still abort on its own."""
 
 
 class Export(Job):

@@ -40,19 +40,24 @@ _NEW_MASTER: Final = "The target's master has changed or restarted"
 class State(enum.Enum):
     """The states of an import. The first word of a value is the state in CLUSTER GETSLOTMIGRATIONS."""
 
+    # In the ledger: Phase.IMPORTING
     RECEIVING = "receiving-snapshot"
     CATCHING_UP = "waiting-for-replicas"
     WAITING_FOR_PAUSED = "waiting-for-paused"
+    # Phase.COMPLETE
     RECORDING_KEYS = "waiting-for-replicas (complete)"
     REQUESTED = "failover-requested"
     IN_DOUBT = "failover-requested (in doubt)"
     CLAIMED = "failover-granted"
+    # Phase.SUCCESS
     CONFIRMING = "success"
+    # Phase.DISCARDED
     DELETING = "cleaning-up"
+    # Phase.FAILED
     DENYING = "failed"
 
 
-_LINKED: Final = tuple(State)[: tuple(State).index(State.IN_DOUBT)]
+_LINKED: Final = (State.RECEIVING, State.CATCHING_UP, State.WAITING_FOR_PAUSED, State.RECORDING_KEYS, State.REQUESTED)
 """The states that need the link on which the migration began."""
 
 

@@ -1,10 +1,13 @@
 """Naming, metadata and retention of the safety snapshots in a node's ``dir``.
 
-A snapshot is named ``<name>.part`` until it is complete. The sidecar file ``<name>.note`` stores its INFO line, so the
-verdict survives a restart. Without a sidecar, the snapshot counts as unchecked. The sidecar of an alarm stays when the
-node deletes the snapshot.
+The node's verdict on a snapshot (``State``) makes it an *alarm* if it has writes that the cluster has lost, a *warning*
+if the node cannot tell, and *quiet* if it is only a precaution.
 
-The regular data files have priority for disk space. :func:`surplus` selects the safety snapshots to delete.
+A snapshot is named ``<name>.part`` until it is complete. Its *note*, the file ``<name>.note``, stores its INFO line, so
+the verdict survives a restart. Without a note, the snapshot counts as unchecked. The note of an alarm stays when the
+node deletes the snapshot, because only an operator may end an alarm.
+
+The regular data files have priority for disk space. :func:`next_to_delete` enforces that and the other limits.
 """
 
 from __future__ import annotations
@@ -58,10 +61,12 @@ def in_deletion_order(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
     So the small files of a master that restarts empty again and again never displace the first, full one.
     """
 
-    def value(file: SafetySnapshot) -> tuple[int, int, str]:
-        return (0, 0, file.name) if _is_quiet(file) else (1 + file.needs_acknowledgement, file.size_bytes, file.name)
+    def importance(file: SafetySnapshot) -> tuple[int, int, str]:
+        if _is_quiet(file):
+            return 0, 0, file.name  # Names sort by time.
+        return 2 if file.needs_acknowledgement else 1, file.size_bytes, file.name
 
-    return sorted(files, key=value)
+    return sorted(files, key=importance)
 
 
 def _is_quiet(file: SafetySnapshot) -> bool:
@@ -78,7 +83,7 @@ class Room(NamedTuple):
     """True while a data file exists in two versions, so that the free space is about to grow."""
 
 
-def surplus(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> tuple[SafetySnapshot, str] | None:
+def next_to_delete(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> tuple[SafetySnapshot, str] | None:
     """Return the file to delete next, with the cause; None within all limits."""
     files = in_deletion_order(files)
     if not files:
@@ -90,7 +95,8 @@ def surplus(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> tuple[S
         return files[0], "there are too many such files"
     if room.free_bytes < room.needed_bytes + MARGIN_BYTES:
         return files[0], "the disk is low on space"
-    if not room.is_saving and sum(file.size_bytes for file in files[:-1]) > room.free_bytes:
+    all_but_most_important = files[:-1]
+    if not room.is_saving and sum(file.size_bytes for file in all_but_most_important) > room.free_bytes:
         return files[0], "these files take more space than is free"
     return None
 
@@ -102,15 +108,19 @@ def find_files(directory: str, port: int) -> list[SafetySnapshot]:
     """
     names = MACHINE.files.listdir(directory)
     own = [name for name in names if (match := NAME.match(name)) and match["port"] == str(port)]
-    plain = [name for name in sorted(own) if _kind_of(os.path.join(directory, name)) in (stat.S_IFREG, stat.S_IFDIR)]
-    files = [_read(directory, name) for name in plain if NAME.fullmatch(name)]
-    alive = {file.name for file in files}
+    files = [
+        _read(directory, name)
+        for name in sorted(own)
+        if _kind_of(os.path.join(directory, name)) in (stat.S_IFREG, stat.S_IFDIR) and NAME.fullmatch(name)
+    ]
+    on_disk = {file.name for file in files}
     for name in own:
         stem, suffix = os.path.splitext(name)
-        if suffix not in (NOTE_SUFFIX, PART) or stem in alive:
+        if suffix not in (NOTE_SUFFIX, PART) or stem in on_disk:
             continue
         noted = read_note(os.path.join(directory, stem)) if suffix == NOTE_SUFFIX else None
-        # If the note still expects its file, an operator has deleted that file, which acknowledges the alarm.
+        # The node clears is_on_disk when it deletes a snapshot itself. If that is still set, an operator has deleted
+        # the snapshot, which acknowledges the alarm.
         if noted is not None and noted.name == stem and noted.needs_acknowledgement and not noted.is_on_disk:
             files.append(noted)
         else:

@@ -1,7 +1,8 @@
 """Checks that a takeover in a durable shard, which waives the durability guarantee, loses no write needlessly.
 
-No node takes over alone while it can reach a master and a majority, or a member with a committed write that it lacks.
-No node joins another shard on its own if that loses a committed write.
+The *initiator* is the node that has received CLUSTER FAILOVER TAKEOVER. It must not take over alone while it can reach
+both a master and a majority, or while it can reach a member with a committed write that it lacks. Afterwards, no node
+may join another master on its own if that loses a committed write.
 """
 
 from __future__ import annotations
@@ -17,21 +18,21 @@ from cluster.simulation.machines.node import Node
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-QUICK_MS: Final = 100
+TIMELY_DELAY_MS: Final = 100
 """With smaller delays, each member that runs can answer the initiator's inquiry in time."""
 _JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|is alive, so I undo)")
 
 
 class Member(NamedTuple):
-    """A member's state after its last event-loop iteration. A log line only follows the change that it reports."""
+    """A member's state before the current event-loop iteration. When it logs a takeover, its own state has changed."""
 
     shard_config: ShardConfig
     has_data: bool
-    is_stopped: bool
+    is_fenced: bool
 
 
 class Takeovers(Rule):
-    """The members that each initiator reaches."""
+    """Tracks which members each initiator can reach, and checks each takeover and join that a node logs."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -59,10 +60,10 @@ class Takeovers(Rule):
         is_member = (
             member.node_id in shard_config.members and member.shard.shard_config.shard_id == shard_config.shard_id
         )
-        are_acquainted = member.node_id in initiator.state.nodes and initiator.node_id in member.state.nodes
+        know_each_other = member.node_id in initiator.state.nodes and initiator.node_id in member.state.nodes
         delay_ms = max(network.delay_ms[1], bus.uneven_ms, member.disk.sync_ms, *bus.late_ms.values())
-        is_quick = delay_ms < QUICK_MS and not network.lost_percent
-        return is_member and are_acquainted and is_quick and network.is_reachable(member, initiator)
+        is_timely = delay_ms < TIMELY_DELAY_MS and not network.lost_percent
+        return is_member and know_each_other and is_timely and network.is_reachable(member, initiator)
 
     def on_log(self, node: Node, text: str) -> None:
         if node not in self._members:
@@ -77,7 +78,7 @@ class Takeovers(Rule):
     def _check_initiator(self, initiator: Node, reached: list[Node]) -> None:
         before = self._members[initiator]
         has_majority = len(reached) + 1 >= before.shard_config.quorum
-        if has_majority and any(member.leads for member in reached) and not before.is_stopped:
+        if has_majority and any(member.leads for member in reached) and not before.is_fenced:
             self.world.fail(f"{initiator} takes over alone although it reaches a master and a majority")
         for member in reached:
             if member.shard.has_data:
@@ -87,7 +88,8 @@ class Takeovers(Rule):
         """Fail if ``holder`` has a write that was committed before the takeover, and the new master lacks it."""
         replies = self.world.checker.replies
         for item in replies.items_of_shard(holder):
-            held = item.since(item.value_on(holder))
-            owed = item.since(replies.committed_before_takeover(item))
-            if item.value_on(successor) not in held + owed:
+            value = item.value_on(successor)
+            is_behind_holder = value not in item.since(item.value_on(holder))
+            lacks_committed_write = value not in item.since(replies.committed_before_takeover(item))
+            if is_behind_holder and lacks_committed_write:
                 self.world.fail(f"{event}, and a committed write of {item} is lost")

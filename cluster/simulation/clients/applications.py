@@ -1,4 +1,8 @@
-"""All clients of a world, and their pace."""
+"""The simulated clients of a world, and their request rate.
+
+Each client pauses for a random time between two operations. The pauses are long, because requests cost CPU time.
+A script shortens them with ``hurry`` around a fault or a role change, so that requests are in flight when it happens.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,6 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 PAUSE_MS_MAX: Final = 1200
-"""Clients are slow, because requests cost CPU time. They hurry at the moments that matter."""
 SHORT_PAUSE_MS_MAX: Final = 120
 
 
@@ -52,19 +55,19 @@ class Applications:
                 self.all[-1].wake()
 
     def hurry(self, duration_ms: int, pause_ms_max: int = SHORT_PAUSE_MS_MAX) -> None:
-        """Let the clients make only short pauses for a while."""
+        """Limit each pause to ``pause_ms_max`` for the next ``duration_ms``, including the current ones."""
         self._hurry_until_ms, self._short_pause_ms_max = self._world.now_ms + duration_ms, pause_ms_max
         for client in self.all:
             client.wake(self._world.rng.randrange(pause_ms_max))
 
     @contextmanager
-    def resting(self) -> Iterator[None]:
+    def without_writes(self) -> Iterator[None]:
         """Stop the writes, and wait until every item has been read. The writes go on after the block."""
         was_writing, self.is_writing, begin_ms = self.is_writing, False, self._world.now_ms
         self.is_reading = True
         for client in self.all:
             client.wake()
-        self._world.run_while(lambda: self._first_of(client for client in self.all if client.read_ms < begin_ms))
+        self._world.run_while(lambda: self._reason_to_wait(client for client in self.all if client.read_ms < begin_ms))
         yield
         self.is_writing = was_writing
 
@@ -72,11 +75,12 @@ class Applications:
     def stopped(self) -> Iterator[None]:
         """Stop the reads too, and wait for the last replies. The clients go on after the block."""
         self.is_reading = False
-        self._world.run_while(lambda: self._first_of(client for client in self.all if client.is_busy))
+        self._world.run_while(lambda: self._reason_to_wait(client for client in self.all if client.is_busy))
         yield
         self.is_reading = True
         self.hurry(0)
 
     @staticmethod
-    def _first_of(waiting: Iterable[Client]) -> str:
+    def _reason_to_wait(waiting: Iterable[Client]) -> str:
+        """Describe the first of these clients for a timeout's message. Without any, return "", which ends the wait."""
         return next((f"the client of {client.item} gets {client.last_error or 'no answer'}" for client in waiting), "")

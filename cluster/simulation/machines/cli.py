@@ -1,8 +1,10 @@
 """Runs the real ``redis-cluster-cli`` as a simulated process, on a machine of its own.
 
 ``world.cli.call("fix", contact(node))`` returns the exit status; ``start`` and ``wait`` run a command in the
-background. ``kill``, ``crash_later`` and the disk work as on other machines. A step of the CLI is a request that
-changes something or reads keys, so races happen between steps.
+background. ``kill``, ``crash_later`` and the disk work as on other machines.
+
+A *step* of the CLI is a request that changes something or reads keys, unlike one that only inspects a node. Scripts
+count steps and use ``before_step`` to inject a fault or a write at an exact point of a command.
 
 Network partitions leave this machine out unless :meth:`Cli.cut_off` is called, and it gets no Ctrl-C. A script must not
 pass it a safety snapshot that is an ``.aof`` directory, because the CLI starts a real server to read one.
@@ -33,7 +35,7 @@ _INSPECTION: Final = re.compile(
     rb"(INFO|PING|HELLO|SELECT|ACL|COMMAND|MODULE|FT\.\w+) .*|CONFIG GET|FUNCTION (LIST|DUMP)|CLIENT SET\w+"
     rb"|CLUSTER (NODES|INFO|GETSLOTMIGRATIONS)"
 )
-"""The first two words of the requests that are no steps."""
+"""The first two words of the requests that only inspect a node."""
 
 
 def contact(server: Host) -> str:
@@ -89,15 +91,15 @@ class Cli(Host):
         return self.wait()
 
     def sends(self, end: Endpoint, data: bytes) -> None:
-        """Note bytes that leave this machine."""
-        receiver, act = end.peer and end.peer.host, self.before_step
+        """Count outgoing bytes as a step, and schedule ``before_step``, unless they only inspect a node."""
+        receiver = end.peer and end.peer.host
         commands = (b" ".join(found.groups(b"")).upper() for found in _COMMAND.finditer(data))
         if isinstance(receiver, Node) and not all(map(_INSPECTION.fullmatch, commands)):
             self.steps += 1
             self.world.check_waits()
-            if act is not None:
-                # A killed command's last step gets no call during the next command, which would not expect its writes.
-                self.scheduler.after(0, lambda: act(receiver, data) if self.before_step is act else None)
+            if (callback := self.before_step) is not None:
+                # If the command is killed first, the next one replaces the callback, and would not expect its writes.
+                self.scheduler.after(0, lambda: callback(receiver, data) if self.before_step is callback else None)
 
     def has_printed(self, text: str) -> bool:
         return text in "\n".join(self.lines)
@@ -134,11 +136,12 @@ class _Terminal(io.TextIOBase):
     def __init__(self, cli: Cli) -> None:
         self._cli = cli
         self._incarnation = cli.incarnation + 1
-        self._rest = ""
+        """Identifies the process that is about to start. What it prints after it was killed is dropped."""
+        self._partial_line = ""
 
     def write(self, text: str) -> int:
         cli = self._cli
-        *lines, self._rest = (self._rest + text).split("\n")
+        *lines, self._partial_line = (self._partial_line + text).split("\n")
         if cli.is_running and cli.incarnation == self._incarnation:
             for line in filter(None, lines):
                 cli.lines.append(line)

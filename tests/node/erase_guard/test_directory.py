@@ -16,8 +16,8 @@ from cluster.node.erase_guard.directory import (
     Room,
     find_files,
     new_name,
+    next_to_delete,
     remove,
-    surplus,
 )
 from cluster.node.erase_guard.disk_reserve import next_file_bytes
 from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
@@ -31,7 +31,7 @@ def file(age_s: int, state: State = State.MISSING, size_bytes: int = 1000) -> Sa
 
 
 def next_to_go(files: list[SafetySnapshot], free_bytes: int = PLENTY, next_bytes: int = 0) -> SafetySnapshot | None:
-    found = surplus(files, NOW_S, Room(free_bytes, next_bytes))
+    found = next_to_delete(files, NOW_S, Room(free_bytes, next_bytes))
     return found and found[0]
 
 
@@ -77,7 +77,7 @@ def test_only_the_most_valuable_file_may_be_larger_than_the_free_room() -> None:
 def test_the_space_that_a_save_takes_for_a_moment_displaces_no_file() -> None:
     files = [file(age_s, size_bytes=10 * MARGIN_BYTES) for age_s in (0, 1)]
 
-    assert surplus(files, NOW_S, Room(MARGIN_BYTES, is_saving=True)) is None
+    assert next_to_delete(files, NOW_S, Room(MARGIN_BYTES, is_saving=True)) is None
 
 
 def test_a_warning_goes_before_a_smaller_alarm() -> None:
