@@ -107,13 +107,13 @@ def _authenticate(client: Session, argv: list[bytes], name: bytes, password: byt
     server = client.server
     user = server.acl.authenticate(name, password)
     if user is None:
-        server.access.note_denial(client, Reason.AUTH, argv[0], user_name=name)
+        server.acl_adapter.note_denial(client, Reason.AUTH, argv[0], user_name=name)
         if server.sharing is not None and server.sharing.refuses_later(client, name):
             return False
         raise CommandError(errors.WRONGPASS)
     client.user = user
     client.certificate_names = ()
-    if server.access.are_shared:
+    if server.acl_adapter.are_shared:
         client.password_hash = hash_password(password)
     server.sessions.set_authenticated(client, authenticated=True)
     return True

@@ -71,7 +71,7 @@ def exec_(client: Session, argv: list[bytes]) -> bytes:
             # The user's rules may have changed since the command was queued, and the queue itself may change them.
             denial = server.acl.check(client.user, row, queued, client.db.index)
             if denial is not None:
-                server.access.note_denial(client, denial.reason, denial.subject(queued), context="multi")
+                server.acl_adapter.note_denial(client, denial.reason, denial.subject(queued), context="multi")
                 server.statistics.count_error(denial.exec_text())
                 replies.append(error(denial.exec_text()))
                 continue

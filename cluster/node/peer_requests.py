@@ -104,7 +104,7 @@ class PeerRequests:
 
     def further_login(self, host: str, port: int) -> list[Sequence[bytes]]:
         """Return the login with ``requirepass`` for a new connection, if that of replication does not apply."""
-        if self._server.access.login_commands(host, port) or not self._may_send_password():
+        if self._server.acl_adapter.login_commands(host, port) or not self._may_send_password():
             return []
         return [(b"AUTH", encode_text(self._server.settings.requirepass))]
 

@@ -100,5 +100,5 @@ def check_again(client: Session, argv: list[bytes]) -> None:
     server = client.server
     if not client.user.is_unrestricted and (command := _find_command(client, argv[0])) is not None:
         if (denial := server.acl.check(client.user, command, argv, client.db.index)) is not None:
-            server.access.note_denial(client, denial.reason, denial.subject(argv))
+            server.acl_adapter.note_denial(client, denial.reason, denial.subject(argv))
             raise CommandError(denial.reply_text())

@@ -335,7 +335,7 @@ class BlockingTable:
         command = server.commands.resolve(argv)
         denial = None if command is None else server.acl.check(client.user, command, argv, client.db.index)
         if denial is not None:
-            server.access.note_denial(client, denial.reason, denial.subject(argv))
+            server.acl_adapter.note_denial(client, denial.reason, denial.subject(argv))
             if client.blocked is not None:
                 client.blocked.uncounted = None  # A rejected command does not count as a call.
             raise CommandError(denial.reply_text())

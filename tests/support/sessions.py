@@ -125,7 +125,7 @@ class ServerHarness:
         if config_path is not None:
             for old, new in values.rename_command:
                 self.server.commands.rename(old, new)
-            self.server.access.load_at_start()
+            self.server.acl_adapter.load_at_start()
         assert os.getcwd() == directory
         values.dir = settings.get("dir", directory)  # Config has set the working directory, which all tests share.
         self.server.time_slices.query_slice_ms = _AMPLE_S * 1000

@@ -54,7 +54,7 @@ def setuser(client: Session, argv: list[bytes]) -> bytes | None:
         user = client.server.acl.with_rules(argv[2], argv[3:])
     except DefinitionError as refusal:
         raise CommandError(b"ERR " + refusal.message) from None
-    return client.server.access.change(client, [user], [], OK)
+    return client.server.acl_adapter.change(client, [user], [], OK)
 
 
 @command("acl|deluser")
@@ -64,7 +64,7 @@ def deluser(client: Session, argv: list[bytes]) -> bytes | None:
     if any(errors.quoted(name) == DEFAULT_NAME for name in names):
         raise CommandError(b"ERR The 'default' user cannot be removed")
     known = [name for name in dict.fromkeys(names) if client.server.acl.find(name) is not None]
-    return client.server.access.change(client, [], known, integer(len(known)))
+    return client.server.acl_adapter.change(client, [], known, integer(len(known)))
 
 
 @command("acl|getuser")
@@ -111,12 +111,12 @@ def whoami(client: Session, argv: list[bytes]) -> bytes:
 
 @command("acl|load")
 def load(client: Session, argv: list[bytes]) -> bytes | None:
-    return client.server.access.load(client)
+    return client.server.acl_adapter.load(client)
 
 
 @command("acl|save")
 def save(client: Session, argv: list[bytes]) -> bytes:
-    client.server.access.save()
+    client.server.acl_adapter.save()
     return OK
 
 

@@ -60,10 +60,10 @@ def config_set(client: Session, argv: list[bytes]) -> bytes | None:
     if server.config.set(pairs, is_local_client=client.is_local(), loading=loading):
         server.conditions.refresh()
     server.shard.config_was_set(client, argv)
-    if server.access.are_shared and any(name.lower() == b"requirepass" for name, _value in pairs):
+    if server.acl_adapter.are_shared and any(name.lower() == b"requirepass" for name, _value in pairs):
         default = server.acl.default_with_password(os.fsencode(server.settings.requirepass))
         try:
-            return server.access.change(client, [default], [], OK)
+            return server.acl_adapter.change(client, [default], [], OK)
         except CommandError:
             server.config.note("requirepass", old_password)
             raise

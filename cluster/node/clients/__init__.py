@@ -1,7 +1,7 @@
 """Client connections, and the scheduling of their requests.
 
 * Socket I/O: reactor.py (start here), input.py, output.py, bus_input.py.
-* Connection life cycle: listening.py, accepting.py, connection.py, sessions.py, disconnects.py, user_changes.py.
+* Connection life cycle: listening.py, accepting.py, connection.py, sessions.py, disconnects.py, acl_adapter.py.
 * Scheduling: time_slices.py, run_queue.py, timers.py, pauses.py.
 * Support for commands: client_list.py, totals.py, monitor.py, migrate_connections.py.
 

@@ -127,7 +127,7 @@ class SettingsListeners:
         for name in ("cluster-token", "cluster-token-file"):
             on_change(name, self._token)
         on_change("cluster-members", self._members)
-        on_change("requirepass", server.access.password_changed)
+        on_change("requirepass", server.acl_adapter.password_changed)
         on_change("repl-backlog-size", server.replication.feed.resize_backlog)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
             on_change(name, self._good_replicas)

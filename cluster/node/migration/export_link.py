@@ -278,7 +278,7 @@ class _Connection:
         self._socket, self._address = sock, (node.ip, port)
         server.reactor.watch(sock.fileno(), self._read)
         self.link.heard_ms = clock.monotonic_ms()
-        if login := server.access.login_commands(node.ip, port):
+        if login := server.acl_adapter.login_commands(node.ip, port):
             self._ready.add(encode_command(login[0]))
         else:
             self.link.is_connected = True

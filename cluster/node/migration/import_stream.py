@@ -238,7 +238,7 @@ class ImportStream:
             return b"wrong number of arguments"
         denial = server.acl.check(session.user, cmd, argv, session.db.index)
         if denial is not None and not (cmd.name in UNLISTED_WRITES and self._may_set(argv[1])):
-            server.access.note_denial(self._client, denial.reason, denial.subject(argv))
+            server.acl_adapter.note_denial(self._client, denial.reason, denial.subject(argv))
             return denial.reply_text()
         if cmd.name == b"select":
             return b""

@@ -118,5 +118,5 @@ def _require_replication(client: Client) -> None:
     server, words = client.server, [b"psync", b"?", b"-1"]
     cmd = server.commands.resolve(words)
     if cmd is not None and (denial := server.acl.check(client.user, cmd, words)) is not None:
-        server.access.note_denial(client, denial.reason, denial.subject(words))
+        server.acl_adapter.note_denial(client, denial.reason, denial.subject(words))
         raise CommandError(denial.reply_text())

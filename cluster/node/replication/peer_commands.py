@@ -42,7 +42,7 @@ class PeerConnection:
         connection = cls(server, sock)
         try:
             if logs_in:
-                await connection.ask(*server.access.login_commands(host, port))
+                await connection.ask(*server.acl_adapter.login_commands(host, port))
         except BaseException:
             connection.close()
             raise

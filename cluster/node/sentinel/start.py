@@ -68,7 +68,7 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
         listeners = listen_at_start(settings, log)
         if listeners is None or not start_listening(server, listeners):
             return 1
-        server.access.load_at_start()
+        server.acl_adapter.load_at_start()
         if supervisor.in_background or settings.pidfile:
             write_pid_file(settings, log)
         if MACHINE.process.owns_interpreter:

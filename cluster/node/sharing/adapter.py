@@ -59,7 +59,7 @@ class Sharing:
         self._server = server
         self._ctx = ctx
         self.users = SharedUsers(server) if server.settings.shares_users else None
-        server.access.are_shared = self.users is not None
+        server.acl_adapter.are_shared = self.users is not None
         self.libraries = SharedLibraries(server) if server.settings.shares_functions else None
         self.indexes: SharedIndexes | None = None
         self.kinds: dict[int, SharedKind] = {kind.number: kind for kind in (self.users, self.libraries) if kind}
@@ -257,7 +257,7 @@ class Sharing:
                 return OK
             if now_ms < end_ms:
                 return None
-            server.access.note_denial(client, Reason.AUTH, b"AUTH", user_name=NODE_USER)
+            server.acl_adapter.note_denial(client, Reason.AUTH, b"AUTH", user_name=NODE_USER)
             return error(errors.WRONGPASS)
 
         self._block(client, answer)

@@ -45,4 +45,4 @@ def log_in(server: Server, client: Client, names: Sequence[bytes]) -> None:
         server.sessions.set_authenticated(client, authenticated=True)
         server.log.verbose("TLS: Auto-authenticated client as *redacted*")  # As Valkey does by default.
     elif names:
-        server.access.note_denial(client, Reason.TLS_CERT, b"", user_name=names[-1])
+        server.acl_adapter.note_denial(client, Reason.TLS_CERT, b"", user_name=names[-1])

@@ -99,7 +99,7 @@ def test_an_acl_file_with_newer_commands_names_the_mode(tmp_path: Path, rule: st
     bench = ServerHarness()
     bench.server.settings.aclfile = str(path)
     with pytest.raises(ConfigError) as refusal:
-        bench.server.access.load_at_start()
+        bench.server.acl_adapter.load_at_start()
     assert ("compatible-with redis-8.0 or valkey-9.1" in str(refusal.value)) == is_newer
 
 

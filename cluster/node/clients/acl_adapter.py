@@ -52,7 +52,7 @@ _DOING: Final[Mapping[Step, str]] = {
 """The beginning of the log line about a failed step of ACL SAVE."""
 
 
-class UserChanges:
+class AclAdapter:
     """The link between one server's ACL users, its clients and its files."""
 
     def __init__(self, server: Server) -> None:

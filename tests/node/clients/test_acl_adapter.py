@@ -29,7 +29,7 @@ def listed(bench: ServerHarness) -> list[bytes]:
 
 def test_users_of_the_configuration() -> None:
     with ServerHarness(user=words("bob on nopass (+get ~a) +set", "amy off")) as bench:
-        bench.server.access.load_at_start()
+        bench.server.acl_adapter.load_at_start()
         assert listed(bench) == [
             b"user amy off resetchannels -@all",
             b"user bob on nopass resetchannels -@all +set (~a resetchannels -@all +get)",
@@ -41,7 +41,7 @@ def test_users_of_the_configuration() -> None:
 def test_a_default_user_of_the_configuration_knows_no_requirepass() -> None:
     with ServerHarness(requirepass="secret", user=words("default on nopass +@all")) as bench:
         before = bench.server.acl.default
-        bench.server.access.load_at_start()
+        bench.server.acl_adapter.load_at_start()
         assert listed(bench) == [b"user default on nopass sanitize-payload resetchannels +@all"]
         assert bench.server.acl.default is before
         client = bench.connect()
@@ -51,7 +51,7 @@ def test_a_default_user_of_the_configuration_knows_no_requirepass() -> None:
 
 def test_channels_of_configured_users_are_as_the_setting_has_them() -> None:
     with ServerHarness(acl_pubsub_default="allchannels", user=words("bob", "default reset")) as bench:
-        bench.server.access.load_at_start()
+        bench.server.acl_adapter.load_at_start()
         assert bench.server.acl.find(b"bob").root.all_channels
         assert bench.server.acl.default.root.all_channels
 
@@ -60,7 +60,7 @@ def test_channels_of_configured_users_are_as_the_setting_has_them() -> None:
 def test_a_start_that_fails(line: str) -> None:
     with ServerHarness(user=[line.encode().split(b" ")]) as bench:
         with pytest.raises(ConfigError, match="Critical error while loading ACLs"):
-            bench.server.access.load_at_start()
+            bench.server.acl_adapter.load_at_start()
         assert len(bench.server.acl.users()) == 1
 
 
@@ -69,16 +69,16 @@ def test_users_come_from_one_place_only(tmp_path: Path) -> None:
         ServerHarness(aclfile=str(tmp_path / "users.acl"), user=words("bob on")) as bench,
         pytest.raises(ConfigError, match=r"Configuring Redis with users defined in redis\.conf and at the same"),
     ):
-        bench.server.access.load_at_start()
+        bench.server.acl_adapter.load_at_start()
 
 
 def test_the_users_file_at_start(tmp_path: Path) -> None:
     path = tmp_path / "users.acl"
     with ServerHarness(aclfile=str(path)) as bench:
         with pytest.raises(ConfigError, match=r"Aborting Redis startup because of ACL errors: .*No such file"):
-            bench.server.access.load_at_start()
+            bench.server.acl_adapter.load_at_start()
         path.write_text("user bob on\nuser default on >x +@all\n")
-        bench.server.access.load_at_start()
+        bench.server.acl_adapter.load_at_start()
         assert [user.name for user in bench.server.acl.users()] == [b"bob", b"default"]
         assert bench.connect().ask("PING").startswith(b"-NOAUTH ")
 
@@ -110,7 +110,7 @@ def test_rewrite_quotes_what_a_configuration_would_take_for_quotes(in_directory:
         neil = listed(bench)[-1]
     config = Config.load(LaunchOptions(config_path=str(conf)))
     with ServerHarness(user=config.settings.user) as bench:
-        bench.server.access.load_at_start()
+        bench.server.acl_adapter.load_at_start()
         assert listed(bench)[-1] == neil
 
 
