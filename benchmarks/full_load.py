@@ -5,11 +5,9 @@ from __future__ import annotations
 import contextlib
 import itertools
 import subprocess
-import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from benchmarks.availability import FAILOVER_SECONDS, MASTERS, NODE_TIMEOUT_MS, write_nodes_conf
@@ -17,8 +15,7 @@ from benchmarks.figures import Progress, Row, Section
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually
-from tests.support.wire import ReplyError
-from tests.support.writers import RedirectingClient
+from tests.support.writers import ContinuousWriter
 
 KINDS: Final[tuple[Kind, Kind]] = ("ours", "valkey-9.1")
 UNITS: Final = {
@@ -119,28 +116,21 @@ def _load(master: Server) -> Iterator[None]:
 @contextlib.contextmanager
 def _counting(cluster: ClusterFixture) -> Iterator[Replies]:
     """Increment a counter from some writes before the block until some writes after it."""
-    replies: Replies = []
-    stop = threading.Event()
+    with _Counter(cluster) as counter:
+        counter.wait_for_writes(WRITES_AROUND_EVENT, FAILOVER_SECONDS)
+        yield counter.replies
+        counter.wait_for_writes(WRITES_AROUND_EVENT, FAILOVER_SECONDS)
 
-    def count() -> None:
-        with contextlib.closing(RedirectingClient(node.port for node in cluster.nodes)) as client:
-            while not stop.wait(COUNTER_PAUSE_S):
-                try:
-                    value = client.call(COUNTER, "INCR", COUNTER, slot=key_slot(COUNTER.encode()))
-                    replies.append((time.monotonic(), value))
-                except (OSError, ReplyError):
-                    client.try_another_seed()
 
-    def wait_for_writes() -> None:
-        goal = len(replies) + WRITES_AROUND_EVENT
-        eventually(lambda: len(replies) >= goal, FAILOVER_SECONDS, message="further increments")
+class _Counter(ContinuousWriter):
+    """A writer that sends INCR, whose replies show how many writes a failover has undone."""
 
-    with ThreadPoolExecutor(1) as pool:
-        counter = pool.submit(count)
-        try:
-            wait_for_writes()
-            yield replies
-            wait_for_writes()
-        finally:
-            stop.set()
-            counter.result()
+    retry_pause = COUNTER_PAUSE_S
+
+    def __init__(self, cluster: ClusterFixture) -> None:
+        super().__init__((node.port for node in cluster.nodes), [COUNTER], key_slot, pause=COUNTER_PAUSE_S)
+        self.replies: Replies = []
+
+    def _write(self, key: str, _value: str, slot: int) -> None:
+        count = self._client.call(key, "INCR", key, slot=slot)
+        self.replies.append((time.monotonic(), count))

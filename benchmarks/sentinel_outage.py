@@ -7,16 +7,17 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from benchmarks.figures import Progress, Row, Section
+from hashslot.slots import key_slot
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Kind
-from tests.support.wire import RawConnection, ReplyError
+from tests.support.wire import RawConnection
+from tests.support.writers import ContinuousWriter, RedirectingClient
 
 DOWN_AFTER_MS = (5000, 30_000)
 """A usual setting, and the default."""
 CRASH_TIMEOUT_MS = 500
 """Off by default. Without it, our Sentinels wait for down-after-milliseconds too."""
 KINDS: tuple[Kind, Kind] = ("ours", "real")
-RETRY_PAUSE = 0.01
 FAILOVER_SECONDS = 60.0
 PING_SECONDS = 1.0
 """Sentinels send a PING this often. The master is killed at a random moment in between."""
@@ -52,49 +53,24 @@ def outage(kind: Kind, down_after_ms: int) -> float:
     if kind == "ours":
         lines.append(f"crash-timeout {NAME} {CRASH_TIMEOUT_MS}")
     with SentinelGroup(sentinels=[kind] * 3, nodes=[kind] * 3, sentinel_lines=lines) as group:
-        client = _SentinelClient([sentinel.port for sentinel in group.sentinels])
-        end = time.monotonic() + 1 + random.uniform(0, PING_SECONDS)
-        while time.monotonic() < end:
-            client.write()
-            time.sleep(0.001)
-        began = time.monotonic()
-        group.master.kill9()
-        while not client.try_to_write():
-            if time.monotonic() - began > FAILOVER_SECONDS:
-                raise TimeoutError(f"no new master within {FAILOVER_SECONDS:.0f} seconds")
-            time.sleep(RETRY_PAUSE)
-        ended = time.monotonic()
-        client.close()
-        return ended - began
+        client = _SentinelClient((sentinel.port for sentinel in group.sentinels), timeout=1.0)
+        with ContinuousWriter([], ["key"], key_slot, pause=0.001, client=client) as writer:
+            time.sleep(1 + random.uniform(0, PING_SECONDS))
+            assert not writer.account.failures, writer.account.failures
+            writer.account.longest_gap = 0.0
+            group.master.kill9()
+            writer.wait_for_writes(2, FAILOVER_SECONDS)  # The first reply may still be from the old master.
+        return writer.account.longest_gap
 
 
-class _SentinelClient:
-    """A client that writes to the master that a Sentinel names."""
+class _SentinelClient(RedirectingClient):
+    """A client whose seeds are Sentinels. It connects to the master that they name, and asks again after a failure."""
 
-    def __init__(self, sentinel_ports: list[int]) -> None:
-        self._sentinel_ports = sentinel_ports
-        self._master: RawConnection | None = None
+    def connect(self, node: int) -> RawConnection:
+        with super().connect(node) as sentinel:
+            _host, port = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME)
+        return super().connect(int(port))
 
-    def write(self) -> None:
-        """Write one key. Raises OSError or ReplyError."""
-        if self._master is None:
-            with RawConnection(self._sentinel_ports[0], timeout=1.0) as sentinel:
-                _host, port = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME)
-            self._master = RawConnection(int(port), timeout=1.0)
-        self._master.call("SET", "key", "value")
-
-    def try_to_write(self) -> bool:
-        """Write one key. Return False if it fails; the next attempt then asks another Sentinel."""
-        try:
-            self.write()
-        except (OSError, ReplyError):
-            self.close()
-            self._sentinel_ports.append(self._sentinel_ports.pop(0))
-            return False
-        return True
-
-    def close(self) -> None:
-        """Disconnect from the master."""
-        if self._master is not None:
-            self._master.close()
-            self._master = None
+    def try_another_seed(self) -> None:
+        self.close()
+        super().try_another_seed()

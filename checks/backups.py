@@ -32,7 +32,8 @@ from cluster.persistence.rdb_reader import RdbParser, RdbSink, load_slices
 from tests.support.clusters import SLOTS, ClusterFixture, key_slot
 from tests.support.servers import Server, hashslot_cli, redis_cli
 from tests.support.waiting import Timeout, eventually
-from tests.support.wire import RawConnection, ReplyError
+from tests.support.wire import ReplyError
+from tests.support.writers import RETRY_PAUSE, RedirectingClient
 
 TAGS: Final = tuple(b"{%d}" % number for number in range(12))
 """Each tag has a key of the ring, and TAGGED_KEYS others. Only the slots of these tags move."""
@@ -87,8 +88,7 @@ class Load:
         self._cluster = cluster
         self._rng = random.Random(1)
         self._numbers = itertools.count()
-        self._ports = dict.fromkeys(TAGS, cluster.nodes[0].port)
-        self._links: dict[int, RawConnection] = {}
+        self._client = RedirectingClient(node.port for node in cluster.nodes)
         self.longest_wait = 0.0
         self.disturbances: collections.Counter[str] = collections.Counter()
         self.constant_keys = [b"%b:%d" % (tag, number) for tag in TAGS for number in range(TAGGED_KEYS)]
@@ -103,32 +103,20 @@ class Load:
             self.write()
 
     def close(self) -> None:
-        while self._links:
-            self._links.popitem()[1].close()
+        self._client.close()
 
     def write(self) -> None:
         """Write the next number, and repeat that until a master has acknowledged it."""
         number, began = next(self._numbers), time.monotonic()
         tag = TAGS[number % len(TAGS)]
-        port, is_asked = self._ports[tag], False
         while True:
             try:
-                if port not in self._links:
-                    self._links[port] = next(node for node in self._cluster.nodes if node.port == port).raw()
-                if is_asked:
-                    self._links[port].call("ASKING")
-                self._links[port].call("SET", tag, number)
+                self._client.call(tag.decode(), "SET", tag, number, slot=key_slot(tag))
                 break
-            except (ReplyError, OSError, EOFError) as error:
+            except (ReplyError, OSError) as error:
                 assert time.monotonic() - began < 60, f"no master takes the write: {error}"
-                is_asked = str(error).startswith("ASK")
-                if is_asked or str(error).startswith("MOVED"):
-                    port = int(str(error).rpartition(":")[2])
-                else:
-                    self.close()
-                    time.sleep(0.01)
-                    port = self._rng.choice(self._cluster.nodes).port
-        self._ports[tag] = port
+                self._client.try_another_seed()
+                time.sleep(RETRY_PAUSE)
         self.longest_wait = max(self.longest_wait, time.monotonic() - began)
 
     def _choose_move(self) -> tuple[int, Server, Server]:

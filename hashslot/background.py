@@ -30,6 +30,7 @@ from typing import IO, Any, Final
 
 from hashslot import real_time
 from hashslot.access import Login
+from hashslot.cluster_views import parse_nodes
 from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
 from hashslot.control_port import ControlPort
@@ -384,17 +385,17 @@ def _cluster_roles(servers: ServerSet) -> dict[int, dict[str, Any]]:
     views = []
     for node in _reachable(servers):
         with contextlib.suppress(ReplyError, OSError):
-            views.append([line.split(" ") for line in node.call("CLUSTER", "NODES").decode().splitlines()])
+            views.append(parse_nodes(node.call("CLUSTER", "NODES").decode()))
     roles = {}
-    newest = max(views, key=lambda lines: sum(int(words[6]) for words in lines if words[8:]), default=[])
-    for node_id, address, flags, master, _ping, _pong, _epoch, link, *slots in newest:
-        failure_flags = [flag for flag in flags.split(",") if flag not in ("myself", "master", "slave")]
-        roles[int(address.partition("@")[2].partition(",")[0]) - BUS_PORT_OFFSET] = {
-            "id": node_id,
-            "role": "master" if master == "-" else "replica",
-            "master_id": None if master == "-" else master,
-            "slots": " ".join(slots),
-            "link": ",".join(failure_flags) or link,
+    newest = max(views, key=lambda lines: sum(line.epoch for line in lines if line.slots), default=[])
+    for line in newest:
+        failure_flags = [flag for flag in line.flags if flag not in ("myself", "master", "slave")]
+        roles[line.bus_port - BUS_PORT_OFFSET] = {
+            "id": line.id,
+            "role": "master" if line.master == "-" else "replica",
+            "master_id": None if line.master == "-" else line.master,
+            "slots": " ".join(line.slots),
+            "link": ",".join(failure_flags) or line.link,
         }
     return roles
 

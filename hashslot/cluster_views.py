@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from hashslot import real_time
 from hashslot.errors import ReplyError
@@ -11,6 +11,30 @@ from hashslot.server import Server, ask_all
 
 _LOAD_S: Final = 10.0
 _POLL_S: Final = 0.01
+
+
+class NodeLine(NamedTuple):
+    """One line of CLUSTER NODES."""
+
+    id: str
+    bus_port: int
+    flags: list[str]
+    master: str
+    """The id of its master, or "-"."""
+    epoch: int
+    link: str
+    slots: list[str]
+    """Slots and ranges, and the migrating and importing slots in brackets."""
+
+
+def parse_nodes(text: str) -> list[NodeLine]:
+    """Parse the reply to CLUSTER NODES."""
+    lines = []
+    for line in text.splitlines():
+        node_id, address, flags, master, _ping, _pong, epoch, link, *slots = line.split(" ")
+        bus_port = int(address.partition("@")[2].partition(",")[0])
+        lines.append(NodeLine(node_id, bus_port, flags.split(","), master, int(epoch), link, slots))
+    return lines
 
 
 class View:
@@ -30,11 +54,10 @@ class View:
         """The config epoch of each node, by its id."""
         owners = []
         masters_of_replicas = {}
-        for line in text.splitlines():
-            node_id, _address, flags, master, _ping, _pong, epoch, link, *words = line.split(" ")
-            names = frozenset(flags.split(","))
+        for node_id, _bus_port, flags, master, epoch, link, words in parse_nodes(text):
+            names = frozenset(flags)
             ranges = [word for word in words if not word.startswith("[")]
-            self.epochs[node_id] = int(epoch)
+            self.epochs[node_id] = epoch
             if "master" in names and ranges:
                 self.slots_of[node_id] = _mask(ranges)
             if "slave" in names and "fail" not in names:

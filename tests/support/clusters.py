@@ -11,7 +11,6 @@ package under test. Units: seconds.
 
 from __future__ import annotations
 
-import binascii
 import contextlib
 import functools
 import itertools
@@ -25,6 +24,7 @@ import attrs
 import redis
 from redis.cluster import ClusterNode, RedisCluster
 
+from hashslot.slots import key_slot as key_slot  # noqa: PLC0414 - A re-export. It shares no code with the server.
 from tests.support.servers import KINDS, Kind, Server, hashslot_cli, redis_cli
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import ReplyError
@@ -125,16 +125,6 @@ def meet(first: Server, *others: Server, timeout: float = PATIENCE) -> None:
         ignore=NOT_YET,
         message=f"{first} and {others} to know each other",
     )
-
-
-def key_slot(key: bytes) -> int:
-    """Return the slot of a key, with its hash tag. The CRC16 is Python's, not that of the package under test."""
-    opening = key.find(b"{")
-    if opening >= 0:
-        closing = key.find(b"}", opening + 1)
-        if closing > opening + 1:
-            key = key[opening + 1 : closing]
-    return binascii.crc_hqx(key, 0) % SLOTS
 
 
 def slot_ranges(masters: int) -> list[tuple[int, int]]:

@@ -116,6 +116,8 @@ class ContinuousWriter:
     waits for a failover. A test that allows no errors checks `account.failures` afterwards.
     """
 
+    retry_pause = RETRY_PAUSE
+
     def __init__(
         self,
         ports: Iterable[int],
@@ -155,6 +157,10 @@ class ContinuousWriter:
         goal = self.account.writes + count
         eventually(lambda: self.account.writes >= goal, timeout, message=f"{count} more writes")
 
+    def _write(self, key: str, value: str, slot: int) -> None:
+        answer = self._client.call(key, "SET", key, value, slot=slot)
+        assert answer == b"OK", answer
+
     def _run(self) -> None:
         account = self.account
         last = time.monotonic()
@@ -163,15 +169,14 @@ class ContinuousWriter:
             written = False
             while not written and not self._stop.is_set():
                 try:
-                    answer = self._client.call(key, "SET", key, value, slot=slot)
-                    assert answer == b"OK", answer
+                    self._write(key, value, slot)
                     written = True
                 except (OSError, ReplyError, AssertionError) as error:
                     if not isinstance(error, ReplyError):
                         account.uncertain[key] = value
                     account.failures.append(Failure(time.monotonic(), key, repr(error)))
                     self._client.try_another_seed()
-                    time.sleep(RETRY_PAUSE)
+                    time.sleep(self.retry_pause)
             if not written:
                 return
             now = time.monotonic()
