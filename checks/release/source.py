@@ -21,6 +21,8 @@ _TOP_LEVEL_PAGE: Final = re.compile(r"[^/]+\.md")
 _TEST_FILE: Final = re.compile(r"tests/(?:.*/)?test_\w+\.py")
 _MODULE: Final = re.compile(r"\b((?:tests|checks|benchmarks|cluster\.simulation)\b[\w.]*)(?: import (\([^)]*|.*))?")
 """A module's name, in an import or in a command line, and the names that are imported from it."""
+_NAMED_TEST: Final = re.compile(r'"(tests/[\w/]*test_\w+\.py)')
+_PATH_IN_SCRIPT: Final = re.compile(r"\btests/[\w/]+")
 
 
 class Source:
@@ -29,13 +31,17 @@ class Source:
     def __init__(self, root: Path) -> None:
         listed = _git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
         self._digests: dict[str, bytes] = {}
-        self._modules: dict[str, set[str]] = {}
+        self._uses: dict[str, set[str]] = {}
+        """For each file, the path prefixes of the files that it imports or runs."""
         for name in sorted(set(listed)):
             if (path := root / name).is_file() and not name.startswith(_READ_BY_NO_STEP):
                 content = path.read_bytes()
                 self._digests[name] = hashlib.sha256(content).digest() + bytes([os.access(path, os.X_OK)])
                 if name.endswith(".py"):
-                    self._modules[name] = set(_modules_in(content.decode(errors="replace")))
+                    text = content.decode(errors="replace")
+                    self._uses[name] = {*_modules_in(text), *_NAMED_TEST.findall(text), *_packages_of(name)}
+                elif name.startswith(".ci/"):
+                    self._uses[name] = set(_PATH_IN_SCRIPT.findall(content.decode(errors="replace")))
         self.commit = _git(root, "describe", "--always", "--dirty", "--exclude=*").strip()
 
     def fingerprint(self, step: Step) -> str:
@@ -53,7 +59,7 @@ class Source:
         prefixes = step.reads
         while found := {name for name in self._digests if name.startswith(prefixes)} - used:
             used |= found
-            prefixes = tuple({prefix for name in found for prefix in self._modules.get(name, ())})
+            prefixes = tuple({prefix for name in found for prefix in self._uses.get(name, ())})
         return used
 
 
@@ -67,8 +73,14 @@ def _modules_in(text: str) -> Iterator[str]:
         for name in (module, *(f"{module}.{word}" for word in re.findall(r"\w+", names))):
             parts = name.split(".")
             yield "/".join(parts) + ".py"
+            yield "/".join(parts) + "/__init__.py"
             if len(parts) > 1 and parts[0] != "tests":
                 yield f"{parts[0]}/{parts[1]}/"
+
+
+def _packages_of(name: str) -> Iterator[str]:
+    """Yield the ``__init__.py`` of each package that contains a file."""
+    return (f"{package}/__init__.py" for package in Path(name).parents)
 
 
 def _git(root: Path, *arguments: str) -> str:

@@ -73,7 +73,7 @@ def _cross_wheel(name: str, target: str, tag: str) -> Step:
 def _mutations(part: int) -> Step:
     names = f"{_PYTHON} -m tests.simulation.mutations --list | awk 'NR % {_MUTATION_PARTS} == {part} {{ print $1 }}'"
     command = f'make mutations ONLY="$({names} | xargs)"'
-    return Step(f"mutations-{part + 1}", command, ("tests/",), has_timeouts=False)
+    return Step(f"mutations-{part + 1}", command, ("tests/simulation/mutations/", SIMULATOR), has_timeouts=False)
 
 
 def _redis_suites(name: str, files: str) -> Step:
@@ -107,10 +107,10 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         *(_tests(group, command) for group, command in _TEST_GROUPS.items()),
         Step("tests-other", f"make docs && .ci/install-browser && {_ON_WHEEL} {without_groups}", _ALL_TESTS),
         Step("python-build", "make test-python-build", _ALL_TESTS),
-        Step("lowest", "make test-lowest", ("tests/",)),
-        Step("pythons", "make test-pythons", ("tests/",)),
+        Step("lowest", "make test-lowest", (".ci/test-lowest", SIMULATOR)),
+        Step("pythons", "make test-pythons", (".ci/test-pythons",)),
         Step("newest", ".ci/test-newest", _ALL_TESTS),
-        Step("platforms", "make test-platforms", _TESTS_OF_C),
+        Step("platforms", "make test-platforms", (".ci/test-platforms",)),
         Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/keyspace/", "tests/scripting/")),
         Step("clients", "make test-clients", ("tests/clients/", SIMULATOR, *_MANUAL)),
         Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),

@@ -15,6 +15,8 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.ci  # No step of a release is repeated for a change of the runner.
 
 FILES = {
+    ".ci/script": "pytest tests/c/test_{one,two}.py\n",
+    "tests/c/test_one.py": 'DETECTOR = "tests/b/test_named.py::test_it"\n',
     ".gitignore": "build/\n",
     "CHANGELOG.md": "",
     "checks/CHECKS.md": "",
@@ -71,6 +73,8 @@ def test_a_second_run_repeats_only_the_failed_step(root):
         ("tests/b/test_imported.py", ["tests"]),
         ("cluster/simulation/world.py", ["tests"]),
         ("checks/shared/writer.py", ["chaos"]),
+        ("checks/__init__.py", ["chaos"]),
+        ("tests/b/test_named.py", ["tests"]),
         ("checks/other.py", []),
         ("tests/a/test_own.py", ["tests"]),
         ("docs/index.md", ["tests"]),
@@ -82,7 +86,7 @@ def test_a_second_run_repeats_only_the_failed_step(root):
     ],
 )
 def test_a_change_repeats_the_steps_that_it_can_affect(root, changed, repeated):
-    steps = step("chaos", reads=("checks/chaos",)), step("tests", reads=("tests/a/", "docs/"))
+    steps = step("chaos", reads=("checks/chaos",)), step("tests", reads=("tests/a/", "docs/", ".ci/script"))
     run(root, *steps)
     (root / changed).write_text(FILES.get(changed, "") + "# changed\n")
     assert run(root, *steps) == (repeated, [PASSED, PASSED])
