@@ -12,7 +12,7 @@ from cluster.settings import SavePoint
 from cluster.simulation.checkers.syncs import log_paths
 from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.machines.cli import contact
-from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT
+from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT, Node
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.system.network import Endpoint
 from cluster.simulation.tables.operations import OPERATIONS
@@ -544,3 +544,17 @@ def test_a_script_repeats_a_refused_change_of_the_mode(shard: str, mode: str, fa
         switch-until-accepted node0 {mode}; heal; expect node0 {fact}
     """
     tell(Story(0, steps_in(steps)))
+
+
+@pytest.mark.parametrize(
+    "steps", ["cluster 3; del-node node0", "cluster 3:yes; lose-peers node1; take-over node1; replace lost"]
+)
+def test_the_operator_repeats_a_refused_failover(steps: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    try_command, attempts = Node.try_command, itertools.count()
+
+    def refuse_the_first(node: Node, *words: str) -> bool:
+        return ("FAILOVER" not in words or next(attempts) > 0) and try_command(node, *words)
+
+    monkeypatch.setattr(Node, "try_command", refuse_the_first)
+    tell(Story(0, steps_in(steps)))
+    assert next(attempts) > 1

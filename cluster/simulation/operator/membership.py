@@ -139,11 +139,11 @@ class DelNode(Removal):
         world, old = self.world, self._old
         successors = [node for node in world.present if node.master is old is not node]
         if _has_slots(old) and successors and "--move-slots" not in self._options:
-            successors[0].try_command("CLUSTER", "FAILOVER")
             if self.may_meet_fault:  # The replica may be down, or the failover may time out. An operator then retries.
+                successors[0].try_command("CLUSTER", "FAILOVER")
                 world.converge()
-                if _has_slots(old):
-                    successors[0].try_command("CLUSTER", "FAILOVER")
+            # Even in a converged world, a replica refuses while its bus link to the master is being renewed.
+            world.run_until(lambda: not _has_slots(old) or successors[0].try_command("CLUSTER", "FAILOVER"))
             world.run_while(lambda: _has_slots(old) or convergence.why_not_converged(world), f"{old} is not a replica")
         return self._removal(*self._options)
 

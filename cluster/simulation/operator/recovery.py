@@ -61,13 +61,13 @@ def take_over(world: World, nodes: list[Node]) -> None:
 
 def _take_over(world: World, node: Node) -> None:
     lines = len(node.log)
-    node.try_command("CLUSTER", "FAILOVER", "TAKEOVER")
 
     def is_done() -> bool:
         if node.is_durable:
             return any(TAKES_OVER_ALONE in line for line in node.log[lines:])
         return all(other.state.nodes[node.node_id].slot_count for other in world.present)
 
+    world.run_until(lambda: node.try_command("CLUSTER", "FAILOVER", "TAKEOVER") or is_done())
     world.run_while(lambda: not is_done(), f"{node} has not taken over")
 
 
