@@ -23,7 +23,8 @@ TESTS: Final = {
     "cluster/failover/election.py": [
         f"tests/failover/test_{name}.py"
         for name in ("election", "election_conditions", "election_rank", "foreign_data", "newer_data", "vote_denials")
-    ],
+    ]
+    + ["tests/failover/test_failback.py"],
     "cluster/durability/lineage.py": ["tests/durability/test_lineage_steps.py"],
     "cluster/durability/takeover.py": ["tests/durability/test_takeover_steps.py"],
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],

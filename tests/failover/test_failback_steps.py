@@ -315,6 +315,23 @@ def test_files_that_reach_the_promotion_are_no_backup(files: list[tuple[str, int
 
     assert requests_votes(bench) is is_backup
     assert bench.state.restart.backup is (Backup.SURE if is_backup else Backup.NONE)
+    assert not bench.a.ping_sent_ms
+
+
+def test_a_declared_restore_waits_for_no_history() -> None:
+    assert requests_votes(returned_with(history(("1", 900)), Provenance.DECLARED))
+
+
+def test_a_late_history_cancels_the_election() -> None:
+    bench = returned_with(history(("1", 900)))
+    bench.a.history = ""
+    assert requests_votes(bench)
+
+    bench.a.history = history(("2", 1000), ("1", 900))
+    assert not requests_votes(bench)
+
+    bench.a.history = None
+    assert not requests_votes(bench) and not bench.a.ping_sent_ms
 
 
 @pytest.mark.parametrize("end", ["answers without it", "has none", "fails"])
