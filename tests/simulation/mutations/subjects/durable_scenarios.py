@@ -139,7 +139,7 @@ MUTATIONS = [
     Mutation(
         "durable-trusts-former-dir",
         "cluster/durability/storage.py",
-        "if self._directory not in (None, shard.ctx.settings.dir):",
+        "if (directory := self._shard.ctx.settings.dir) != self._directory:",
         "if False:",
         "a member trusts the file that it has left behind in another folder",
         "durable-files",
