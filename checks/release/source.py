@@ -72,9 +72,11 @@ def _modules_in(text: str) -> Iterator[str]:
     for module, names in _MODULE.findall(text):
         for name in (module, *(f"{module}.{word}" for word in re.findall(r"\w+", names))):
             parts = name.split(".")
+            if len(parts) == 1:
+                continue  # The word may be prose.
             yield "/".join(parts) + ".py"
             yield "/".join(parts) + "/__init__.py"
-            if len(parts) > 1 and parts[0] != "tests":
+            if parts[0] != "tests":
                 yield f"{parts[0]}/{parts[1]}/"
 
 
