@@ -29,7 +29,6 @@ from benchmarks import (
     footprint,
     full_load,
     full_text,
-    headlines,
     key_memory,
     large_cluster,
     large_values,
@@ -43,7 +42,6 @@ from benchmarks import (
     production,
     publishing,
     replicated,
-    report,
     resharding,
     scripts,
     search,
@@ -52,7 +50,8 @@ from benchmarks import (
     setslot,
     throughput,
 )
-from benchmarks.figures import Progress, Section, save
+from benchmarks.support import headlines, report
+from benchmarks.support.figures import Progress, Section, save
 from tests.support.real_servers import real_redis_missing
 
 

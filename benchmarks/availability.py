@@ -10,7 +10,7 @@ from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from tests.support.clusters import ClusterFixture, key_slot, slot_ranges
 from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually

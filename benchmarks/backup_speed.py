@@ -14,9 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks import mixed_keys, persistence
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.memory_watch import status_bytes
+from benchmarks import persistence
+from benchmarks.support import mixed_keys
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.memory_watch import status_bytes
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import REPOSITORY, OurNode, RealRedis, Server, package_path
 

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.throughput import CLIENTS, redis_benchmark
 from cluster.keyspace.eviction import Policy
 from tests.support.servers import KINDS, Server

@@ -5,7 +5,7 @@ from __future__ import annotations
 import statistics
 from collections import defaultdict
 
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.throughput import CLIENTS, KEYS, Measured, cpu_seconds, redis_benchmark, throughput_rows
 from tests.support.servers import KINDS, Kind, Server
 

@@ -21,9 +21,9 @@ from functools import partial
 from typing import Final
 
 from benchmarks.everyday import encode_runs, exchange, send_all
-from benchmarks.figures import DIRECTORY, Progress, Row, Section
-from benchmarks.memory_watch import children, status_bytes
-from benchmarks.turns import cpu_ns
+from benchmarks.support.figures import DIRECTORY, Progress, Row, Section
+from benchmarks.support.memory_watch import children, status_bytes
+from benchmarks.support.turns import cpu_ns
 from tests.support.servers import Kind, Server, make_server
 from tests.support.waiting import eventually
 
@@ -95,7 +95,7 @@ def _bullmq(modules: str, jobs: int, kind: Kind) -> Figures:
     with make_server(kind) as server:
         for count in (20, jobs):  # The first run loads the scripts.
             before_ns = cpu_ns(server)
-            command = ["node", str(DIRECTORY / "bullmq_jobs.js"), str(server.port), str(count)]
+            command = ["node", str(DIRECTORY / "support" / "bullmq_jobs.js"), str(server.port), str(count)]
             subprocess.run(command, env={**os.environ, "NODE_PATH": modules}, check=True, timeout=TIMEOUT_S)
         yield "BullMQ job", "µs", (cpu_ns(server) - before_ns) / 1000 / jobs
 

@@ -11,8 +11,8 @@ import os
 import subprocess
 from collections import defaultdict
 
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.idle_host import wait_for_idle_host
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.idle_host import wait_for_idle_host
 from benchmarks.throughput import CLIENTS, cpu_seconds
 from tests.support.servers import OurNode, RealValkey9, Server
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 
-from benchmarks.figures import Progress, Row, Section, medians
+from benchmarks.support.figures import Progress, Row, Section, medians
 from benchmarks.throughput import CLIENTS, KEYS, cpu_seconds, redis_benchmark
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from benchmarks.figures import Progress, Section
+from benchmarks.support.figures import Progress, Section
 from benchmarks.throughput import CLIENTS, KEYS, Measured, cpu_seconds, redis_benchmark, throughput_rows
 from tests.support.certificates import shared_certificates, tls_server
 

@@ -20,12 +20,12 @@ from typing import Final, NamedTuple
 
 import hiredis
 
-from benchmarks import pythons
-from benchmarks.command_cases import COMMAND_CASES
-from benchmarks.everyday_cases import CASES, GROUPS, Case
-from benchmarks.figures import Progress, Row, Section, ratio
+from benchmarks.support import pythons
+from benchmarks.support.command_cases import COMMAND_CASES
+from benchmarks.support.everyday_cases import CASES, GROUPS, Case
+from benchmarks.support.figures import Progress, Row, Section, ratio
+from benchmarks.support.turns import alternate, cost_us, median_ratio, paired_row
 from benchmarks.throughput import own_all_slots
-from benchmarks.turns import alternate, cost_us, median_ratio, paired_row
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.wire import RawConnection, ReplyError
 

@@ -7,8 +7,8 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.first_pong import first_pong
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.first_pong import first_pong
 from tests.support.servers import KINDS, Kind
 
 SETTLE_SECONDS = 3.0

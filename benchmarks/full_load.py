@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from benchmarks.availability import FAILOVER_SECONDS, MASTERS, NODE_TIMEOUT_MS, write_nodes_conf
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually

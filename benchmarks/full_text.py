@@ -13,8 +13,8 @@ from functools import partial
 from typing import Final
 
 from benchmarks.everyday import Batch, exchange
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.turns import alternate, cost_us, paired_row
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.turns import alternate, cost_us, paired_row
 from tests.support.servers import OurNode
 from tests.support.wire import encode
 

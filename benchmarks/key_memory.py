@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
 from benchmarks.everyday import PEERS
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.throughput import own_all_slots
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.wire import ReplyError, encode

@@ -18,11 +18,11 @@ from contextlib import closing, contextmanager
 from functools import partial
 from typing import Final, TypeAlias
 
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.played_nodes import LIMIT_S, NODE_TIMEOUT_S, PlayedNodes, cluster_of
-from benchmarks.played_ports import PlayedPorts, peak_mb
-from benchmarks.report import table
-from benchmarks.turns import cpu_ns
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.played_nodes import LIMIT_S, NODE_TIMEOUT_S, PlayedNodes, cluster_of
+from benchmarks.support.played_ports import PlayedPorts, peak_mb
+from benchmarks.support.report import table
+from benchmarks.support.turns import cpu_ns
 from cluster.gossip.nodes import Node
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.wire.messages import EMPTY, Fail, MessageType
@@ -186,7 +186,13 @@ class _Trial:
 
     @contextmanager
     def _longest_stall(self, name: str) -> Iterator[None]:
-        command = [sys.executable, "-m", "benchmarks.stall_probe", str(self._server.pid), str(self._server.port)]
+        command = [
+            sys.executable,
+            "-m",
+            "benchmarks.support.stall_probe",
+            str(self._server.pid),
+            str(self._server.port),
+        ]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=REPOSITORY) as probe:
             assert probe.stdout is not None
             probe.stdout.readline()

@@ -12,9 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
-from benchmarks.figures import Progress, Row, Section, medians
 from benchmarks.key_memory import store
-from benchmarks.turns import cpu_ns
+from benchmarks.support.figures import Progress, Row, Section, medians
+from benchmarks.support.turns import cpu_ns
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually

@@ -6,7 +6,7 @@ import re
 import subprocess
 from collections import defaultdict
 
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.throughput import KEYS
 from tests.support.servers import KINDS, Kind, Server
 

@@ -17,9 +17,9 @@ from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from typing import Final, NamedTuple
 
-from benchmarks import report
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.unplugged_servers import Servers, durable_shards, etcd, etcd_version, redis_with_sentinels
+from benchmarks.support import report
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.unplugged_servers import Servers, durable_shards, etcd, etcd_version, redis_with_sentinels
 from tests.support.machine_clusters import Writer, wait_for_write
 from tests.support.machines import Machine, Network, machines_missing
 

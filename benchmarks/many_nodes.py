@@ -18,8 +18,8 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.turns import cpu_ns
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.turns import cpu_ns
 from tests.support.real_servers import newer_program
 from tests.support.servers import REPOSITORY, Kind, OurNode, Server, make_server, parse_info
 from tests.support.wire import ReplyError

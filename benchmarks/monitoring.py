@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from benchmarks.everyday import CONNECTIONS
-from benchmarks.figures import Progress, Section, ratio
+from benchmarks.support.figures import Progress, Section, ratio
+from benchmarks.support.turns import alternate, cost_us, paired_row
 from benchmarks.throughput import own_all_slots
-from benchmarks.turns import alternate, cost_us, paired_row
 from tests.support.metrics import exporter_of, get, metrics_ports
 from tests.support.servers import OurNode, RealRedis, Server
 from tests.support.wire import RawConnection

@@ -14,8 +14,8 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks.figures import DIRECTORY, Progress, Row, Section, saved, saved_machine, saved_version
-from benchmarks.headlines import BEGIN, END
+from benchmarks.support.figures import DIRECTORY, Progress, Row, Section, saved, saved_machine, saved_version
+from benchmarks.support.headlines import BEGIN, END
 from tests.support.wheels import copy_sources, run
 
 NAME: Final = "other-tools"

@@ -7,7 +7,7 @@ import statistics
 from collections import defaultdict
 from collections.abc import Iterator
 
-from benchmarks.figures import Progress, Row, Section, medians
+from benchmarks.support.figures import Progress, Row, Section, medians
 from benchmarks.throughput import CLIENTS, KEYS, cpu_seconds, redis_benchmark
 from tests.support import processes
 from tests.support.plain_shard import PlainShard

@@ -10,10 +10,10 @@ from functools import partial
 
 import attrs
 
-from benchmarks.figures import Progress, Row, Section
-from benchmarks.memory_watch import MemoryWatch, status_bytes
-from benchmarks.mixed_keys import KEYS, fill
-from benchmarks.turns import alternate, paired_row
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.support.memory_watch import MemoryWatch, status_bytes
+from benchmarks.support.mixed_keys import KEYS, fill
+from benchmarks.support.turns import alternate, paired_row
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError

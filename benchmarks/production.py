@@ -15,9 +15,9 @@ from typing import Any, Final
 from unittest import mock
 
 from benchmarks.everyday import encode_runs, exchange, send_all
-from benchmarks.figures import DIRECTORY, Progress, Row, Section
+from benchmarks.support.figures import DIRECTORY, Progress, Row, Section
+from benchmarks.support.turns import POLL_SECONDS, alternate, cost_us, paired_row, settled_us
 from benchmarks.throughput import own_all_slots
-from benchmarks.turns import POLL_SECONDS, alternate, cost_us, paired_row, settled_us
 from tests.support.certificates import shared_certificates
 from tests.support.processes import BUILD_VARIABLE, state_of
 from tests.support.servers import Kind, make_server

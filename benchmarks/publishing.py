@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from benchmarks.figures import Progress, Section, ratio
-from benchmarks.turns import alternate, paired_row, settled_us
+from benchmarks.support.figures import Progress, Section, ratio
+from benchmarks.support.turns import alternate, paired_row, settled_us
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import Kind, Server
 from tests.support.wire import RawConnection, encode

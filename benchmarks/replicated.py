@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from contextlib import ExitStack
 
-from benchmarks.figures import Progress, Row, Section, medians
+from benchmarks.support.figures import Progress, Row, Section, medians
 from benchmarks.throughput import CLIENTS, KEYS, cpu_seconds, redis_benchmark
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually

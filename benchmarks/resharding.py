@@ -14,8 +14,8 @@ from pathlib import Path
 import attrs
 
 from benchmarks.backup_speed import OUR_CLI, run_cli
-from benchmarks.figures import Progress, Row, Section, medians
 from benchmarks.key_memory import store
+from benchmarks.support.figures import Progress, Row, Section, medians
 from benchmarks.throughput import TICKS_PER_SECOND
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.clusters import ClusterFixture, key_slot

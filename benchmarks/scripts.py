@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from tests.support.servers import KINDS, Kind
 
 ORDER: tuple[Kind, Kind] = ("ours", "real")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.throughput import cpu_seconds, redis_benchmark
 from tests.support.servers import OurNode, Server
 from tests.support.wire import encode

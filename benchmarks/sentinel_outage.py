@@ -6,7 +6,7 @@ import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from benchmarks.figures import Progress, Row, Section
+from benchmarks.support.figures import Progress, Row, Section
 from hashslot.slots import key_slot
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Kind

@@ -6,8 +6,8 @@ import time
 from collections import defaultdict
 from contextlib import ExitStack
 
-from benchmarks.figures import Progress, Row, Section, medians
-from benchmarks.turns import cpu_ns
+from benchmarks.support.figures import Progress, Row, Section, medians
+from benchmarks.support.turns import cpu_ns
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import Kind
 

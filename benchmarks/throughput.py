@@ -9,8 +9,8 @@ import subprocess
 from collections import defaultdict
 from pathlib import Path
 
-from benchmarks.figures import Progress, Row, Section, medians
-from benchmarks.idle_host import wait_for_idle_host
+from benchmarks.support.figures import Progress, Row, Section, medians
+from benchmarks.support.idle_host import wait_for_idle_host
 from tests.support.processes import Process
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually

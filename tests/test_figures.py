@@ -8,13 +8,14 @@ from functools import partial
 
 import pytest
 
-from benchmarks import headlines, many_nodes, other_tools, report
-from benchmarks.chart import chart
-from benchmarks.command_cases import COMMAND_CASES
-from benchmarks.everyday_cases import CASES
-from benchmarks.figures import DIRECTORY, RESULTS, Row, Section, ratio, saved, saved_row
+from benchmarks import many_nodes, other_tools
 from benchmarks.full_load import pause_and_loss
-from benchmarks.turns import alternate, paired_row
+from benchmarks.support import headlines, report
+from benchmarks.support.chart import chart
+from benchmarks.support.command_cases import COMMAND_CASES
+from benchmarks.support.everyday_cases import CASES
+from benchmarks.support.figures import DIRECTORY, RESULTS, Row, Section, ratio, saved, saved_row
+from benchmarks.support.turns import alternate, paired_row
 from cluster.compat.table import REDIS_7_0
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
 from cluster.sessions.registry import load_command_table, module_commands

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.played_nodes import cluster_of
+from benchmarks.support.played_nodes import cluster_of
 from cluster.gossip.effects import Send
 from cluster.gossip.failure_detection.failure_detector import add_failure_report
 from cluster.gossip.nodes import Link

@@ -10,7 +10,7 @@ from typing import Final
 
 import attrs
 
-DIRECTORY: Final = Path(__file__).parent
+DIRECTORY: Final = Path(__file__).parents[1]
 RESULTS: Final = DIRECTORY / "results"
 """The directory with a JSON file for each section, and with the chart."""
 Progress = Callable[[str], None]

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks.played_nodes import LIMIT_S, Sockets, cluster_of
+from benchmarks.support.played_nodes import LIMIT_S, Sockets, cluster_of
 from cluster.gossip.nodes import Node
 from cluster.gossip.nodes_conf.serializer import describe_nodes
 from cluster.resp.encode import bulk

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from benchmarks.figures import is_saved, ratio, saved_row
+from benchmarks.support.figures import is_saved, ratio, saved_row
 
 BARS: Final = (
     ("failover after a crash", "outage", "SIGKILL"),

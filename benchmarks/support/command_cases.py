@@ -11,7 +11,7 @@ import json
 import re
 from typing import Final
 
-from benchmarks.everyday_cases import Case
+from benchmarks.support.everyday_cases import Case
 
 _TEN: Final = "a b c d e f g h i j"
 _SCORED: Final = " ".join(f"{score} {member}" for score, member in enumerate(_TEN.split()))

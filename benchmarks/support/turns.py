@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
-from benchmarks.figures import Row, Samples
+from benchmarks.support.figures import Row, Samples
 from tests.support.processes import state_of
 from tests.support.servers import Server
 

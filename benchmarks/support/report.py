@@ -10,9 +10,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from benchmarks import many_nodes, pythons
-from benchmarks.chart import chart
-from benchmarks.figures import (
+from benchmarks import many_nodes
+from benchmarks.support import pythons
+from benchmarks.support.chart import chart
+from benchmarks.support.figures import (
     DIRECTORY,
     RESULTS,
     Row,
