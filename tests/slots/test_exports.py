@@ -311,3 +311,19 @@ def test_a_successor_obeys_entries_that_it_applies_after_its_promotion(found: Ph
     bench.engine.follow(Entry(NAME, True, late, SLOTS, PEER, 0, NAME))
     bench.run()
     assert (bench.owners.own, bench.engine.ledger.open[NAME].phase) == (own, late)
+
+
+@pytest.mark.parametrize("cause", ["demotion", "full sync"])
+@pytest.mark.parametrize("messages", [0, 1, 2])
+def test_a_source_that_loses_its_role_or_its_data_closes_its_link(cause: str, messages: int) -> None:
+    bench = source(*(wire.REQUEST_PAUSE, wire.REQUEST_FAILOVER)[:messages])
+    assert bench.open_links
+    if cause == "demotion":
+        bench.owners.is_replica = True
+    else:
+        bench.engine.data_replaced([])
+    bench.run()
+
+    assert not bench.open_links
+    assert not bench.link.takes_data
+    assert not bench.engine.restriction.paused

@@ -104,7 +104,7 @@ def test_a_node_that_loads_is_live_but_not_ready(appendonly: str) -> None:
         assert scrape(node)["redis_loading_dump_file"] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_node_with_a_busy_script_is_live_but_not_ready() -> None:
     with watched(busy_reply_threshold=1) as node, node.raw() as client:
         client.sendall(b'EVAL "while true do end" 0\r\n')
@@ -115,7 +115,7 @@ def test_a_node_with_a_busy_script_is_live_but_not_ready() -> None:
         await_ready(node)
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_replica_is_ready_from_its_synchronisation_on_also_without_its_master() -> None:
     with watched(repl_diskless_sync_delay=600) as master, watched() as replica:
         replica.call("REPLICAOF", "127.0.0.1", master.port)

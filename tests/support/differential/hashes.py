@@ -15,7 +15,7 @@ from tests.support.differential.vocabulary import (
     words,
 )
 
-FIELDS = (b"a", b"b", b"c", b"1", b"-7", b"", b"x" * 64, b"x" * 65, b"\x00\r\n\xff")
+FIELDS = (b"a", b"b", b"B", b"1", b"-7", b"", b"x" * 64, b"x" * 65, b"\x00\r\n\xff")
 fields = st.one_of(st.sampled_from(FIELDS[:4]), st.sampled_from(FIELDS))
 texts = st.one_of(values, st.sampled_from((b"y" * 64, b"y" * 65)))
 

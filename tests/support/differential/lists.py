@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from tests.support.differential.vocabulary import Requests, integers, keys, many, request, values, with_options, words
 
-elements = st.one_of(st.sampled_from((b"a", b"b", b"c", b"", b"1", b"-5", b"01")), values)
+elements = st.one_of(st.sampled_from((b"a", b"b", b"B", b"", b"1", b"-5", b"01")), values)
 indexes = st.one_of(st.integers(-6, 6).map(lambda n: b"%d" % n), integers)
 _sides = words("LEFT RIGHT")
 _any_sides = st.one_of(_sides, _sides, _sides, words("UP"))

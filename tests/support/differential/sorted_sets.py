@@ -17,7 +17,7 @@ def mostly(good: st.SearchStrategy[bytes], bad: st.SearchStrategy[bytes]) -> st.
     return weighted((15, good), (1, bad))
 
 
-MEMBERS = (b"a", b"b", b"c", b"ab", b"1", b"-7", b"", b"x" * 64, b"x" * 65, b"\x00\r\n\xff", b"01")
+MEMBERS = (b"a", b"b", b"B", b"ab", b"1", b"-7", b"", b"x" * 64, b"x" * 65, b"\x00\r\n\xff", b"01")
 members = st.one_of(st.sampled_from(MEMBERS[:5]), st.sampled_from(MEMBERS), st.integers(0, 9).map(lambda n: b"%d" % n))
 
 GOOD_SCORES = (

@@ -49,7 +49,7 @@ _pairs = st.one_of(
     st.lists(_texts, min_size=1, max_size=6).map(tuple),
 )
 _groups = _mostly(st.sampled_from((b"g1", b"g1", b"g1", b"g2")), st.just(b"no such"))
-_consumers = st.sampled_from((b"alice", b"alice", b"bob", b"", b"carol"))
+_consumers = st.sampled_from((b"alice", b"alice", b"bob", b"", b"Bob"))
 _counts = _mostly(st.sampled_from((b"0", b"1", b"2", b"3", b"5", b"100", b"-1")), integers)
 _counters = _counts.filter(lambda text: not text.startswith(b"92233720368547"))  # They overflow in Redis.
 _idle_ms = _mostly(st.sampled_from((b"0", b"0", b"100000")), st.sampled_from((b"-1", b"x")))
