@@ -56,7 +56,6 @@ class _Incomplete(Exception):
     """A signal that at least ``missing`` more bytes are needed."""
 
     def __init__(self, missing: int) -> None:
-        super().__init__(missing)
         self.missing = missing
 
 
