@@ -181,46 +181,31 @@ def outcome(parser: RequestParser, chunks: list[bytes]) -> tuple[list[list[bytes
     return requests, error_of(parser)
 
 
-COMPLETE = {name: case for name, case in CASES.items() if not case.unfinished}
-each_case = pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-
-
-class TestEachCase:
-    @each_case
-    def test_whole(self, parser: RequestParser, case: Case) -> None:
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+@pytest.mark.parametrize("parser_class", PARSERS)
+def test_each_case_in_any_pieces(parser_class: type[RequestParser], case: Case) -> None:
+    def new_parser() -> RequestParser:
+        parser = parser_class(ParserLimits())
         parser.authenticated = case.authenticated
+        return parser
 
-        assert outcome(parser, [case.data]) == (case.requests, case.error)
-        assert parser.pending == (case.unfinished or case.error is not None)
-
-    @each_case
-    def test_byte_by_byte(self, parser: RequestParser, case: Case) -> None:
-        parser.authenticated = case.authenticated
-        step = 1 if len(case.data) < 4096 else 997
-        chunks = [case.data[at : at + step] for at in range(0, len(case.data), step)]
-
+    step = 1 if len(case.data) < 4096 else 997
+    for chunks in ([case.data], [case.data[at : at + step] for at in range(0, len(case.data), step)]):
+        parser = new_parser()
         assert outcome(parser, chunks) == (case.requests, case.error)
         assert parser.pending == (case.unfinished or case.error is not None)
 
-    @pytest.mark.parametrize("case", COMPLETE.values(), ids=COMPLETE)
-    def test_with_trailing_bytes(self, parser: RequestParser, case: Case) -> None:
-        parser.authenticated = case.authenticated
+    if not case.unfinished:
         more = [] if case.error else [[b"PING"]]
+        assert outcome(new_parser(), [case.data + PING]) == (case.requests + more, case.error)
 
-        assert outcome(parser, [case.data + PING]) == (case.requests + more, case.error)
-
-    @each_case
-    def test_one_at_a_time(self, parser: RequestParser, case: Case) -> None:
-        parser.authenticated = case.authenticated
-        requests = []
-        request = parser.next(case.data)
-        while request is not None:
-            assert parser.error is None, "an error may come only after the requests before it"
-            requests.append(request)
-            request = parser.next()
-
-        assert requests == case.requests
-        assert error_of(parser) == case.error
+    parser, requests = new_parser(), []
+    request = parser.next(case.data)
+    while request is not None:
+        assert parser.error is None, "an error may come only after the requests before it"
+        requests.append(request)
+        request = parser.next()
+    assert (requests, error_of(parser)) == (case.requests, case.error)
 
 
 # --- what the shortcut must not take ----------------------------------------------------------------------------------
