@@ -89,3 +89,14 @@ def test_the_default_announces_the_tls_port_without_tls_cluster(
     announced: dict[str, int], ports: tuple[int, int]
 ) -> None:
     assert announced_ports(Settings(port=7000, tls_port=7443, **announced))[:2] == ports
+
+
+@pytest.mark.parametrize("mode", ["redis-8.0", "valkey-9.1"])
+@pytest.mark.parametrize(("plain", "tls", "ports"), [(0, 0, (7000, 7443)), (1, 0, (1, 7443)), (0, 2, (7000, 2))])
+def test_newer_modes_announce_each_port_on_its_own(mode: str, plain: int, tls: int, ports: tuple[int, int]) -> None:
+    settings = Settings(
+        compatible_with=mode, port=7000, tls_port=7443, cluster_announce_port=plain, cluster_announce_tls_port=tls
+    )
+    assert announced_ports(settings) == (*ports, 17000)
+    settings.tls_cluster = True
+    assert announced_ports(settings) == (*reversed(ports), 17443)

@@ -1,6 +1,6 @@
 """Mutate random lines of the core, and list the mutations that the tests miss.
 
-    pip install -c constraints.txt cosmic-ray
+    pip install -c constraints.txt cosmic-ray==8.9.0
     python -m checks.blind_mutations 0-59 --seed 1 --tier test
     python -m checks.blind_mutations 0-59 --seed 1 --tier test-all
 

@@ -60,7 +60,7 @@ class Trial:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
-        items = session.items
+        items = [item for item in session.items if tiers.tier_of(item) in (tiers.TEST, tiers.TEST_ALL)]  # No sample.
         self._measure(items)
         passed = [item for item in items if self._coverage[item.nodeid]["reached"] is not None]
         print(f"{len(passed)} tests count, and {len(items) - len(passed)} fail without a mutation")
@@ -93,12 +93,13 @@ class Trial:
         self._coverage = _read(_COVERAGE)
 
     def _choose(self, items: Sequence[pytest.Item], mutation: Mutation, seconds: float) -> list[pytest.Item]:
-        """Return the tests that fit into ``seconds``. Files take turns, and the mutated package's get more time."""
+        """Return the tests that fit into ``seconds``. Files take turns, and those near the mutation get more time."""
         own = f"tests/{mutation.path.split('/')[1]}/"
         spent: dict[Path, float] = defaultdict(float)
         turns = {}
         for item in sorted(items, key=self._cost_s):
-            spent[item.path] += self._cost_s(item) * (0.1 if item.nodeid.startswith(own) else 1)
+            weight = 0.01 if Path(mutation.path).stem in item.path.stem else 0.1 if item.nodeid.startswith(own) else 1
+            spent[item.path] += self._cost_s(item) * weight
             turns[item] = spent[item.path]
         return [item for item in sorted(turns, key=turns.__getitem__) if (seconds := seconds - self._cost_s(item)) > 0]
 

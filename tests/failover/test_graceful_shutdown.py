@@ -169,10 +169,12 @@ def test_the_preferred_replica_is_asked_despite_an_older_offset_unless_it_is_unr
 
 
 def test_masters_that_stop_together_take_turns() -> None:
-    """``b`` comes before this node (``m``), and ``z`` after it."""
+    """``b`` comes before this node (``m``), and ``z`` after it. Nodes without slots need no turn."""
     bench, _ = given_master()
+    bench.peer("c")
+    bench.peer("d", of=bench.find("b"))
     assert bench.engine.graceful_shutdown.wait_for_turn_ms() == 0
-    for letter in "bz":
+    for letter in "bcdz":
         bench.hear(bench.find(letter), MessageType.PONG, mflags=MessageFlags.STOPPING)
     assert bench.engine.graceful_shutdown.wait_for_turn_ms() == 2000
 

@@ -451,3 +451,22 @@ def test_debug_clusterlink_kill_of_a_stranger() -> None:
     text = refusal(lambda: EngineHarness().engine.kill_links(node_id("u"), True, True))
 
     assert text == b"ERR Unknown node " + b"u" * 40
+
+
+@pytest.mark.parametrize("command", ["FORGET", "REPLICATE", "RESET SOFT", "RESET HARD"])
+def test_no_command_removes_a_member_that_its_durable_shard_needs(command: str) -> None:
+    bench = EngineHarness()
+    master, other = bench.peer("a", slots=[1], epoch=1), bench.peer("b", slots=[2], epoch=2)
+    bench.replicate(master)
+    needed = bench.peer("r", of=master) if command == "FORGET" else bench.myself
+    bench.engine.context.hooks.removal_refusal = lambda node: "ERR needed" if node is needed else ""
+    operations, before = bench.engine.operations, format_nodes_conf(bench.state)
+    commands = {
+        "FORGET": lambda: operations.forget(needed.node_id, bench.now_ms),
+        "REPLICATE": lambda: operations.replicate(other.node_id, bench.now_ms),
+        "RESET SOFT": lambda: operations.reset(False, bench.now_ms),
+        "RESET HARD": lambda: operations.reset(True, bench.now_ms),
+    }
+
+    assert refusal(commands[command]) == b"ERR needed"
+    assert format_nodes_conf(bench.state) == before

@@ -36,6 +36,8 @@ def test_a_replica_leaves_the_address_of_an_unknown_node_and_follows_the_address
     bench.replicate(master)
     elsewhere = Gossip((bench.entry(master, ip="10.1.1.1"),))
     unanswered = Gossip((bench.entry(master, ping_sent_s=1),))
+    bench.hear(other, MessageType.PING, elsewhere)
+    assert master.ip != "10.1.1.1", "gossip must not move a node that answers"
 
     assert of_kind(bench.answer(master, sender=node_id("z")), StartReplication) == [StartReplication("", 0)]
     bench.hear(other, MessageType.PING, unanswered)

@@ -273,3 +273,13 @@ def test_a_node_that_may_have_been_forgotten_does_not_replace_its_introducer() -
     introducer.set_flag(NodeFlags.PFAIL, True)
 
     assert not repeats(bench, bench.peer("b", slots=[2], epoch=2))
+
+
+def test_an_invitation_by_address_admits_only_the_first_node_there() -> None:
+    bench = sender_timed_out()
+    assert resumes(bench)
+    time_out(bench)
+    second = stranger("b")
+    second.ip, second.port, second.bus_port = PEER.ip, PEER.port, PEER.bus_port
+
+    assert not resumes(bench, second)

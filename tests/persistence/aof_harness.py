@@ -30,6 +30,7 @@ class Host:
     lines: list[str] = attrs.field(factory=list)
     child: bool = False
     in_transaction: bool = False
+    is_durable: bool = False
     syncs: list[Callable[[int], None]] = attrs.field(factory=list)
     is_in_fsync: bool = True
     """False if the threads of ``syncs`` have not begun, or have ended."""
@@ -79,7 +80,7 @@ class Host:
         return False
 
     def outlives_disk_errors(self) -> bool:
-        return False
+        return self.is_durable
 
     def die(self) -> NoReturn:
         raise Died

@@ -144,6 +144,7 @@ def test_a_requested_fsync_postpones_no_write(tmp_path: Path, now: list[int], el
     bench = opened(tmp_path)
     now[0] += elapsed_s
     bench.feed(("INCR", "a"))
+    assert bench.aof.has_synced(0) and not bench.aof.has_synced(1)
     bench.aof.request_sync(bench.aof.position)
     bench.aof.flush()
     assert bench.aof.sync_in_progress
@@ -154,6 +155,10 @@ def test_a_requested_fsync_postpones_no_write(tmp_path: Path, now: list[int], el
     assert bench.text().endswith(encode("INCR", "b"))
     bench.host.syncs.pop()(0)
     assert bench.aof.has_synced(1) and not bench.aof.has_synced(2)
+    bench.aof.request_sync(2)
+    bench.aof.flush()
+    bench.host.syncs.pop()(0)
+    assert bench.aof.has_synced(2)
 
 
 def test_no_sync_while_a_child_writes_if_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

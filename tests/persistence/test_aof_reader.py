@@ -159,3 +159,11 @@ def test_a_large_command_is_read_once() -> None:
     assert problem is None
     assert commands[0] == words
     assert len(commands) == 2002
+
+
+def test_commands_come_in_large_batches_also_after_an_annotation() -> None:
+    data = (b"#TS:1\r\n" + encode("SET", "key", "value") * 500) * 2
+    sizes = list(map(len, iter(AofReader(io.BytesIO(data), len(data)).batch, [])))
+
+    assert sum(sizes) == 1000
+    assert len(sizes) < 50

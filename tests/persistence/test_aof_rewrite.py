@@ -41,8 +41,20 @@ def test_a_rewrite_replaces_all_files(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_failures_leave_everything_in_place_and_slow_down(tmp_path: Path, now: list[int]) -> None:
+def test_without_automatic_removal_the_former_files_stay_as_history(tmp_path: Path) -> None:
+    bench = opened(tmp_path, aof_disable_auto_gc=True)
+    assert bench.aof.rewrites.start()
+    assert bench.finish_rewrite().success
+
+    assert {"appendonly.aof.1.base.rdb h", "appendonly.aof.1.incr.aof h"} < set(bench.manifest())
+    assert bench.text(1) == b""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_failures_leave_everything_in_place_and_slow_down(tmp_path: Path, now: list[int], is_durable: bool) -> None:
     bench = opened(tmp_path, auto_aof_rewrite_min_size=0)
+    bench.host.is_durable = is_durable
     bench.slow_down(10_000_000)
     bench.feed(("SET", "a", "1"))
     bench.aof.flush()
@@ -103,11 +115,17 @@ def test_a_due_rewrite_syncs_much_data_in_the_background_first(
 
 
 @pytest.mark.ci
-def test_switched_on_while_running_it_counts_from_the_end_of_its_first_rewrite(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_rewriting", [False, True])
+def test_switched_on_while_running_it_counts_from_the_end_of_its_first_rewrite(
+    tmp_path: Path, is_rewriting: bool
+) -> None:
     bench = make(tmp_path)
     bench.slow_down(10_000_000)
+    if is_rewriting:
+        assert bench.aof.rewrites.start()
     bench.feed(("SET", "a", "0"))  # The file is off, so this is not written.
     assert bench.aof.start()
+    assert bench.host.said("Killing running AOF rewrite child") is is_rewriting
     assert bench.aof.state is AofState.WAIT_REWRITE
     bench.feed(("SET", "b", "2"))
     bench.aof.flush()

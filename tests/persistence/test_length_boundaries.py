@@ -6,6 +6,7 @@ command, and collections change their encoding after 128 or 512.
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -40,7 +41,7 @@ def with_counts(count: int) -> Iterator[Command]:
 
 
 def with_lengths(length: int) -> Iterator[Command]:
-    text = (bytes(range(256)) * 65)[:length]
+    text = random.Random(length).randbytes(length)  # Incompressible, so that the files exceed the writers' buffers.
     yield "SET", text, text
     yield "RPUSH", "list", text, "last"
     yield "SADD", "set", text, "last"

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from cluster.errors import CommandError
-from cluster.replication.empty_master_guard import OFFER_MS, PROTECTION_MS, RECONNECT_MS, YIELD_MS
+from cluster.replication.empty_master_guard import NO_QUORUM, OFFER_MS, PROTECTION_MS, RECONNECT_MS, YIELD_MS
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.world import World
+from tests.replication import fakes
 from tests.sentinel.scenarios import (
     CACHE,
     HOST,
@@ -234,3 +235,16 @@ def test_without_sentinels_the_replica_saves_its_data_and_syncs_from_the_master(
         os.replace(copy, Path(master.directory, "dump.rdb"))
         master.start()
         assert master.call("GET", "key") == b"value"
+
+
+@pytest.mark.parametrize(("most", "left", "lacks_quorum"), [(3, 3, False), (3, 2, False), (3, 1, True), (6, 3, False)])
+def test_a_replica_tells_its_master_when_most_sentinels_are_gone(
+    most: int, left: int, lacks_quorum: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    guard = fakes.World(server_view=fakes.FakeServerView(keys_exist=True, has_sentinels=True)).replication.guard
+    monkeypatch.setattr(fakes.FakeServerView, "history", lambda _view: "history")
+    for count in (most, left):
+        monkeypatch.setattr(fakes.FakeServerView, "sentinel_count", lambda _view, count=count: count)
+        guard.cron(0)
+
+    assert (NO_QUORUM in guard.capabilities(0)) is lacks_quorum

@@ -11,6 +11,7 @@ from cluster.replication.effects import AnswerWait, CloseReplica, Log, SendStrea
 from cluster.replication.feed import PUSH_BYTES_MAX
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.stream import StreamParser
+from cluster.replication.stream_metadata import StreamMetadata
 from cluster.replication.waits import AckWaiter
 from cluster.settings import OutputBufferLimit
 from tests.replication.fakes import World, command, sent, session_of
@@ -606,3 +607,27 @@ def test_an_announcement_lives_as_long_as_its_connection() -> None:
     assert feed.announcement(5).listening_port == 7001
     feed.forget(5)
     assert feed.announcement(5).listening_port == 0
+
+
+def test_only_what_precedes_the_backlog_size_counts_as_kept_for_lost_writes() -> None:
+    feed = World().replication.feed
+    feed.settings.repl_backlog_size = 20_000
+    feed.create_backlog()
+    feed.keep_from(1)
+    feed.feed([(0, [b"SET", b"k", bytes(50_000)])])
+    feed.settle()
+    first = feed.state.master_repl_offset + 1 - 20_000
+
+    assert feed.is_only_kept(first - 1)
+    assert not feed.is_only_kept(first)
+
+
+def test_the_metadata_is_trimmed_rarely_also_after_the_first_time() -> None:
+    notes, trims = StreamMetadata(1), 0
+    for offset in range(1, 20_000):
+        notes.note_database(offset, offset % 2)
+        if notes.is_crowded:
+            notes.drop_before(offset - 10)
+            trims += 1
+
+    assert 2 <= trims <= 100

@@ -26,13 +26,19 @@ def test_the_encoding_makes_one_copy() -> None:
 
 
 @pytest.mark.ci
-def test_a_master_without_replicas_copies_only_what_its_backlog_keeps() -> None:
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_a_master_without_replicas_copies_only_what_its_backlog_keeps(is_pipeline: bool) -> None:
     world, value = World(), bytes(range(256)) * (LARGE_BYTES // 16)
     feed = world.replication.feed
     feed.create_backlog()
     tracemalloc.start()
     try:
-        feed.feed_requests([(3, [b"SET", b"key", value]), (3, [b"DEL", b"other"])])
+        writes = [(3, [b"SET", b"key", value]), (3, [b"DEL", b"other"])]
+        if is_pipeline:
+            feed.feed_requests(writes)
+        else:
+            for write in writes:
+                feed.feed([write])
         feed.settle()
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:

@@ -47,6 +47,7 @@ def test_config_set_introduces_changes_and_removes_the_token_without_a_failover(
     assert not any(refusals(node) or "secret-" in "".join(node.log) for node in world.nodes)
 
 
+@pytest.mark.ci
 def test_config_set_refuses_a_step_that_comes_too_early() -> None:
     world = started(True)
     first, second, third = world.nodes

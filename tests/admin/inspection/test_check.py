@@ -80,7 +80,7 @@ def test_a_master_that_answers_clusterdown_is_an_error(monkeypatch: pytest.Monke
     assert f"{down.address} answers CLUSTERDOWN" in error
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.parametrize("delay_ms", [0, 2000, 7000])
 def test_check_waits_for_masters_that_have_just_started(monkeypatch: pytest.MonkeyPatch, delay_ms: int) -> None:
     cluster = three_masters()

@@ -334,7 +334,7 @@ def test_only_the_two_shards_are_awaited_before_a_move_and_all_nodes_at_the_end(
     assert {node.owners[0] for node in scene.nodes} == {target.node_id}
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_master_whose_connection_broke_is_awaited_on_a_new_one() -> None:
     scene = Scene.make()
     later_source, first_source, target = scene.nodes

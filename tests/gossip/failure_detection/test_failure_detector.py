@@ -499,8 +499,9 @@ def test_ticks_may_rest_while_all_nodes_answer() -> None:
     assert not any(peer.is_pfail for peer in peers)
 
 
-def test_an_unresponsive_node_is_suspected_as_early_after_rests() -> None:
-    bench = EngineHarness(cluster_node_timeout=TYPICAL_TIMEOUT_MS)
+@pytest.mark.parametrize("timeout_ms", [TYPICAL_TIMEOUT_MS, 15_300, 15_600])
+def test_an_unresponsive_node_is_suspected_as_early_after_rests(timeout_ms: int) -> None:
+    bench = EngineHarness(cluster_node_timeout=timeout_ms)
     peer, others = bench.peer("a"), [bench.peer(letter) for letter in "bcde"]
     bench.be_ok()
     bench.ticks(YOUNG_VIEW_MS + 1000, answering=[peer, *others])
@@ -510,5 +511,6 @@ def test_an_unresponsive_node_is_suspected_as_early_after_rests() -> None:
         rest_and_tick(bench)
         bench.ticks(100, answering=others)
 
-    assert bench.now_ms - unresponsive_since_ms <= TYPICAL_TIMEOUT_MS * 3 // 2 + 200
+    assert bench.now_ms - unresponsive_since_ms <= timeout_ms * 3 // 2 + 200
+    assert bench.now_ms - peer.ping_sent_ms == timeout_ms + 100
     assert bench.engine.next_tick_ms() <= bench.now_ms

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from cluster.gossip.effects import CloseLink
+from cluster.gossip.failure_detection.quorum_check import QuorumCheck
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.outgoing import ping_unless_pending
 from cluster.gossip.wire.messages import Gossip, MessageType, Publish
@@ -106,6 +107,15 @@ def test_a_healthy_master_asks_only_its_witnesses() -> None:
 
     assert set(peers[:10]) <= pinged
     assert len(pinged) <= 10 + 3, "with the random ping of each second"
+
+
+def test_the_next_master_replaces_a_witness_whose_answer_is_overdue() -> None:
+    bench, (late, waiting, *others) = given_masters(7)
+    rule = QuorumCheck(bench.engine.context)
+    rule._update_ring()
+    late.ping_sent_ms, waiting.ping_sent_ms = bench.now_ms - TIMEOUT_MS // 4 - 1, bench.now_ms - TIMEOUT_MS // 4
+
+    assert rule._witnesses() == [waiting, *others[:2]]
 
 
 def test_each_master_has_a_whole_node_timeout_for_its_answer() -> None:

@@ -41,6 +41,14 @@ from tests.support.cluster_bus import (
 from tests.support.fake_clock import UNIX_START_MS
 
 
+@in_trio
+async def test_the_effects_of_a_noticed_stall_are_performed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running(tmp_path) as bench:
+        monkeypatch.setattr(type(bench.engine), "keep_alive", lambda *_: [Log(LogLevel.WARNING, "blocked")])
+        bench.bus.keep_alive(0)
+        assert bench.actions.logged("blocked")
+
+
 class TestInboundLinks:
     @in_trio
     async def test_messages_reach_the_engine_and_answers_the_peer(self, tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ import itertools
 import socket
 from collections.abc import Iterator
 from typing import NoReturn
+from unittest.mock import Mock
 
 import pytest
 
@@ -110,3 +111,14 @@ def test_a_connection_is_replaced_before_its_packet_is_complete(peer: Peer, monk
     first.settimeout(10)
     received = first.makefile("rb").read()
     assert received == probes.BUS_HEAD.ljust(len(received), b"\0") and len(received) <= probes.BYTES_MAX
+
+
+def test_attempts_to_connect_keep_their_distance(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    drop_packets(peer.listener)
+    opened = Mock(wraps=Network().socket)
+    monkeypatch.setattr(Network, "socket", opened)
+
+    for elapsed_ms in range(3 * probes.ATTEMPT_MS):
+        peer.probe.poll(1000 + elapsed_ms)
+
+    assert opened.call_count == 3

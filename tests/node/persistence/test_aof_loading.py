@@ -7,6 +7,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -183,3 +184,15 @@ def test_a_durable_member_skips_a_missing_database(loader: ServerHarness, monkey
     assert load(loader, data, truncated=True) == (LoadResult.OK, data)
     assert loader.server.aof.failed_command == b"select"
     assert loader.connect().ask("GET", "a") == b"$1\r\n2\r\n"
+
+
+@pytest.mark.parametrize("last", [("APPEND", "a", 1), ("SET", "a", 1), ("REPLCONF", "GETACK", "*")])
+def test_any_write_after_a_saved_position_outdates_it(
+    loader: ServerHarness, last: tuple[str | int, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file_loaded = Mock()
+    monkeypatch.setattr(type(loader.server.shard), "file_loaded", file_loaded)
+
+    load(loader, encode("REPLCONF", "GETACK", "*") + encode(*last), truncated=False)
+
+    file_loaded.assert_called_once_with(ends_with_saved_position=last[0] == "REPLCONF")
