@@ -138,7 +138,7 @@ def test_save_counts_and_logs_as_redis_does(tmp_path: Path, still_time: FakeCloc
     assert saver.saves == 0, "only what was asked for counts"
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.parametrize("background", [False, True])
 def test_a_directory_that_is_not_there_fails_and_says_so(tmp_path: Path, background: bool) -> None:
     keyspace = given_keyspace()
@@ -188,7 +188,7 @@ def test_a_full_disk_leaves_the_old_snapshot(tmp_path: Path) -> None:
     assert (tmp_path / "dump.rdb").read_bytes() == b"old"
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_bgsave_saves_the_moment_of_the_fork(tmp_path: Path) -> None:
     keyspace = given_keyspace()
     before = content(keyspace)
@@ -216,7 +216,7 @@ def test_bgsave_saves_the_moment_of_the_fork(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["dump.rdb"]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_reads_write_nothing_while_a_child_shares_the_memory(tmp_path: Path) -> None:
     keyspace = given_keyspace()
     table = keyspace.databases[0].table
@@ -230,7 +230,7 @@ def test_reads_write_nothing_while_a_child_shares_the_memory(tmp_path: Path) -> 
     assert table.idle_ms(b"key:1") == 0
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_what_is_saved_while_a_child_is_at_work_is_subtracted_once(tmp_path: Path) -> None:
     keyspace = given_keyspace()
     saver, _lines = given_saver(tmp_path, keyspace)
@@ -243,7 +243,7 @@ def test_what_is_saved_while_a_child_is_at_work_is_subtracted_once(tmp_path: Pat
 
 
 @pytest.mark.parametrize(("number", "counts_as_failure"), [(signal.SIGUSR1, False), (signal.SIGKILL, True)])
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_killed_child_leaves_nothing_behind(tmp_path: Path, number: int, counts_as_failure: bool) -> None:
     keyspace = given_keyspace(100_000)
     saver, lines = given_saver(tmp_path, keyspace)
@@ -261,7 +261,7 @@ def test_a_killed_child_leaves_nothing_behind(tmp_path: Path, number: int, count
     assert keyspace.dirty == 7
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_stream_child_sends_the_snapshot_through_a_pipe(tmp_path: Path) -> None:
     keyspace = given_keyspace(2000)
     put(keyspace, 0, b"big", random.Random(1).randbytes(1_000_000))
@@ -295,7 +295,7 @@ def test_a_stream_child_sends_the_snapshot_through_a_pipe(tmp_path: Path) -> Non
     assert lines[-1] == ("notice", "Background RDB transfer terminated with success")
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_reader_that_goes_away_ends_the_stream_child(tmp_path: Path) -> None:
     keyspace = given_keyspace(1)
     put(keyspace, 0, b"big", random.Random(1).randbytes(5_000_000))
@@ -309,7 +309,7 @@ def test_a_reader_that_goes_away_ends_the_stream_child(tmp_path: Path) -> None:
     assert lines[-1] == ("warning", "Background transfer error")
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.linux
 def test_a_child_holds_none_of_the_parents_descriptors() -> None:
     read_end, write_end = os.pipe()
@@ -332,7 +332,7 @@ def test_a_child_holds_none_of_the_parents_descriptors() -> None:
     assert len(held - {0, 1, 2}) <= 3  # These are its result, its pipe to the parent, and the listing itself.
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_high_descriptor_limit_costs_a_child_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without close_range(2), each possible descriptor costs a system call. A billion of them take minutes."""
     close_range = os.closerange
@@ -347,7 +347,7 @@ def test_a_high_descriptor_limit_costs_a_child_nothing(monkeypatch: pytest.Monke
     assert child.wait().success
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_an_exception_in_a_child_stays_there() -> None:
     def work(_reporter: ChildReporter) -> bool:
         raise KeyboardInterrupt("in the child")
@@ -357,7 +357,7 @@ def test_an_exception_in_a_child_stays_there() -> None:
     assert child.log_lines() == [("warning", "Child failed: KeyboardInterrupt: in the child")]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_child_survives_the_terminals_interrupt() -> None:
     def work(reporter: ChildReporter) -> bool:
         os.kill(os.getpid(), signal.SIGINT)
@@ -370,7 +370,7 @@ def test_a_child_survives_the_terminals_interrupt() -> None:
     assert ("notice", "still here") in child.log_lines()
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_fork_leaves_the_parents_signal_mask_alone() -> None:
     before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     child = fork_child(ChildKind.AOF, lambda _reporter: True, label="AOF rewrite", title="test")
@@ -444,7 +444,7 @@ def test_key_usage_goes_into_the_file_and_comes_back(tmp_path: Path) -> None:
         assert seen == {b"key:0": use}
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_the_report_descriptor_stays_open_until_the_end_is_told() -> None:
     """The end must wake an event loop that waits for this descriptor, even if other code has polled before."""
     release_read, release_write = os.pipe()
@@ -467,7 +467,7 @@ def test_the_report_descriptor_stays_open_until_the_end_is_told() -> None:
     os.close(release_write)
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_forking_inside_trio_leaves_the_loop_as_it_was(tmp_path: Path) -> None:
     """A task inside a nursery forks the child. Neither process affects the other's event loop."""
     keyspace = given_keyspace(2000)

@@ -54,7 +54,7 @@ def test_slot_ranges_are_redis_clis(masters: int, expected: list[tuple[int, int]
     assert expected == [(share.first, share.last) for share in shares]
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @given(st.integers(1, 1000))
 def test_every_slot_is_planned_exactly_once(masters: int) -> None:
     shares = share_slots(nodes_on(*["h"] * masters))
@@ -118,7 +118,7 @@ def test_score_counts_replicas_beside_their_master_and_beside_each_other() -> No
     assert affinity_score([ReplicaChoice(a2, a1), ReplicaChoice(b1, a1), ReplicaChoice(b2, a1)]) == 10002
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @given(HOSTS, st.integers(0, 3), st.integers(0, 99))
 def test_any_plan_is_whole(hosts: list[str], replicas: int, seed: int) -> None:
     if master_count(len(hosts), replicas) < 1:
@@ -135,7 +135,7 @@ def test_any_plan_is_whole(hosts: list[str], replicas: int, seed: int) -> None:
     assert plan.score == affinity_score(plan.replicas) <= affinity_score([*plan.first_choice, *plan.extra_choice])
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @given(HOSTS, st.integers(0, 2), st.integers(0, 99))
 def test_the_same_input_gives_the_same_plan(hosts: list[str], replicas: int, seed: int) -> None:
     if master_count(len(hosts), replicas) < 1:
@@ -187,7 +187,7 @@ def all_plans(nodes: Sequence[NewNode], sizes: Sequence[int]) -> Iterator[Shards
 PLACES = st.lists(st.sampled_from(["a1", "a2", "b1", "b2", "c1", "d1"]), min_size=1, max_size=6)
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @given(PLACES.flatmap(lambda places: st.permutations([*places, "a1", "b1"])), st.integers(0, 2))
 def test_no_plan_spreads_better_over_zones(places: list[str], replicas: int) -> None:
     nodes = nodes_in(*places)

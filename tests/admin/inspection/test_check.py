@@ -64,7 +64,7 @@ def test_uncovered_slots_are_an_error() -> None:
     assert "[ERR] Not all 16384 slots are covered by nodes.\n\n" in person.seen
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_a_master_that_answers_clusterdown_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = three_masters()
     contact, down, _ = cluster.nodes
@@ -121,7 +121,7 @@ def test_nodes_that_disagree() -> None:
     assert "[ERR] Nodes don't agree about configuration!\n" in person.seen
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_multiple_owners_are_found_only_when_looked_for() -> None:
     cluster = three_masters()
     cluster.nodes[1].data[b"foo"] = b"bar"  # Slot 12182, the third node's.
