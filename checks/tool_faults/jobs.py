@@ -232,6 +232,13 @@ def _shrink(site: Site) -> Task:
     return _keeping(site, ["shrink", site.address("second"), site.address("first"), "--replicas", 0], effect)
 
 
+def _switchover(site: Site) -> Task:
+    def effect() -> list[str]:
+        return _unless(site["replica"] in _owners(site, "second"), "replica has not taken over")
+
+    return _keeping(site, ["switchover", _filled(site), site.address(site.rng.choice(("first", "replica")))], effect)
+
+
 def _shutdown(site: Site) -> Task:
     contact = _filled(site)
     pids = {node: node.pid for node in site.servers.values()}
@@ -392,6 +399,7 @@ JOBS: Final = {
     "del-node --move-slots": Job(_del_node("second", "--move-slots"), 4, is_repeatable=False),
     "hand-over": Job(_hand_over, 9, _WITH_NEW, is_repeatable=False),
     "shrink": Job(_shrink, 5),
+    "switchover": Job(_switchover, 2, is_repeatable=False),
     "shutdown": Job(_shutdown, 8),
     "reshard": Job(_reshard(), 1),
     "reshard --key-by-key": Job(_reshard(*_KEY_BY_KEY), 10),
