@@ -105,6 +105,8 @@ class AtomicMigration:
     source: Shard
     target: Shard
     slots: set[int]
+    adopts: bool = True
+    """True if another command's migration of these slots to this target counts as this one."""
     _name: str = ""
     _starts: int = 0
     _is_waiting: bool = False
@@ -176,6 +178,8 @@ class AtomicMigration:
             return True
         has_target = self._refresh(self.target.master) and self.target.master.is_master
         if has_target and self.slots <= self.target.master.slots:
+            if not (self.adopts or self._starts):
+                raise self._slots_have_left()
             return True
         if not self.slots <= read_myself(source.link).slots:
             if not self._starts and not self._name:
@@ -191,15 +195,19 @@ class AtomicMigration:
         return False
 
     def _is_same_migration(self, job: Job) -> bool:
-        """Return whether a job that this run has not seen yet does exactly the requested work."""
-        return job.slots == self.slots and self.target.has(job.target_id)
+        """Return whether a job that this run has not seen yet is its own, or one that it can adopt."""
+        return (self.adopts or self._starts > 0) and job.slots == self.slots and self.target.has(job.target_id)
 
     def _require_planned_owner(self) -> None:
         """Raise PlanOutdated if another command has moved some of the slots. Waiting helps only in a failover."""
         source = self.source.master
         owners = [row.node_id for row in read_nodes(source.link) if not self.slots.isdisjoint(row.slots)]
         if not any(all(map(shard.has, owners)) for shard in (self.source, self.target)):
-            raise PlanOutdated(f"[ERR] Some of these slots have left {source.address} since the plan was made.")
+            raise self._slots_have_left()
+
+    def _slots_have_left(self) -> PlanOutdated:
+        address = self.source.master.address
+        return PlanOutdated(f"[ERR] Some of these slots have left {address} since the plan was made.")
 
     def _require_disks(self, job: Job) -> None:
         """Raise NodeError while a disk fails after the grant. The nodes wait for it without a limit."""

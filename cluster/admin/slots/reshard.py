@@ -100,9 +100,10 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     plan = (_plan_by_count if request.ranges is None else _plan_by_ranges)(context, view, request, jobs)
     if plan is None:
         return False
-    if not _continues_job(view, plan, jobs) and has_problems:
+    continues = _continues_job(view, plan, jobs)
+    if has_problems and not continues:
         raise problems
-    transfers = Transfers(context, view, options)
+    transfers = Transfers(context, view, options, adopts=continues or request.ranges is not None)
     routes = [transfers.route(source_id, plan.target_id, slots) for source_id, slots in plan.by_source().items()]
     if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
         raise Aborted("*** Not accepted. Nothing was changed.")

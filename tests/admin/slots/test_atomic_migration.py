@@ -554,9 +554,8 @@ def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monk
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(
-    ("last_slot", "target", "has_ended"), [(b"2", 2, False), (b"0", 1, False), (b"2", 2, True), (b"0", 1, True)]
-)
+@pytest.mark.parametrize("has_ended", [False, True])
+@pytest.mark.parametrize(("last_slot", "target"), [(b"2", 2), (b"0", 1), (b"2", 1)])
 def test_another_migration_since_the_plan_is_refused_at_once(
     last_slot: bytes, target: int, has_ended: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
