@@ -75,6 +75,8 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         return carry_out(client, lambda: operations.follow_set_slot(slots, action, target, now_ms), scope)
 
     def operation() -> list[LocalEffect]:
+        if action == b"migrating" and len(slots) > 1:
+            _refuse_second_target(state, slots, target)
         admitted = [slot for slot in slots if operations.admit_set_slot(slot, action, target)]
         if action == b"node" and any(map(state.myself.owns, admitted)):
             operations.announce_durable_slots()
@@ -109,6 +111,16 @@ def apply_replicated_setslot(client: Session, note: bytes) -> None:
     words = note.split(b" ")[1:]
     if client.server.cluster is not None and len(words) > 1:
         cluster_setslot(client, [b"CLUSTER", b"SETSLOT", *words])
+
+
+def _refuse_second_target(state: ClusterState, slots: list[int], target: Node | None) -> None:
+    """Keep two simultaneous reshards from opening the same slots. One target would get the keys, the other the slots.
+
+    The command for a single slot replaces the target, as in Redis.
+    """
+    for slot in slots:
+        if slot in state.migrating and state.migrating[slot] is not target:
+            raise CommandError(b"ERR Slot %d is already migrating to another node" % slot)
 
 
 def _scope_of_assignment(state: ClusterState, slots: list[int], target: Node | None) -> Scope | None:
