@@ -19,7 +19,7 @@ from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, call, raise_erro
 from cluster.admin.errors import Refused, UsageError
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.node_table import NodeRow, ownership
-from cluster.admin.nodes.peer_address import is_local, peer_address
+from cluster.admin.nodes.peer_address import is_local, peer_address, reaches
 from cluster.admin.nodes.tokens import require_one_token
 from cluster.admin.nodes.versions import is_redis_from, is_valkey
 from cluster.admin.nodes.view import ClusterNode, read_nodes
@@ -38,8 +38,8 @@ _MEET_AGAIN_S = 10  # A busy node can let a handshake time out, and no node repe
 
 
 def meet_command(node: ClusterNode, peers: Sequence[ClusterNode]) -> tuple[Argument, ...]:
-    """Return the command that makes its receiver meet ``node``, which some of ``peers`` may know."""
-    host, port = peer_address(node, peers)
+    """Return the command that makes its receiver meet ``node``, which some of ``peers`` may reach."""
+    host, port = peer_address(node, (peer for peer in peers if reaches(peer, node)))
     # CLUSTER MEET needs an IP address. A peer on the node's machine may know it by a loopback address.
     ips = [ip for ip in map(resolve_ip, (host, node.address.host)) if ip]
     if not ips:
@@ -53,8 +53,9 @@ def introduce(members: Sequence[ClusterNode], others: Sequence[ClusterNode]) -> 
 
     If only a loopback address of that member is known, it sends the MEET to the nodes on other machines instead.
     """
-    first = members[0]
-    command = meet_command(first, members[1:])
+    first, other_ids = members[0], {node.node_id for node in others}
+    # A node that needs a MEET may list the member at a former address.
+    command = meet_command(first, [node for node in members[1:] if node.node_id not in other_ids])
     remote = {node for node in others if is_loopback(str(command[2])) and not is_local(node.address)}
     if remote and _binds_only_loopback(first):
         remote.clear()  # They can only be on its machine, under another of that machine's addresses.

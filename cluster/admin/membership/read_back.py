@@ -7,8 +7,32 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Set
 
+from cluster.admin.cli_context import Context
 from cluster.admin.errors import Refused
+from cluster.admin.nodes.peer_address import reaches
 from cluster.admin.nodes.view import ClusterNode, read_myself, read_nodes
+
+_LINK_TIMEOUT_MS = 30_000
+_POLL_MS = 100
+
+
+def require_links(context: Context, first: ClusterNode, others: Iterable[ClusterNode]) -> None:
+    """Wait until ``first`` and each other node reach each other. Raises Refused.
+
+    Nodes that have all changed their addresses still list each other.
+    """
+    missing = [pair for node in others for pair in ((node, first), (first, node))]
+
+    def are_linked() -> bool:
+        missing[:] = [pair for pair in missing if not reaches(*pair)]
+        return not missing
+
+    if not context.wait_until(are_linked, _LINK_TIMEOUT_MS, _POLL_MS):
+        peer, node = missing[0]
+        raise Refused(
+            f"[ERR] {peer.address} knows {node.address}, but does not reach it.",
+            hint="Check that node's bus port and its announced address, and run the command again.",
+        )
 
 
 def require_master(replica: ClusterNode, master: ClusterNode) -> None:

@@ -6,6 +6,7 @@ The CLI's own address for a node may be valid only where the CLI runs, like 127.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Iterable
 
 from cluster.admin.address import Address, parse_address, resolve_ip
@@ -30,6 +31,12 @@ def peer_address(node: ClusterNode, peers: Iterable[ClusterNode]) -> Address:
     if not host and is_local(node.address):
         host = _accepting_ip(node)
     return Address(host or node.address.host, own.port or node.address.port)
+
+
+def reaches(peer: ClusterNode, node: ClusterNode) -> bool:
+    """Return whether the node has answered the peer's last ping. A link is ``connected`` even while it connects."""
+    rows = read_nodes(peer.link, REPLY_TIMEOUT_S, only={node.node_id}, ping_due_ms=sys.maxsize)
+    return any(row.node_id == node.node_id and row.is_connected for row in rows)
 
 
 def is_local(address: Address) -> bool:

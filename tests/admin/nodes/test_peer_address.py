@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 
 from cluster.admin.address import Address
+from cluster.admin.errors import Refused
 from cluster.admin.membership.additions import meet
 from cluster.admin.membership.join import meet_command
 from cluster.admin.nodes.view import load_view
@@ -31,6 +34,25 @@ def test_meet_through_a_tunnel(member_count: int) -> None:
 
     assert meet(person_at(cluster).context, LOCAL, [new.address])
     assert len(new.known) == member_count + 1
+
+
+@pytest.mark.parametrize("is_bus_open", [True, False])
+def test_meet_reconnects_a_node_that_others_list_at_a_former_address(
+    is_bus_open: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, table = behind_tunnel(3), ModelNode.do_cluster_nodes
+    first, second, _ = cluster.nodes
+
+    def outdated(node: ModelNode, command: list[bytes]) -> object:
+        if is_bus_open and any(b"10.0.0.1" in words for _, words in cluster.trace):
+            return table(node, command)
+        return table(node, command).replace(b"0.1:7000@17000 master - 0", b"0.99:7000@17000 master - 5")
+
+    monkeypatch.setattr(ModelNode, "do_cluster_nodes", outdated)
+    monkeypatch.setattr("cluster.admin.membership.read_back._LINK_TIMEOUT_MS", 0)
+
+    with contextlib.nullcontext() if is_bus_open else pytest.raises(Refused, match="does not reach it"):
+        assert meet(person_at(cluster).context, first.address, [second.address])
 
 
 def test_migrate_towards_the_node_behind_a_tunnel() -> None:
