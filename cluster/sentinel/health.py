@@ -102,7 +102,9 @@ def check_subjectively_down(ctx: Context, instance: Instance) -> None:
             ctx.event_about(Level.WARNING, "+sdown", instance)
             instance.s_down_since_ms = ctx.now_ms
             if isinstance(instance, Master) and instance.link.lost_ms is not None and has_crashed(instance):
-                instance.last_crash = instance.address, instance.link.lost_ms
+                # No failback window for Redis: it records no digests, so its own files would look like a backup.
+                is_hashslot = b"hashslot_version:" in (instance.info or b"")
+                instance.last_crash = (instance.address, instance.link.lost_ms) if is_hashslot else None
             instance.flags |= Flag.S_DOWN
     elif instance.flags & Flag.S_DOWN:
         ctx.event_about(Level.WARNING, "-sdown", instance)

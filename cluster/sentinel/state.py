@@ -218,7 +218,7 @@ class Master(DataInstance):
     is_yielding: bool = False
     """The master's last answer to PING says that it has restarted without data, and that a replica has the data."""
     last_crash: tuple[Address, int] | None = None
-    """The address of the last master whose crash this Sentinel has detected, and the time of that crash."""
+    """The address of the last Hashslot master whose crash this Sentinel has detected, and the time of that crash."""
     relieved_run_id: str | None = None
     """The run id of the previous master, if it was healthy when this Sentinel replaced it in a manual failover."""
 
