@@ -24,7 +24,7 @@ from typing import Final
 from cluster.failover import election, manual
 from cluster.gossip import persistence_levels
 from cluster.gossip.causes import Cause
-from cluster.gossip.effects import LogLevel, StartReplication
+from cluster.gossip.effects import AskForHistory, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
@@ -41,7 +41,10 @@ RETRY_MS: Final = 500
 A random time up to twice as much is added, because masters can be restored together.
 """
 HISTORY_MS: Final = 500
-"""A successor that still answers without its replication history after this time sends none."""
+"""A successor that still answers without its replication history after this time sends none.
+
+Redis is asked on its client port instead, at this interval.
+"""
 BY_CONTENT: Final = "0"
 """The last word of a stop record. Hashslot 0.3 wrote none, and its digests can include timestamps.
 
@@ -96,7 +99,7 @@ class Failback:
         self._loaded = NO_FILES
         self._next_election_ms = 0
         self._asked_ms = 0
-        """The time of the first request for the present master's replication history."""
+        """The time of the first request for the master's replication history, or of the latest one to Redis."""
         ctx.hooks.on_new_master.append(self._forget_history)
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.on_config.append(lambda _sender, _header: self._advance())
@@ -213,9 +216,15 @@ class Failback:
             master.history, self._asked_ms = None, 0
 
     def _ask_for_history(self) -> None:
-        if (master := self._successor) is not None and self._awaits_history(master):
-            self._asked_ms = self._asked_ms or self._ctx.now_ms
-            ping_unless_pending(self._ctx, master)
+        ctx, master = self._ctx, self._successor
+        if master is None or not master.repl_offset_ms or not self._awaits_history(master):
+            return
+        if master.persistence_level != persistence_levels.UNKNOWN:
+            self._asked_ms = self._asked_ms or ctx.now_ms
+            ping_unless_pending(ctx, master)
+        elif ctx.age_ms(self._asked_ms) >= HISTORY_MS:
+            self._asked_ms = ctx.now_ms
+            ctx.emit(AskForHistory(master))
 
     @property
     def _successor(self) -> Node | None:
@@ -224,21 +233,18 @@ class Failback:
         return None if state.restart.backup is Backup.NONE else state.myself.master
 
     def _awaits_history(self, master: Node) -> bool:
-        if self._loaded.history is None or self._is_declared or master.history is not None:
+        if self._loaded.history is None or self._is_declared or master.history is not None or master.is_fail:
             return False
-        sends_none = master.is_fail or master.persistence_level == persistence_levels.UNKNOWN
-        return not sends_none and not 0 < self._asked_ms < master.answered_ms - HISTORY_MS
+        is_redis = master.persistence_level == persistence_levels.UNKNOWN
+        return is_redis or not 0 < self._asked_ms < master.answered_ms - HISTORY_MS
 
     def _rolls_nothing_back(self, master: Node) -> bool:
         """Return whether the loaded files reach the offset at which ``master`` took over."""
         history, loaded = parse_history(master.history or ""), self._loaded
-        if len(history.ancestors) < 2 or loaded.history is None:
+        if loaded.history is None or not loaded.reach_promotion(history):
             return False
         # A handover loses no write. A successor that lacks some has restarted from older files since its promotion.
-        if contains(history, loaded.history) is False and Condition.WAS_ELECTED_EARLY not in master.condition:
-            return False
-        present, former, *_ = history.ancestors
-        return loaded.reach_promotion((former.replid, present.replid), former.reach)
+        return contains(history, loaded.history) is not False or Condition.WAS_ELECTED_EARLY in master.condition
 
     def _handle(self, event: Event) -> None:
         ctx, state, master = self._ctx, self._ctx.state, self._ctx.state.myself.master

@@ -135,6 +135,13 @@ class AskIfLoading:
     node: Node
 
 
+@attrs.frozen
+class AskForHistory:
+    """Send INFO to a node that reports no replication history on the bus. If it answers, set its ``history``."""
+
+    node: Node
+
+
 LocalEffect: TypeAlias = (
     Log
     | StartReplication
@@ -149,6 +156,7 @@ LocalEffect: TypeAlias = (
     | RefuseReplicas
     | SendFailoverCommand
     | AskIfLoading
+    | AskForHistory
 )
 
 # -- durability ------------------------------------------------------------------------------------

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Container
 from typing import Final
 
 import attrs
@@ -52,16 +51,15 @@ class DataFiles:
         """True if an operator wants this data, even if newer data exists."""
         return self.is_restored or self.provenance is Provenance.ROLLED_BACK
 
-    def reach_promotion(self, replids: Container[str], offset: int) -> bool:
+    def reach_promotion(self, successor: ReplicationHistory) -> bool:
         """Return whether the files have all writes up to the offset at which a successor took over.
 
         Such files are no backup, whoever wrote or copied them: a failback would undo only the successor's writes.
-        ``replids`` are its replication ids before and after the promotion.
         """
-        if self.history is None or self.provenance is Provenance.DECLARED:
+        if self.history is None or len(successor.ancestors) < 2 or self.provenance is Provenance.DECLARED:
             return False
-        latest = self.history.ancestors[0]
-        return latest.replid in replids and latest.offset >= offset
+        latest, (present, former, *_) = self.history.ancestors[0], successor.ancestors
+        return latest.replid in (present.replid, former.replid) and latest.offset >= former.reach
 
     def were_emptied_after(self, history: ReplicationHistory, replica: ReplicationHistory) -> bool:
         """Return whether these files, which have ``history`` and no keys, supersede the keys of a replica.

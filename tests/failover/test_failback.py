@@ -11,7 +11,6 @@ from cluster.gossip.nodes import ClusterHealth, Condition
 from cluster.gossip.outgoing import build_header, short_id
 from cluster.gossip.wire.messages import Fail, MessageFlags, MessageType
 from cluster.replication.data_files import DataFiles, Provenance
-from cluster.replication.history import ReplicationHistory
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, logged, of_kind, sent
 
@@ -130,7 +129,7 @@ def test_with_a_successor_of_redis_the_time_decides(down_ms: int) -> None:
     bench = stopped()
     bench.now_ms += down_ms
 
-    loaded = DataFiles("bb", history=ReplicationHistory())  # Redis sends no history to compare it with.
+    loaded = DataFiles("bb")
 
     assert takes_role_back(bench, loaded, failback_master=0, persistence_level=persistence_levels.UNKNOWN) is (
         down_ms == TIMEOUT_MS

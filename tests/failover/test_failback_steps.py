@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 
 from cluster.failover.failback import BY_CONTENT, HISTORY_MS, RETRY_MS, Failback
-from cluster.gossip.effects import StartReplication
+from cluster.gossip import persistence_levels
+from cluster.gossip.effects import AskForHistory, StartReplication
 from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.gossip.wire.messages import MessageType
 from cluster.replication.data_files import DataFiles, Provenance
-from cluster.replication.history import parse_history
+from cluster.replication.history import history_of_info, parse_history
 from tests.support.engines import MY_ID, TIMEOUT_MS, logged, node_id, of_kind
 from tests.support.rule_harness import RuleHarness
 
@@ -353,3 +354,21 @@ def test_a_failback_waits_for_a_history_from_after_the_promotion(end: str) -> No
             bench.a.flags |= NodeFlags.FAIL
 
     assert requests_votes(bench)
+
+
+@pytest.mark.parametrize(("next_offset", "is_backup"), [("901", False), ("902", True), ("-1", True), ("", True)])
+def test_a_redis_successor_is_asked_for_its_promotion_until_it_answers(next_offset: str, is_backup: bool) -> None:
+    bench = Harness(failback_master_id=MY_ID)
+    bench.state.restart.stop_record = f"{bench.state.to_unix_ms(bench.now_ms)},aa,{BY_CONTENT}"
+    bench.role.note_start(DataFiles("bb", history=parse_history(history(("1", 900)))))
+    bench.on_handover()
+    bench.a.persistence_level = persistence_levels.UNKNOWN
+    for elapsed_ms, requests in ((0, 1), (HISTORY_MS - 1, 0), (1, 1), (2 * HISTORY_MS, 1)):
+        bench.a.answered_ms = bench.now_ms + elapsed_ms
+        assert len(of_kind(bench.step(elapsed_ms), AskForHistory)) == requests
+        assert not bench.state.manual.can_start
+
+    info = {"master_replid": "2" * 40, "master_repl_offset": "1000", "master_replid2": "1" * 40}
+    bench.a.history = str(history_of_info(info | {"second_repl_offset": next_offset}))
+
+    assert requests_votes(bench) is is_backup

@@ -43,10 +43,22 @@ def test_a_snapshot_that_reaches_the_promotion_is_no_backup(end: str) -> None:
 
 def test_a_copy_of_the_successors_aof_is_no_backup() -> None:
     world, former, successor = start(appendonly=True)
-    perform(world, f"stop node0; send node3 SET {KEY} second; wait 300")
+    perform(world, "stop node0; wait 300")
     former.disk.replace_files(LOG_DIRECTORY, successor.disk.files(LOG_DIRECTORY))
 
     assert value_after_return(world) == b"last"
+
+
+@pytest.mark.parametrize(("has_synced", "value"), [(True, b"last"), (False, b"first")])
+def test_a_new_snapshot_tells_the_offset_of_an_aof_of_redis(has_synced: bool, value: bytes) -> None:
+    world, former, successor = start(appendonly=True)
+    perform(world, "stop node0 SAVE; wait 300; send node3 SAVE")
+    files = {name: data for name, data in successor.disk.files(LOG_DIRECTORY).items() if not name.endswith(".origin")}
+    former.disk.replace_files(LOG_DIRECTORY, files)
+    if has_synced:
+        former.disk.write(SNAPSHOT, successor.disk.read(SNAPSHOT))
+
+    assert value_after_return(world) == value
 
 
 def test_an_edited_aof_is_a_backup_although_its_recorded_offset_is_current() -> None:

@@ -11,6 +11,7 @@ from cluster import clock
 from cluster.errors import reason_of
 from cluster.gossip import persistence_levels
 from cluster.node.replication.peer_commands import PeerConnection, Reply
+from cluster.replication.history import history_of_info
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
@@ -59,6 +60,14 @@ async def ask_if_loading(server: Server, node: Node) -> None:
             (reply,) = await link.ask((b"PING",))
         if str(reply).startswith("LOADING"):
             server.engine.peer_is_loading(node, clock.monotonic_ms())
+
+
+async def ask_for_history(server: Server, node: Node) -> None:
+    """Perform AskForHistory. A refusal gives an empty history."""
+    with trio.move_on_after(ANSWER_S), contextlib.suppress(OSError, ValueError):
+        with await PeerConnection.open(server, node.ip, node.port, uses_tls=server.settings.tls_cluster) as link:
+            info = await link.fields_of(b"INFO", b"replication")
+        node.history = str(history_of_info(info))
 
 
 def _limit_in(reply: Reply) -> int:
