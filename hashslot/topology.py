@@ -6,6 +6,7 @@ import json
 from abc import abstractmethod
 from collections.abc import Callable
 from typing import Any, Unpack
+from urllib.parse import urlsplit
 
 from hashslot import libraries
 from hashslot.lifecycle import Options
@@ -130,17 +131,18 @@ class Topology(Resettable):
         """Name a fault that keeps one of these replicas from its master's writes. Return "" if there is none."""
 
     def node(self, name: AnyServer | None = None) -> Server:
-        """Return the server with this name, address or port: ``"master-1"``, ``"127.0.0.1:7000"``, ``7000``.
+        """Return the server with this name, address, URL or port: ``"master-1"``, ``"127.0.0.1:7000"``, ``7000``.
 
         In a set with one server, the argument can be omitted, here and in all faults.
         """
         if name is None and len(self.nodes) == 1:
             return self.nodes[0]
+        text = urlsplit(str(name)).netloc.rpartition("@")[2] or str(name)
         for node in self.nodes:
-            if node is name or str(name) in (node.name, node.address, str(node.port)):
+            if node is name or text in (node.name, node.address, f"localhost:{node.port}", str(node.port)):
                 return node
         known = ", ".join(f"{node.name} ({node.address})" for node in self.nodes)
-        problem = "name a server" if name is None else f"no server {name!r}"
+        problem = "name a server" if name is None else f"no server {text if isinstance(name, str) else name!r}"
         raise LookupError(f"{problem}; there are {known}")
 
 
