@@ -105,7 +105,7 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
     report_absent(context, view, given_up=False)
     healthy = findings.is_healthy
     if not healthy and not findings.is_one_sided:
-        context.console.hint(f"\nTo repair what can be repaired: {PROGRAM} fix {view.contact.address}")
+        context.console.hint(f"\n{check.repair_hint(view)}")
     return healthy
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
@@ -9,7 +10,7 @@ from typing import Final
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
-from cluster.admin.connection import call
+from cluster.admin.connection import Link, call
 from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
 from cluster.admin.nodes.node_config import (
     read_libraries,
@@ -58,7 +59,8 @@ def copy_config(
     commands: dict[str, tuple[str | bytes, ...]] = {}
     for name, value in _chosen(source, "setting", settings, values):
         commands[f"setting {name}"] = ("CONFIG", "SET", name, value)
-    for name, code in _chosen(source, "library", libraries, read_libraries(link) if libraries else {}):
+    codes = dict(_chosen(source, "library", libraries, read_libraries(link) if libraries else {}))
+    for name, code in codes.items():
         commands[f"library {name}"] = ("FUNCTION", "LOAD", "REPLACE", code)
     all_well = True
     for name, rules in _chosen(source, "user", users, read_users(link) if users else {}):
@@ -76,6 +78,7 @@ def copy_config(
                 copied.append(subject)
             for name, value in values.items():
                 require_setting(target, name, value)
+            _require_copies(target, codes, {name for name in users if f"user {name}" in commands})
             is_kept = save_changes(target, has_settings=bool(settings), has_users=bool(users))
         except NodeError as error:
             reason = f"{address} refuses: {error.text}" if isinstance(error, ReplyError) else str(error)
@@ -89,6 +92,15 @@ def copy_config(
             if not is_kept:
                 context.console.warn(f"*** {address} has no configuration file, so a restart undoes the change.")
     return all_well
+
+
+def _require_copies(target: Link, codes: Mapping[str, str], users: set[str]) -> None:
+    """Raise NodeError if the target lacks a library's code or a user. Servers spell the same rules differently."""
+    with contextlib.suppress(ReplyError):  # The CLI's user may not be allowed to list them there.
+        if codes and not codes.items() <= read_libraries(target).items():
+            raise NodeError(target.address, f"{target.address} has accepted a library, but does not list its code.")
+        if users and not users <= read_users(target).keys():
+            raise NodeError(target.address, f"{target.address} has accepted a user, but does not list it.")
 
 
 def _chosen(source: Address, kind: str, names: Sequence[str], values: Mapping[str, str]) -> list[tuple[str, str]]:

@@ -14,7 +14,7 @@ import attrs
 from cluster.admin.cli_context import Context
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused
-from cluster.admin.inspection.check import check_cluster
+from cluster.admin.inspection.check import check_cluster, repair_hint
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.lookup import address_in, find_node
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent
@@ -22,7 +22,7 @@ from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
 from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
-from cluster.admin.slots.reshard import maybe_open, repair_hint
+from cluster.admin.slots.reshard import maybe_open
 from cluster.admin.slots.slot_costs import MEASURES
 from cluster.admin.slots.transfers import Route, Transfers, describe_job
 from cluster.slots.hashing import SLOT_COUNT

@@ -18,7 +18,7 @@ import attrs
 from cluster.admin.cli_context import Context
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
-from cluster.admin.inspection.check import check_cluster
+from cluster.admin.inspection.check import check_cluster, repair_hint
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.lookup import find_node
 from cluster.admin.nodes.node_table import slot_ranges
@@ -108,15 +108,6 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
         raise Aborted("*** Not accepted. Nothing was changed.")
     return execute(transfers, plan, routes)
-
-
-def repair_hint(view: ClusterView) -> str:
-    """Return the next step for a cluster that fails the check."""
-    if len(view.nodes) > 1 and not view.unreachable_masters and not any(node.slots for node in view.nodes):
-        return (
-            f"No node has slots yet. Try: redis-cluster-cli create {' '.join(str(one.address) for one in view.nodes)}"
-        )
-    return f"Try: redis-cluster-cli fix {view.contact.address}"
 
 
 def _plan_by_count(

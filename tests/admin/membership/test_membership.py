@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from argparse import Namespace
 from collections.abc import Callable, Sequence
 
 import pytest
 
 from cluster.admin.address import Address
+from cluster.admin.commands import run_check
 from cluster.admin.connection import Credentials, ErrorReply, Link, Reply
 from cluster.admin.errors import Refused
 from cluster.admin.inspection.copy_config import copy_config
@@ -392,3 +394,24 @@ def test_a_setting_that_is_not_read_back_is_a_failure(monkeypatch: pytest.Monkey
     assert "2 OK, 1 ERR" in person.seen
     assert not copy_config(person.context, A, [B], ["timeout"], [], [])
     assert "timeout, but reports another value" in person.complaints
+
+
+@pytest.mark.parametrize(("users", "libraries"), [(["app"], []), ([], ["app"])])
+def test_a_copy_that_the_target_does_not_list_is_a_failure(
+    users: list[str], libraries: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    library = [b"library_name", b"app", b"library_code", b"code"]
+    monkeypatch.setattr(ModelNode, "do_function", lambda node, _: [library] * (node.address == A))
+    monkeypatch.setattr(ModelNode, "do_acl", lambda node, _: [b"user app on"] * (node.address == A), raising=False)
+    person = person_at(without_slots())
+
+    assert not copy_config(person.context, A, [B], [], users, libraries)
+    assert "does not list" in person.complaints
+
+
+def test_check_advises_create_for_nodes_that_have_only_met() -> None:
+    person = person_at(without_slots())
+    person.context.console.is_terminal = True
+
+    assert not run_check(person.context, Namespace(words=[str(A)], search_multiple_owners=False))
+    assert f"create {A} " in person.seen
