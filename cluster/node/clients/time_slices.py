@@ -28,6 +28,11 @@ Ordinary event-loop iterations are much shorter, so their writes still share one
 """
 BREAK_ROUNDS: Final = 16
 """Rounds of trio's scheduler between time slices. A PING on an open link needs one, and a new link several."""
+BREAK_S_MIN: Final = 0.02
+"""A break ends early after as much CPU time as the slice before it has used, or this much if that is more. Each round
+can take several time slices of the bus during a burst, and a slice also expires if the process is only preempted."""
+_CPU_READING_NS: Final = 10_000_000
+"""The interval between readings of the CPU clock, which cost a system call."""
 NEVER_NS: Final = 1 << 61
 
 
@@ -41,6 +46,10 @@ class TimeSlices:
         self.is_over = False
         """True once the time slice is used up. It is set by code that has to read the clock anyway."""
         self.must_yield = False
+        self._break_s: float = BREAK_S_MIN
+        self._began_cpu_s = 0.0
+        """The CPU clock at the beginning of the current slice, or up to _CPU_READING_NS before."""
+        self._next_reading_ns = 0
         self.query_slice_ms = 5
         """The time after which a search query yields to other clients (search/long_queries.py)."""
         self.during_break: Callable[[], object] = lambda: None
@@ -51,11 +60,15 @@ class TimeSlices:
         """Begin a time slice. It expires at once if a break is due, so a task calls :meth:`wait` first."""
         self.ends_ns = now_ns + WORK_NS
         self.is_over = self.must_yield
+        if now_ns >= self._next_reading_ns:
+            self._next_reading_ns = now_ns + _CPU_READING_NS
+            self._began_cpu_s = clock.SOURCE.thread_s()
 
     def end(self, now_ns: int) -> None:
         """End the current time slice."""
         if now_ns > self.ends_ns:
             self.must_yield = True
+            self._break_s = max(clock.SOURCE.thread_s() - self._began_cpu_s, BREAK_S_MIN)
         self.ends_ns = NEVER_NS
         self.is_over = False
 
@@ -73,9 +86,12 @@ class TimeSlices:
         async with self._order:
             was_due = self.must_yield
             if was_due:
+                ends_s = clock.SOURCE.thread_s() + self._break_s
                 for _ in range(BREAK_ROUNDS):
                     await trio.lowlevel.checkpoint()
                     self.during_break()
+                    if clock.SOURCE.thread_s() > ends_s:
+                        break
                 self.must_yield = False
         return was_due
 

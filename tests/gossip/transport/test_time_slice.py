@@ -17,6 +17,7 @@ from cluster.gossip.effects import OpenLink, Send
 from cluster.gossip.transport import time_slice
 from cluster.gossip.transport.connection import READ_BYTES
 from cluster.gossip.transport.listener import NEW_LINKS_PER_ROUND
+from cluster.node.clients.time_slices import BREAK_ROUNDS, TimeSlices
 from tests.support.cluster_bus import DEADLINE_S, HELLO, HELLO_BYTES, Harness, in_trio, receive, running, until
 from tests.support.engines import stranger
 
@@ -76,3 +77,17 @@ async def test_many_links_are_dialled_in_several_rounds(tmp_path: Path) -> None:
         while (before := len(bench.engine.of("failed"))) < count:
             await trio.lowlevel.checkpoint()  # This task may run first in one round and last in the next.
             assert len(bench.engine.of("failed")) - before <= 2 * NEW_LINKS_PER_ROUND
+
+
+@pytest.mark.parametrize(("clients_s", "batches"), [(2, 3), (100, BREAK_ROUNDS)])
+def test_a_burst_delays_busy_clients_about_as_long_as_they_have_run(clients_s: int, batches: int) -> None:
+    slices, reads = TimeSlices(), itertools.count()
+    slices.during_break = reads.__next__  # Each reading of the CPU clock, and so each batch, takes a second.
+    slices.begin(0)
+    for _ in range(clients_s - 1):
+        clock.SOURCE.thread_s()
+    slices.end(1000 * 10**9)  # The process was preempted for the rest of this time.
+
+    trio.run(slices.wait)
+
+    assert next(reads) == batches
