@@ -7,7 +7,7 @@ from collections.abc import Callable
 import attrs
 import pytest
 
-from cluster.admin.errors import Aborted, Refused
+from cluster.admin.errors import Aborted, NodeError, Refused
 from cluster.admin.membership.switchover import spread, switch_over
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelNode
@@ -106,6 +106,13 @@ def test_a_refusal_names_its_cause(site: Site, prepare: Callable[[Site], None], 
         site.switch_over(named)
 
     assert site.masters == [0, 1, 2]
+
+
+def test_a_master_that_dies_during_the_failover_is_named(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ModelNode, "do_cluster_failover", lambda *_: site.change(0, is_down=True) or b"OK")
+
+    with pytest.raises(NodeError, match="a:7000"):
+        site.switch_over(4)
 
 
 def test_a_former_master_that_cannot_replicate_is_a_failure(site: Site) -> None:
