@@ -101,21 +101,26 @@ def _endangers(loss: Loss, handover: MasterStop, stop: MasterStop) -> bool:
     return write.step >= handover.step and write.server == stop.server and not has_resynced
 
 
-_WITH_HANDOVER: Final = ("hashslot",)
-_WITH_YIELDING: Final = ("hashslot", "no-handover")
-TRADE_OFFS: Final[Mapping[str, tuple[tuple[str, ...], Callable[[Loss], bool]]]] = {
-    "directory-restore": (_WITH_YIELDING, _is_directory_restore),
-    "restore-after-a-restart": (_WITH_HANDOVER, _is_restore_after_a_restart),
-    "restore-of-the-last-save": (_WITH_YIELDING, _is_restore_of_the_last_save),
-    "undone-flush": (_WITH_YIELDING, _is_undone_flush),
-    "failback": (_WITH_HANDOVER, _is_failback),
-    "writes-before-a-yield": (_WITH_YIELDING, _is_write_before_yield),
-    "swapped-roles": (_WITH_HANDOVER, _is_from_swapped_roles),
+def _hands_over(routine: Routine) -> bool:
+    return routine.failover_behavior == "hashslot" and routine.scenario.is_cluster
+
+
+def _yields(routine: Routine) -> bool:
+    return routine.failover_behavior != "redis" and (routine.scenario.is_cluster or routine.scenario.sentinels > 0)
+
+
+TRADE_OFFS: Final[Mapping[str, tuple[Callable[[Routine], bool], Callable[[Loss], bool]]]] = {
+    "directory-restore": (_yields, _is_directory_restore),
+    "restore-after-a-restart": (_hands_over, _is_restore_after_a_restart),
+    "restore-of-the-last-save": (_yields, _is_restore_of_the_last_save),
+    "undone-flush": (_yields, _is_undone_flush),
+    "failback": (_hands_over, _is_failback),
+    "writes-before-a-yield": (_yields, _is_write_before_yield),
+    "swapped-roles": (_hands_over, _is_from_swapped_roles),
 }
-"""For each trade-off, the values of ``failover-behavior`` that allow it, and its rule."""
+"""For each trade-off, the behaviour that causes it, and its rule."""
 
 
 def trade_off_of(loss: Loss) -> str:
     """Return the name of the trade-off that explains a loss, or nothing."""
-    behavior = loss.routine.failover_behavior
-    return next((name for name, (values, applies) in TRADE_OFFS.items() if behavior in values and applies(loss)), "")
+    return next((name for name, (cause, applies) in TRADE_OFFS.items() if cause(loss.routine) and applies(loss)), "")

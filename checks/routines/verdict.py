@@ -38,7 +38,7 @@ class Verdict:
     failure: str = ""
     """The way in which Hashslot is worse than Redis."""
     undecided: str = ""
-    """Redis's problem, if neither set has completed the routine."""
+    """Redis's problem, if it has got no further in the routine than Hashslot."""
 
     def __str__(self) -> str:
         losses = ", ".join(f"{count} {name}" for name, count in self.losses.items()) or "none"
@@ -59,7 +59,8 @@ def compare(routine: Routine, ours: Outcome, run_redis: Callable[[], Outcome]) -
 def judge(routine: Routine, ours: Outcome, *runs: Outcome) -> Verdict:
     """Explain each write that Hashslot has lost, and decide whether it is worse than all these runs of Redis."""
     if ours.problem:
-        undecided = next((f"on Redis, {run.problem}" for run in runs if run.problem), "")
+        no_better = (run for run in runs if run.problem and len(run.durations) <= len(ours.durations))
+        undecided = next((f"on Redis, {run.problem}" for run in no_better), "")
         return Verdict(len(ours.writes), failure="" if undecided else ours.problem, undecided=undecided)
     names = {write: trade_off_of(Loss(write, routine, ours, runs[0])) or ONLY_HERE for write in ours.lost}
     undocumented = [write for write in ours.lost if names[write] == ONLY_HERE]
@@ -102,15 +103,19 @@ def _in_rollbacks(routine: Routine, lost: Sequence[Write], redis: Outcome) -> It
 def _rollbacks(routine: Routine, shard: int, redis: Outcome) -> Iterator[dict[int, int]]:
     """Yield each series of steps whose writes Redis has lost in a shard, with their number in each step.
 
-    A rollback continues while the shard is down, and the refused writes count, because it would have included them.
-    The last writes before a crash begin no rollback, and a crash continues one only if it loses all its writes.
+    A rollback that has undone whole steps continues while the shard is down, and the refused writes count, because it
+    would have included them. A crash continues it only if it loses all its writes. The last writes before a stop are no
+    such rollback, or a single one would excuse all that Hashslot acknowledges during Redis's outage.
     """
     written, lost = (Counter(w.step for w in writes if w.shard == shard) for writes in (redis.writes, redis.lost))
     refused = Counter(step for each, step in redis.refusals if each == shard)
     sizes: dict[int, int] = {}
     for step in range(len(routine.steps)):
-        if (lost[step] and not _is_crash(routine, shard, step)) or (sizes and lost[step] == written[step]):
+        in_whole_steps = sum(lost[each] for each in sizes if lost[each] == written[each])
+        if lost[step] == written[step] and in_whole_steps > PACE_WRITES:
             sizes[step] = lost[step] + refused[step]
+        elif lost[step] and not _is_crash(routine, shard, step):
+            sizes[step] = lost[step]
         elif sizes:
             yield sizes
             sizes = {}

@@ -60,9 +60,18 @@ def test_a_loss_on_redis_excuses_none_elsewhere(lost) -> None:
     assert reasons(routine_of(KILL), outcome(lost), outcome(writes(1, 50), writes(0) + writes(3))) == {ONLY_HERE}
 
 
-@pytest.mark.parametrize(("kinds", "here", "reason"), [(KILL, 20, BOTH), (KILL, 99, ONLY_HERE), (CRASH, 1, ONLY_HERE)])
-def test_writes_that_redis_refuses_count_only_after_a_rollback(kinds, here, reason) -> None:
-    redis = outcome(writes(1), refusals=[(0, 2)] * 20 + [(1, 2)] * 99)
+@pytest.mark.parametrize(
+    ("kinds", "lost", "kept", "here", "reason"),
+    [
+        (KILL, 4, 0, 20, BOTH),
+        (KILL, 4, 0, 99, ONLY_HERE),
+        (KILL, 1, 0, 20, ONLY_HERE),
+        (KILL, 4, 1, 20, ONLY_HERE),
+        (CRASH, 4, 0, 1, ONLY_HERE),
+    ],
+)
+def test_writes_that_redis_refuses_count_only_after_a_rollback(kinds, lost, kept, here, reason) -> None:
+    redis = outcome(writes(1, lost), writes(1, kept, server=3), refusals=[(0, 2)] * 20 + [(1, 2)] * 99)
     assert reasons(routine_of(kinds), outcome(writes(2, here)), redis) == {reason}
 
 
@@ -99,6 +108,7 @@ def test_an_undone_restore_or_flush_excuses_only_its_own_keys(name, kinds, persi
         routine = routine_of(kinds, persistence=persistence, failover_behavior=behavior)
         assert reasons(routine, outcome(writes(0))) == {name if number < behaviors else ONLY_HERE}
         assert reasons(routine, outcome(writes(0, shard=1) + writes(2))) == {ONLY_HERE}
+        assert reasons(routine._replace(scenario=SCENARIOS["operator-standalone"]), outcome(writes(0))) == {ONLY_HERE}
 
 
 @pytest.mark.parametrize(
@@ -138,6 +148,7 @@ def test_swapped_roles_are_an_excuse_only_with_the_handover(behavior) -> None:
     reason = "swapped-roles" if behavior == "hashslot" else ONLY_HERE
     assert reasons(routine, ours, outcome(master_stops=stops[:1])) == {reason}
     assert reasons(routine, ours, outcome(master_stops=stops)) == {ONLY_HERE}
+    assert reasons(routine._replace(scenario=SCENARIOS["operator-sentinels"]), ours) == {ONLY_HERE}
 
 
 @pytest.mark.parametrize(
@@ -161,6 +172,7 @@ def test_swapped_roles_excuse_only_what_the_second_stop_endangers(kinds, lost, r
     [
         (outcome(problem="down"), outcome(), True),
         (outcome(problem="down"), outcome(problem="down"), False),
+        (outcome(problem="down"), outcome(problem="down in a later step", durations=[1.0]), True),
         (outcome(writes(0)), outcome(problem="down"), True),
     ],
 )
