@@ -26,6 +26,7 @@ from benchmarks.support.turns import cpu_ns
 from cluster.gossip.nodes import Node
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.wire.messages import EMPTY, Fail, MessageType
+from cluster.settings import Settings
 from tests.support.servers import REPOSITORY, Kind, OurNode, Server, make_server
 from tests.support.waiting import eventually
 
@@ -83,7 +84,8 @@ def _measure_master(size: int, kind: Kind) -> Figures:
     for steps in ([_Trial.rest, _Trial.set_slots, _Trial.lose_third], [_Trial.lose_majority]):
         server = make_server(kind, cluster=True, cluster_node_timeout=NODE_TIMEOUT_S * 1000, tcp_backlog=4096)
         state = cluster_of(size, server.port, server.bus_port)
-        (server.directory / "nodes.conf").write_text(format_nodes_conf(state))
+        settings = None if kind == "ours" else Settings(compatible_with=kind)  # Valkey would invent shard ids.
+        (server.directory / "nodes.conf").write_text(format_nodes_conf(state, settings))
         with closing(PlayedNodes(state)) as played, server:
             trial = _Trial(server, played, figures)
             trial.connect()
@@ -174,8 +176,8 @@ class _Trial:
 
     def _await_info(self, field: str, value: str) -> None:
         deadline = time.monotonic() + LIMIT_S
-        while self._server.cluster_info()[field] != value:
-            assert time.monotonic() < deadline, f"{self._server} does not show {field}:{value}"
+        while (info := self._server.cluster_info())[field] != value:
+            assert time.monotonic() < deadline, f"{self._server} does not show {field}:{value}: {info}"
             self._played.run_for(0.25)
 
     @contextmanager
