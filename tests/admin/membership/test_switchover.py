@@ -108,10 +108,21 @@ def test_a_refusal_names_its_cause(site: Site, prepare: Callable[[Site], None], 
     assert site.masters == [0, 1, 2]
 
 
-def test_a_master_that_dies_during_the_failover_is_named(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ModelNode, "do_cluster_failover", lambda *_: site.change(0, is_down=True) or b"OK")
+@pytest.mark.parametrize("number", [0, 1], ids=["master", "voter"])
+def test_a_node_that_dies_during_the_failover_is_named(
+    site: Site, number: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ModelNode, "do_cluster_failover", lambda *_: site.change(number, is_down=True) or b"OK")
 
-    with pytest.raises(NodeError, match="a:7000"):
+    with pytest.raises(NodeError, match=f"a:700{number}"):
+        site.switch_over(4)
+
+
+def test_a_node_that_cannot_save_its_vote_is_named(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ModelNode, "do_cluster_failover", lambda *_: b"OK")
+    monkeypatch.setattr(ModelNode, "do_cluster_info", lambda *_: b"cluster_config_save_status:err\r\n")
+
+    with pytest.raises(Refused, match="a:7001 cannot save"):
         site.switch_over(4)
 
 
