@@ -16,12 +16,14 @@ def test_there_are_enough_mutations_with_different_names() -> None:
     assert len({mutation.name for mutation in MUTATIONS}) == len(MUTATIONS) >= 40
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.name)
-def test_the_mutation_changes_one_place_and_leaves_valid_code(mutation: Mutation) -> None:
-    source = (ROOT / mutation.file).read_text()
+def test_each_mutation_changes_one_place() -> None:
+    assert [each.name for each in MUTATIONS if (ROOT / each.file).read_text().count(each.old) != 1] == []
 
-    assert source.count(mutation.old) == 1
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.name)
+def test_the_mutation_leaves_valid_code(mutation: Mutation) -> None:
+    source = (ROOT / mutation.file).read_text()
 
     compile(source.replace(mutation.old, mutation.new), mutation.file, "exec")
 
