@@ -41,6 +41,7 @@ def test_a_replica_leaves_the_address_of_an_unknown_node_and_follows_the_address
 
     assert of_kind(bench.answer(master, sender=node_id("z")), StartReplication) == [StartReplication("", 0)]
     bench.hear(other, MessageType.PING, unanswered)
+    bench.hear(other, MessageType.PING, Gossip((bench.entry(master, ip="10.2.2.2", flags=master.flags),)))  # NOADDR
     assert not master.has_address
     effects = bench.hear(other, MessageType.PING, elsewhere)
 
