@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from cluster import clock
 from cluster.gossip.effects import OpenLink, Send
 from cluster.gossip.transport import time_slice
-from cluster.gossip.transport.connection import READ_BYTES
+from cluster.gossip.transport.connection import READ_BYTES, Connection
 from cluster.gossip.transport.listener import NEW_LINKS_PER_ROUND
 from cluster.node.clients.time_slices import BREAK_ROUNDS, TimeSlices
 from tests.support.cluster_bus import DEADLINE_S, HELLO, HELLO_BYTES, Harness, in_trio, receive, running, until
@@ -50,6 +51,19 @@ async def test_a_busy_link_starves_no_other_and_a_tick_marks_the_unread_ones(tmp
         for count in (1, 2, 3, 4):
             bench.bus.read_batch()
             assert len({link for _, link, _ in bench.engine.of("message")}) == count
+
+
+@pytest.mark.parametrize("virtual_time", [trio.testing.MockClock()])
+@in_trio
+async def test_ticks_go_on_with_a_backlog_and_busy_clients(
+    tmp_path: Path, virtual_time: trio.testing.MockClock
+) -> None:
+    async with running(tmp_path) as bench:
+        bench.bus._to_read = [Connection(bench.engine.outbound())]
+        for _ in range(40):
+            virtual_time.jump(0.04)  # A slow command in each round.
+            await trio.lowlevel.checkpoint()
+        assert len(bench.engine.ticks) >= 4
 
 
 @pytest.mark.parametrize("is_stopping", [False, True])
