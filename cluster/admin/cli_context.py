@@ -19,6 +19,7 @@ from cluster.clock import monotonic_ms, stand_still
 
 _LOAD_TIMEOUT_MS: Final = 600_000
 _LOAD_POLL_MS: Final = 100
+_SILENT_WAIT_MS: Final = 1000
 _RETRY_COUNT: Final = 150
 _RETRY_PAUSE_S: Final = 0.1
 _CLOSING_ERRORS: Final = ("DENIED", "ERR max number of clients")
@@ -107,7 +108,7 @@ class Context:
     ) -> bool:
         """Poll until ``condition`` is true. Return False if it was not within ``timeout_ms``.
 
-        ``on_wait`` is called after every failed poll, with the milliseconds waited so far.
+        ``on_wait`` is called after every failed poll, with the milliseconds waited so far. A terminal shows them.
         """
         started_ms = self.now_ms()
         while not condition():
@@ -115,7 +116,10 @@ class Context:
             if waited_ms >= timeout_ms:
                 return False
             on_wait(waited_ms)
-            self.sleep_s(poll_ms / 1000)
+            with self.console.progress_if_free("Waiting (seconds)", timeout_ms // 1000) as bar:
+                if waited_ms >= _SILENT_WAIT_MS:
+                    bar.show(waited_ms // 1000)
+                self.sleep_s(poll_ms / 1000)
         return True
 
 

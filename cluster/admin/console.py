@@ -230,12 +230,15 @@ class Console:
         self._bar = ProgressBar(self.progress_stream, label, total, replaces_lines)
         return self._bar
 
-    def track(self, label: str, items: Collection[T]) -> Iterator[T]:
-        """Yield the items while a progress bar counts them, unless a bar or an unfinished line is in its place."""
+    def progress_if_free(self, label: str, total: int) -> ProgressBar:
+        """Return a progress bar, which stays invisible if another bar or an unfinished line is in its place."""
         if self.is_quiet or self._is_within_line or (self._bar is not None and self._bar.stream is not None):
-            yield from items
-            return
-        with self.progress(label, len(items)) as bar:
+            return ProgressBar(None, label, total, replaces_lines=False)
+        return self.progress(label, total)
+
+    def track(self, label: str, items: Collection[T]) -> Iterator[T]:
+        """Yield the items while a progress bar counts them."""
+        with self.progress_if_free(label, len(items)) as bar:
             for done, item in enumerate(items):
                 bar.show(done)
                 yield item

@@ -9,6 +9,7 @@ left out. A reader ignores fields and kinds that it does not know, so later rele
 from __future__ import annotations
 
 import enum
+import functools
 import json
 import zlib
 from collections.abc import Callable, Iterable
@@ -123,8 +124,8 @@ def _decode(line: bytes) -> Event | None:
     if checksum != b"%08x" % zlib.crc32(text):
         return None
     try:
-        fields = json.loads(text)
-        return Event(**{name: read(fields[name]) for name, read in _READERS.items() if name in fields})
+        fields = json.loads(text.decode())
+        return Event(**{name: _READERS[name](fields[name]) for name in fields if name in _READERS})
     except (ValueError, TypeError, RecursionError):
         return None
 
@@ -142,13 +143,18 @@ def _number(value: object, end: int = _NUMBER_END) -> int:
 
 
 def _party(value: Any) -> Party:
-    node_id, address = value
+    return _shared_party(*value)
+
+
+@functools.lru_cache(maxsize=4096)  # After a mass failure, the events of all nodes name the same ones.
+def _shared_party(node_id: object, address: object) -> Party:
     return Party(_text(node_id), _text(address))
 
 
+_CAUSES: Final = {cause.value: cause for cause in Cause}
 _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     "kind": EventKind,
-    "cause": lambda value: next((cause for cause in Cause if cause.value == value), Cause.UNKNOWN),
+    "cause": lambda value: _CAUSES.get(str(value), Cause.UNKNOWN),
     "loss": lambda value: next((loss for loss in Loss if loss.value == value), Loss.POSSIBLE),
     "voters": lambda value: tuple(map(_party, value))[:VOTERS_MAX],
     **dict.fromkeys(("at_ms", "until_ms"), lambda value: _number(value, _TIME_END_MS)),

@@ -17,11 +17,13 @@ from cluster.admin.command_line import parse
 from cluster.admin.commands import RUNNERS
 from cluster.admin.connection import Argument, Credentials, Reply
 from cluster.admin.errors import Refused
+from cluster.admin.inspection.history_merge import EventReport, merge
 from cluster.admin.nodes.view import load_view
 from cluster.admin.open_files import raise_open_files_limit
 from cluster.admin.watch import live_poller
 from cluster.admin.watch.live_model import LiveModel, Report
 from cluster.admin.watch.live_text import node_table, slot_map
+from cluster.history.events import Event, EventKind, Party
 from cluster.resp.replies import ReplyReader
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import FakeUser, person_at
@@ -131,6 +133,29 @@ def test_a_terminal_shows_progress() -> None:
     assert run(user, "check")
     assert bars.getvalue().count(" 0/4") == 2
     assert bars.getvalue().endswith("\r\033[K")
+
+
+def test_a_terminal_shows_a_long_wait_unless_another_bar_is_there() -> None:
+    context = PlayedCluster(2).user().context
+    bars = context.console.progress_stream = io.StringIO()
+    context.wait_until(lambda: False, 900, 100)
+    with context.console.progress("Joining", 1):
+        context.wait_until(lambda: False, 3000, 100)
+    assert not bars.getvalue()
+    context.wait_until(lambda: False, 3000, 100)
+    assert bars.getvalue().endswith(" 2/3\r\033[K")
+
+
+@pytest.mark.isolated
+def test_merging_a_failover_costs_the_same_for_each_witness() -> None:
+    def calls_for(size: int) -> int:
+        failover = Event(EventKind.FAILOVER, 1, Party("new"), Party("former"))
+        reports = [EventReport(Party(str(index)), (failover,)) for index in range(size)]
+        with counted_calls() as calls:
+            assert len(merge(reports)) == 1
+        return calls.count
+
+    assert calls_for(200) < 2.5 * calls_for(100)
 
 
 def test_a_low_limit_of_open_files_is_raised_or_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -46,7 +46,9 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     event_reports = [answer for answer in answers if isinstance(answer, EventReport)]
     gaps = [answer for answer in answers if isinstance(answer, Gap)]
     gaps += [Gap(Party(row.node_id, f"{row.host}:{row.port}" if row.port else ""), "does not answer") for row in absent]
-    events = [event for event in merge(event_reports) if event.kind is EventKind.FAILOVER or not only_failovers]
+    with console.progress("Merging the events", 1) as bar:
+        bar.show(0)
+        events = [event for event in merge(event_reports) if event.kind is EventKind.FAILOVER or not only_failovers]
     for event in events:
         _show(console, event)
     if event_reports and not events:

@@ -102,18 +102,18 @@ def _views_by_failover(seen: list[_Seen]) -> list[list[_Seen]]:
     A node that learns of a failover late reports a greater epoch, so each report is assigned to its master's latest
     failover.
     """
-    groups: list[list[_Seen]] = []
-    latest_by_master: dict[str, list[_Seen]] = {}
+    groups: list[dict[str, _Seen]] = []
+    latest_by_master: dict[str, dict[str, _Seen]] = {}
     for one in sorted(seen, key=lambda one: (one.event.epoch, not one.event.is_account, one.event.at_ms)):
         event = one.event
         group = latest_by_master.get(event.node.node_id)
-        if group is None or event.is_account or any(other.witness_id == one.witness_id for other in group):
-            group = latest_by_master[event.node.node_id] = []
+        if group is None or event.is_account or one.witness_id in group:
+            group = latest_by_master[event.node.node_id] = {}
             groups.append(group)
             if event.former is not None:
                 latest_by_master.pop(event.former.node_id, None)
-        group.append(one)
-    return groups
+        group[one.witness_id] = one
+    return [list(group.values()) for group in groups]
 
 
 def _failover(views: list[_Seen]) -> Event:

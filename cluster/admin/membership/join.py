@@ -135,6 +135,7 @@ def wait_for_join(
     ignored: ClusterNode | None = None
 
     with console.progress("Joining", len(nodes)) as bar:
+        bar.show(0)
 
         def has_joined() -> bool:
             tables.read()

@@ -5,7 +5,7 @@ An accepted request is not enough, because another operator, gossip or a replica
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Set
+from collections.abc import Collection, Iterable, Set
 
 from cluster.admin.cli_context import Context
 from cluster.admin.errors import Refused
@@ -45,9 +45,9 @@ def require_master(replica: ClusterNode, master: ClusterNode) -> None:
         )
 
 
-def require_forgotten(nodes: Iterable[ClusterNode], removed_ids: Set[str]) -> None:
+def require_forgotten(context: Context, nodes: Collection[ClusterNode], removed_ids: Set[str]) -> None:
     """Raise Refused if one of the nodes lists a removed node."""
-    for node in nodes:
+    for node in context.console.track("Asking the nodes", nodes):
         for row in read_nodes(node.link, only=removed_ids):
             if row.node_id in removed_ids:
                 raise Refused(f"[ERR] {node.address} still knows node {row.node_id}.", hint="Run the command again.")

@@ -60,7 +60,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
                 f"[ERR] {describe_job(view, job)}.", hint="Try again when it has finished, or add --move-slots."
             )
     if node is None:
-        rows = [row for member in members.values() for row in read_nodes(member.link, only={node_id})]
+        asked = console.track("Asking the nodes", members.values())
+        rows = [row for member in asked for row in read_nodes(member.link, only={node_id})]
         _refuse_slots(node_id, rows, contact)
     _spare_sole_writes(view, node_id)
     if node is not None:
@@ -81,7 +82,7 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
         context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members]
     )
     if all(outcomes):
-        require_forgotten(members.values(), {node_id})
+        require_forgotten(context, members.values(), {node_id})
     return all(outcomes)
 
 

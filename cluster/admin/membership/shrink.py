@@ -108,9 +108,9 @@ def _complete_view(context: Context, contact: Address) -> ClusterView:
     view = load_view(context, contact)
     if _knows_no_peers(view.contact):
         raise Refused(f"[ERR] {contact} is not in a cluster.", hint="Give the address of a member that stays.")
-    if others := [node for node in view.nodes[1:] if not _knows_no_peers(node)]:
-        view = load_view(context, others[0].address)
-    best = max(view.nodes, key=lambda node: len(read_nodes(node.link)))
+    if other := next((node for node in view.nodes[1:] if not _knows_no_peers(node)), None):
+        view = load_view(context, other.address)
+    best = max(context.console.track("Comparing the nodes", view.nodes), key=lambda node: len(read_nodes(node.link)))
     view = view if best is view.contact else load_view(context, best.address)
     for row in read_nodes(view.contact.link):
         if not row.is_in_handshake and view.by_id(row.node_id) is None:

@@ -105,7 +105,7 @@ def _plan(
 ) -> dict[str, str]:
     """Return the failovers of ``spread``, by id. A needed replica that is not in sync is reported as left out."""
     replicas = {}
-    for master in masters:
+    for master in context.console.track("Checking the replicas", masters):
         priority = read_replica_priority(master.link)
         eligible = _eligible_replicas(context, view, master)
         replicas[master.node_id] = [node.node_id for node in eligible if read_replica_priority(node.link) <= priority]
@@ -257,7 +257,7 @@ def _wait_for_roles(context: Context, view: ClusterView, master: ClusterNode, fo
         return {(master.node_id, False), (former.node_id, True)} <= {(row.node_id, row.is_replica) for row in rows}
 
     def agree() -> bool:
-        unaware[:] = [node for node in unaware if not knows(node)]
+        unaware[:] = [node for node in context.console.track("Asking the nodes", unaware) if not knows(node)]
         return not unaware
 
     if not context.wait_until(agree, _AGREEMENT_TIMEOUT_MS, _POLL_MS):

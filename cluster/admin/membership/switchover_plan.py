@@ -52,3 +52,5 @@ def _chains(
                     queue.append(domains[node])
         if queue:
             yield chains[queue[0]]
+            if len(chains[queue[0]]) == 1:
+                return  # No other domain has a shorter one.

@@ -9,8 +9,8 @@ from typing import Final
 from cluster.admin.address import Address, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
 from cluster.admin.errors import NodeError, Refused, UsageError
-from cluster.admin.nodes.node_table import NodeRow
-from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
+from cluster.admin.nodes.node_table import NodeRow, count_rows
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_tables
 from cluster.machine import MACHINE
 from cluster.slots.ranges import is_node_id
 
@@ -59,7 +59,7 @@ def _matches(
     """Yield the ids that fit each interpretation of the name, from the most literal one to the most expensive."""
     text, address = name.lower(), address_in(name)
     yield {node.node_id for node in nodes if node.node_id == text or node.address == address}
-    rows = [row for node in asked for row in read_nodes(node.link) if not row.is_in_handshake]
+    rows = [row for row in count_rows(read_tables(context, list(asked)).values()) if not row.is_in_handshake]
     ids = {row.node_id for row in rows}
     if len(text) >= _SHORTEST_ID_PREFIX:
         yield {node_id for node_id in ids if node_id.startswith(text)}

@@ -230,9 +230,9 @@ def _count_replicas(context: Context, view: ClusterView) -> None:
             master.replica_count += 1
 
 
-def nodes_agree(nodes: Iterable[ClusterNode]) -> bool:
-    """Ask the nodes, and return whether all name the same owners of slots."""
-    return tables_agree([read_nodes(node.link) for node in nodes])
+def nodes_agree(context: Context, nodes: Sequence[ClusterNode], moving: Set[int] = frozenset()) -> bool:
+    """Ask the nodes, and return whether all name the same owners of the slots that are not ``moving``."""
+    return tables_agree(read_tables(context, nodes).values(), moving)
 
 
 def tables_agree(tables: Collection[Iterable[NodeRow]], moving: Set[int] = frozenset()) -> bool:

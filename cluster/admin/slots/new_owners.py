@@ -31,7 +31,7 @@ def wait_for_agreement(context: Context, nodes: Iterable[ClusterNode], arrivals:
             return False  # Gossip tells it when it is back.
 
     def all_agree() -> bool:
-        waiting[:] = filter(names_other_owner, waiting)
+        waiting[:] = filter(names_other_owner, context.console.track("Asking the nodes", waiting))
         return not waiting
 
     if not context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS):
