@@ -104,7 +104,8 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     if has_problems and not continues:
         raise problems
     transfers = Transfers(context, view, options, adopts=continues or request.ranges is not None)
-    routes = [transfers.route(source_id, plan.target_id, slots) for source_id, slots in plan.by_source().items()]
+    sources = console.track("Checking the plan", plan.by_source().items())
+    routes = [transfers.route(source_id, plan.target_id, slots) for source_id, slots in sources]
     if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
         raise Aborted("*** Not accepted. Nothing was changed.")
     return execute(transfers, plan, routes)
