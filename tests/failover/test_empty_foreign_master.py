@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.failover.empty_foreign_master import RETRY_MS, EmptyForeignMaster
+from cluster.failover.empty_foreign_master import RANK_DELAY_MS, RETRY_MS, EmptyForeignMaster
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SendFailoverCommand
 from cluster.gossip.nodes import ClusterHealth
@@ -67,3 +67,14 @@ def test_each_objection_ends_the_election(objection: str) -> None:
 
     assert not bench.rule.keeps_data()
     assert not bench.state.manual.can_start
+
+
+def test_a_replica_with_more_data_goes_first() -> None:
+    bench = Replica()
+    bench.peer("r", of=bench.master).repl_offset = 200
+    bench.rule.note_answer(has_keys=False)
+
+    bench.step(RANK_DELAY_MS - 1)
+    assert not bench.state.manual.can_start
+    bench.step(1)
+    assert bench.state.manual.can_start

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.errors import CommandError
-from cluster.gossip import invitations, links
+from cluster.gossip import invitations, links, membership
 from cluster.gossip.effects import OpenLink, SaveConfig
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.nodes_conf.serializer import NodesConfContent
@@ -283,3 +283,13 @@ def test_an_invitation_by_address_admits_only_the_first_node_there() -> None:
     second.ip, second.port, second.bus_port = PEER.ip, PEER.port, PEER.bus_port
 
     assert not resumes(bench, second)
+
+
+def test_a_cancelled_invitation_leaves_other_handshakes_alone() -> None:
+    bench = receiver_timed_out()
+    assert resumes(bench)
+    bench.do(bench.engine.operations.meet("10.7.7.7", 6379, None, bench.now_ms))
+
+    membership.cancel_invitation(bench.engine.context, PEER.node_id)
+
+    assert [node.ip for node in bench.state.nodes.values() if node.in_handshake] == ["10.7.7.7"]

@@ -152,6 +152,7 @@ def test_a_replica_without_eof_gets_a_file() -> None:
 
 def test_a_second_replica_joins_a_file_that_is_being_written() -> None:
     world = given_world(diskless=False)
+    world.online_replica(7003)
     first = ask(world, 7001)
     world.write(*SET)
     world.sleep()

@@ -131,6 +131,7 @@ def test_a_master_that_has_yielded_counts_as_a_copy_after_a_partial_synchronisat
     world.input(world.replication.role.partial_sync_accepted, MASTER_ID)
 
     assert not state.has_yielded
+    assert world.replication.feed.backlog is not None
 
 
 def test_a_new_name_of_the_masters_history_is_passed_on() -> None:

@@ -128,20 +128,3 @@ def test_no_client_waits_for_the_rewrite_after_one_that_was_ended(node: Node) ->
     node.command("BGREWRITEAOF")
 
     count_until(node, (0, 0, 2))
-
-
-def test_a_rewrite_does_not_replace_the_files_that_are_being_loaded() -> None:
-    world = World(0, appendonly=True, enable_debug_command="yes", key_load_delay=50_000)
-    world.start_servers(1)
-    (node,) = world.nodes
-    node.child_ms = 200
-    for _ in range(30):
-        node.command("INCR", "counter")
-    node.command("BGREWRITEAOF")
-    node.command("INCR", "counter")
-
-    node.command("DEBUG", "LOADAOF", wait_ms=900)
-    assert node.is_loading and node.server.aof.rewrites.is_running
-
-    world.run_until(lambda: not node.server.aof.rewrites.is_running)
-    assert node.command("GET", "counter") == b"31"

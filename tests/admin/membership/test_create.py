@@ -259,6 +259,7 @@ def test_zones_place_the_nodes_and_a_weak_plan_is_named(zones: str, warnings: li
     person = person_at(cluster)
 
     assert create(person, addresses, accept=True)
+    assert f"Zone a -> {zones.count('a')} nodes" in person.seen
     zone_of = {node.node_id: node.zone for node in cluster.nodes}
     assert sum(zone_of[node.master_id] == node.zone for node in cluster.nodes if node.master_id) == (zones == "aaaabc")
     assert all(text in line for text, line in zip(warnings, person.complaints.splitlines(), strict=True))
