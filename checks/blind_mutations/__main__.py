@@ -50,7 +50,8 @@ def main() -> int:
         instrument(copy, mutations)
         (copy / "mutations.json").write_text(json.dumps(mutations))
     shutil.copytree(ROOT / "tests", copy / "tests", ignore=_NOT_COPIED, dirs_exist_ok=True)
-    command = [sys.executable, "-m", "pytest", "-q", "--tb=no", "-p", "checks.blind_mutations.trial"]
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=no"]
+    command += ["-p", "tests.support.tiers", "-p", "checks.blind_mutations.trial"]
     command += ["-m", "not isolated"]  # These tests count steps, which the switches add to.
     command += [f"--mutations={options.numbers}", f"--seconds={options.seconds}", *for_pytest]
     environment = {**os.environ, "PYTHONPATH": str(copy), "PYTHONHASHSEED": "0"}
