@@ -242,7 +242,6 @@ def limits() -> Iterator[None]:
     try:
         yield
     finally:
-        gc.unfreeze()
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         resource.setrlimit(resource.RLIMIT_AS, before)
         signal.signal(signal.SIGVTALRM, handler)

@@ -25,7 +25,6 @@ def collector() -> Iterator[Collector]:
     collector.start()
     yield collector
     gc.set_threshold(*thresholds)
-    gc.unfreeze()
     if not was_enabled:
         gc.disable()
 
