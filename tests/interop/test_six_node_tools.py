@@ -43,10 +43,11 @@ def test_create(kind: Kind, cli: Creation) -> None:
 
 @pytest.mark.parametrize("cli", CLIS)
 def test_create_refuses_nodes_that_hold_something(kind: Kind, cli: Creation) -> None:
-    with ClusterFixture(masters=3, replicas=0, kind=kind, create="none") as cluster:
-        cluster.nodes[1].call("CLUSTER", "MEET", "127.0.0.1", cluster.nodes[2].port)
+    with ClusterFixture(masters=4, replicas=0, kind=kind, create="none") as cluster:
+        *listed, stranger = cluster.nodes
+        cluster.nodes[1].call("CLUSTER", "MEET", "127.0.0.1", stranger.port)
         eventually(lambda: len(nodes_seen_by(cluster.nodes[1])) == 2)
-        addresses = [node.address for node in cluster.nodes]
+        addresses = [node.address for node in listed]
         if cli == "redis-cli":
             done = redis_cli(cluster.nodes[0].port, "--cluster", "create", *addresses, "--cluster-yes")
         else:

@@ -69,7 +69,8 @@ def _unproven_connections() -> None:
         Mock(nodes=["myself"]), Settings(cluster_token=(b"a" * 16,)), Mock(), [listener], None, Mock()
     )
     bus_listener.open(Mock())
-    bus_listener.pump()
+    while listener.accept.call_count < len(arrivals) - 2:  # Each round accepts only some.
+        bus_listener.pump()
     capped(bus_listener.pump)
     assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
 
