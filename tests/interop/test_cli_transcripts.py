@@ -182,6 +182,7 @@ def test_asking_about_a_cluster(cluster: ClusterFixture, command: str) -> None:
         assert ours.returncode == 0
 
 
+@pytest.mark.slow
 def test_checking_for_multiple_owners(cluster: ClusterFixture) -> None:
     theirs, ours = both("check", cluster.nodes[0].address, options=("search-multiple-owners",))
 

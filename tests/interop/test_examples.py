@@ -48,6 +48,7 @@ def test_the_readme(six_node: ExampleTerminal) -> None:
     assert not (six_node.example / "data").exists()
 
 
+@pytest.mark.slow
 def test_the_client_of_the_six_nodes(six_node: ExampleTerminal) -> None:
     six_node.type_page("examples/six-node/README.md")
 
@@ -83,6 +84,7 @@ def test_a_port_that_the_user_has_chosen_is_not_changed(six_node: ExampleTermina
     assert not (six_node.example / "data").exists()
 
 
+@pytest.mark.slow
 def test_the_client_and_a_second_start_follow_to_other_ports(six_node: ExampleTerminal) -> None:
     first = six_node.ports[7000] + six_node.step
     with taken(six_node.ports[7000]):

@@ -35,6 +35,7 @@ def unchanging_data(masters: Sequence[Server]) -> dict[Any, Any]:
     return {name: fact for master in masters for name, fact in data(master, (0,)).items() if name not in written}
 
 
+@pytest.mark.slow
 def test_from_redis_8_to_valkey_9_and_back_under_load() -> None:
     with ClusterFixture(masters=2, kind="redis-8.0") as cluster, ExitStack() as stack:
         old = cluster.prevent_failovers().nodes

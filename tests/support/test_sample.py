@@ -6,7 +6,7 @@ SLOW = [f"test_{size}.py::test[{case}]" for size in (1, 2, 3, 60) for case in ra
 
 
 def test_every_sample_has_each_file_and_the_samples_reach_every_test():
-    samples = [draw(SLOW, [], str(seed)) for seed in range(100)]
+    samples = [draw(SLOW, [], str(seed)) for seed in range(200)]
 
     assert all(len({test.partition("::")[0] for test in sample}) == 4 for sample in samples)
     assert set().union(*samples) == set(SLOW)
