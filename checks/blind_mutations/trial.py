@@ -52,6 +52,11 @@ def _append(path: Path, key: object, value: object) -> None:
         print(json.dumps([key, value]), file=file)
 
 
+def _version_of(item: pytest.Item) -> str:
+    """Name a test with its file's checksum, so that an edit discards its earlier findings."""
+    return f"{item.nodeid} {_checksum(item)}"
+
+
 class Trial:
     def __init__(self) -> None:
         self._switches = importlib.import_module("cluster.switches")
@@ -66,14 +71,17 @@ class Trial:
         print(f"{len(passed)} tests count, and {len(items) - len(passed)} fail without a mutation")
         mutations = [Mutation(*fields) for fields in json.loads(Path("mutations.json").read_text())]
         numbers = session.config.getoption("--mutations")
-        for number in sorted(set(numbers) - _read(_FOUND).keys()):
+        detectors = {_version_of(item) for item in passed}
+        found = {number for number, detector in _read(_FOUND).items() if detector in detectors}
+        for number in sorted(set(numbers) - found):
             covering = [item for item in passed if number in self._coverage[item.nodeid]["reached"]]
             chosen = self._choose(covering, mutations[number], session.config.getoption("--seconds"))
             if detector := self._find(chosen, number):
-                _append(_FOUND, number, detector.nodeid)
+                _append(_FOUND, number, _version_of(detector))
+                found.add(number)
             else:
                 print(f"{number} survives {len(chosen)} of {len(covering)} tests: {mutations[number]}", flush=True)
-        print(f"{len(_read(_FOUND).keys() & numbers)} of {len(numbers)} mutations found")
+        print(f"{len(found.intersection(numbers))} of {len(numbers)} mutations found")
         return True
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:

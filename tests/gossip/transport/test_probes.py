@@ -113,7 +113,7 @@ def test_a_connection_is_replaced_before_its_packet_is_complete(peer: Peer, monk
     assert received == probes.BUS_HEAD.ljust(len(received), b"\0") and len(received) <= probes.BYTES_MAX
 
 
-def test_attempts_to_connect_keep_their_distance(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_attempts_to_connect_are_rate_limited(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
     drop_packets(peer.listener)
     opened = Mock(wraps=Network().socket)
     monkeypatch.setattr(Network, "socket", opened)
