@@ -257,7 +257,7 @@ s by default.
 the CLI costs at that size, and not that 1,000 real nodes converge. Half of the nodes are masters, and the node timeout
 is 15 s. They mirror the real node's gossip, and fail in the same way for both servers. A *stall* is the CPU time that
 the node spends while a client's `PING` waits, so it excludes waits for the disk. The figures during failures include
-50 such `PING`s a second.
+50 such `PING`s a second. These parts measured the build that pip compiles.
 
 A machine is "unplugged" by making the bridge drop the packets of its network namespace, and the outage lasts until a
 client on another machine can write again. Servers use their default timeouts unless the row says otherwise, and the
