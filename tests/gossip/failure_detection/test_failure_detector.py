@@ -166,7 +166,7 @@ def test_the_silence_of_a_killed_node_begins_when_its_connection_breaks() -> Non
 
 def test_a_refused_connection_counts_as_an_unanswered_ping() -> None:
     """Otherwise the failure of a node to which no ping can be sent would never be noticed."""
-    bench = EngineHarness()
+    bench = EngineHarness(loglevel="verbose")
     peer = bench.peer("a", linked=False)
     (opened,) = of_kind(bench.tick(), OpenLink)
     peer.ping_sent_ms = 0
