@@ -193,13 +193,15 @@ class Failback:
             return Event.SERVES if state.health is ClusterHealth.OK else Event.IS_MASTER
         if not (state.rules.can_lose_data and master.rules.can_lose_data):
             return Event.IS_TOO_LATE
+        is_overdue = ctx.age_ms(self._began_ms) > ctx.node_timeout_ms and not self._is_declared
         if master.repl_offset_ms or (self._is_declared and master.is_fail):
             if state.has_foreign_data or not self._is_in_time(master):
                 return Event.IS_TOO_LATE
             if self._awaits_history(master):
-                return None
+                # Redis never closes the window, so an answer after an hour would roll back an hour of writes.
+                is_redis = master.persistence_level == persistence_levels.UNKNOWN
+                return Event.IS_TOO_LATE if is_redis and is_overdue else None
             return Event.ROLLS_NOTHING_BACK if self._rolls_nothing_back(master) else Event.IS_IN_TIME
-        is_overdue = ctx.age_ms(self._began_ms) > ctx.node_timeout_ms and not self._is_declared
         return Event.SUCCESSOR_IS_UNRESPONSIVE if is_overdue else None
 
     def _is_in_time(self, master: Node) -> bool:

@@ -363,6 +363,7 @@ def test_a_redis_successor_is_asked_for_its_promotion_until_it_answers(next_offs
     bench.role.note_start(DataFiles("bb", history=parse_history(history(("1", 900)))))
     bench.on_handover()
     bench.a.persistence_level = persistence_levels.UNKNOWN
+    bench.ctx.settings.cluster_node_timeout = 10 * HISTORY_MS
     for elapsed_ms, requests in ((0, 1), (HISTORY_MS - 1, 0), (1, 1), (2 * HISTORY_MS, 1)):
         bench.a.answered_ms = bench.now_ms + elapsed_ms
         assert len(of_kind(bench.step(elapsed_ms), AskForHistory)) == requests
@@ -372,3 +373,14 @@ def test_a_redis_successor_is_asked_for_its_promotion_until_it_answers(next_offs
     bench.a.history = str(history_of_info(info | {"second_repl_offset": next_offset}))
 
     assert requests_votes(bench) is is_backup
+
+
+@pytest.mark.parametrize("waited_ms", [TIMEOUT_MS, TIMEOUT_MS + 1])
+def test_a_redis_successor_that_does_not_answer_in_time_keeps_its_role(waited_ms: int) -> None:
+    bench = Harness(failback_master_id=MY_ID)
+    bench.state.restart.stop_record = f"{bench.state.to_unix_ms(bench.now_ms)},aa,{BY_CONTENT}"
+    bench.role.note_start(DataFiles("bb", history=parse_history(history(("1", 900)))))
+    bench.on_handover()
+    bench.a.persistence_level = persistence_levels.UNKNOWN
+
+    assert bool(of_kind(bench.step(waited_ms), StartReplication)) is (waited_ms > TIMEOUT_MS)
