@@ -5,9 +5,9 @@ files and start it, and replica B resyncs from the backup. Here B takes over whe
 crashes, and would overwrite the backup. B's promotion is therefore reversible until Redis would have replaced A.
 
 After a handover, the shard's nodes name A in nodes.conf and in their messages during this *failback window*. It ends
-when A is marked as FAIL or returns without a backup. If B does not support failback, as with Redis, the time since the
-shutdown decides. After a crash, B reports Condition.WAS_ELECTED_EARLY for a node timeout. A declared restore needs no
-window.
+when A is marked as FAIL or returns without a backup. If B does not support failback, as with Redis, A has one node
+timeout to start, and another to win its election. After a crash, B reports Condition.WAS_ELECTED_EARLY for a node
+timeout. A declared restore needs no window.
 
 Files count as a backup if an operator has put them in place (replication/data_files.py), or if A has handed over but
 its nodes.conf still shows it as a master, and so was restored too. An empty data set never counts, nor does the
@@ -188,28 +188,30 @@ class Failback:
             self._handle(event)
 
     def _event(self, master: Node | None) -> Event | None:
-        ctx, state = self._ctx, self._ctx.state
+        state = self._ctx.state
         if master is None:
             return Event.SERVES if state.health is ClusterHealth.OK else Event.IS_MASTER
         if not (state.rules.can_lose_data and master.rules.can_lose_data):
             return Event.IS_TOO_LATE
-        is_overdue = ctx.age_ms(self._began_ms) > ctx.node_timeout_ms and not self._is_declared
         if master.repl_offset_ms or (self._is_declared and master.is_fail):
             if state.has_foreign_data or not self._is_in_time(master):
                 return Event.IS_TOO_LATE
             if self._awaits_history(master):
-                # Redis never closes the window, so an answer after an hour would roll back an hour of writes.
-                is_redis = master.persistence_level == persistence_levels.UNKNOWN
-                return Event.IS_TOO_LATE if is_redis and is_overdue else None
+                return None
             return Event.ROLLS_NOTHING_BACK if self._rolls_nothing_back(master) else Event.IS_IN_TIME
-        return Event.SUCCESSOR_IS_UNRESPONSIVE if is_overdue else None
+        return Event.SUCCESSOR_IS_UNRESPONSIVE if self._is_overdue and not self._is_declared else None
+
+    @property
+    def _is_overdue(self) -> bool:
+        return self._ctx.age_ms(self._began_ms) > self._ctx.node_timeout_ms
 
     def _is_in_time(self, master: Node) -> bool:
         """Return whether Redis would not have replaced this node yet, or whether that does not matter."""
         if self._is_declared or (self._loaded.is_restored and Condition.WAS_ELECTED_EARLY in master.condition):
             return True
         if master.persistence_level == persistence_levels.UNKNOWN:
-            return self._was_down_briefly
+            # Redis never closes the window, so an election won after an hour would roll back an hour of writes.
+            return self._was_down_briefly and not self._is_overdue
         return master.failback_master == short_id(self._ctx.state.myself.node_id)
 
     def _forget_history(self) -> None:

@@ -376,11 +376,18 @@ def test_a_redis_successor_is_asked_for_its_promotion_until_it_answers(next_offs
 
 
 @pytest.mark.parametrize("waited_ms", [TIMEOUT_MS, TIMEOUT_MS + 1])
-def test_a_redis_successor_that_does_not_answer_in_time_keeps_its_role(waited_ms: int) -> None:
+@pytest.mark.parametrize("awaits", ["INFO", "votes", "votes, with files that name no offset"])
+def test_a_redis_successor_keeps_its_role_after_a_node_timeout(awaits: str, waited_ms: int) -> None:
     bench = Harness(failback_master_id=MY_ID)
     bench.state.restart.stop_record = f"{bench.state.to_unix_ms(bench.now_ms)},aa,{BY_CONTENT}"
-    bench.role.note_start(DataFiles("bb", history=parse_history(history(("1", 900)))))
+    files = None if "no offset" in awaits else parse_history(history(("1", 899)))
+    bench.role.note_start(DataFiles("bb", history=files))
     bench.on_handover()
     bench.a.persistence_level = persistence_levels.UNKNOWN
+    bench.a.history = history(("2", 1000), ("1", 900)) if awaits == "votes" else None
+    assert requests_votes(bench) is (awaits != "INFO")
 
-    assert bool(of_kind(bench.step(waited_ms), StartReplication)) is (waited_ms > TIMEOUT_MS)
+    effects = bench.step(waited_ms)
+
+    assert bool(of_kind(effects, StartReplication)) is (waited_ms > TIMEOUT_MS)
+    assert bench.state.manual.can_start is (awaits != "INFO" and waited_ms <= TIMEOUT_MS)
