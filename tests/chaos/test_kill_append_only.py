@@ -79,6 +79,7 @@ class Writer:
         count = sum(found)
         assert found == [1] * count + [0] * (self.sent - count), "a gap: not a prefix of what was written"
         assert count not in self.transaction[:-1], "a part of a transaction"
+        self.transaction = range(0)  # If it is lost, single writes will reuse its numbers.
         return count
 
 
