@@ -61,7 +61,7 @@ def test_a_start_that_fails_says_why(tmp_path: Path) -> None:
         "import os, sys, trio, cluster.node.process.launch as launch;"
         "fail = lambda error: (_ for _ in ()).throw(error);"
         "fork, run = OSError(11, os.strerror(11)), KeyError('reason');"
-        "os.fork = lambda: fail(fork); trio.run = lambda *_: fail(run);"
+        "os.fork = lambda: fail(fork); trio.run = lambda *_, **__: fail(run);"
         "sys.exit(launch.run_process(['node', '--port', '0', '--unixsocket', 'sock', '--dir', *sys.argv[1:]]))"
     )
     environment = {**os.environ, "PYTHONPATH": str(REPOSITORY)}
