@@ -6,8 +6,8 @@ crashes, and would overwrite the backup. B's promotion is therefore reversible u
 
 After a handover, the shard's nodes name A in nodes.conf and in their messages during this *failback window*. It ends
 when A is marked as FAIL or returns without a backup. If B does not support failback, as with Redis, A has one node
-timeout to start, and another to win its election. After a crash, B reports Condition.WAS_ELECTED_EARLY for a node
-timeout. A declared restore needs no window.
+timeout to start, and another to load and win its election. After a crash, B reports Condition.WAS_ELECTED_EARLY for a
+node timeout. A declared restore needs no window.
 
 Files count as a backup if an operator has put them in place (replication/data_files.py), or if A has handed over but
 its nodes.conf still shows it as a master, and so was restored too. An empty data set never counts, nor does the
@@ -188,7 +188,7 @@ class Failback:
             self._handle(event)
 
     def _event(self, master: Node | None) -> Event | None:
-        state = self._ctx.state
+        ctx, state = self._ctx, self._ctx.state
         if master is None:
             return Event.SERVES if state.health is ClusterHealth.OK else Event.IS_MASTER
         if not (state.rules.can_lose_data and master.rules.can_lose_data):
@@ -199,11 +199,8 @@ class Failback:
             if self._awaits_history(master):
                 return None
             return Event.ROLLS_NOTHING_BACK if self._rolls_nothing_back(master) else Event.IS_IN_TIME
-        return Event.SUCCESSOR_IS_UNRESPONSIVE if self._is_overdue and not self._is_declared else None
-
-    @property
-    def _is_overdue(self) -> bool:
-        return self._ctx.age_ms(self._began_ms) > self._ctx.node_timeout_ms
+        is_overdue = ctx.age_ms(self._began_ms) > ctx.node_timeout_ms and not self._is_declared
+        return Event.SUCCESSOR_IS_UNRESPONSIVE if is_overdue else None
 
     def _is_in_time(self, master: Node) -> bool:
         """Return whether Redis would not have replaced this node yet, or whether that does not matter."""
@@ -211,7 +208,8 @@ class Failback:
             return True
         if master.persistence_level == persistence_levels.UNKNOWN:
             # Redis never closes the window, so an election won after an hour would roll back an hour of writes.
-            return self._was_down_briefly and not self._is_overdue
+            uptime_ms = self._ctx.age_ms(self._ctx.state.health_clock.started_ms)
+            return self._was_down_briefly and uptime_ms <= self._ctx.node_timeout_ms
         return master.failback_master == short_id(self._ctx.state.myself.node_id)
 
     def _forget_history(self) -> None:

@@ -391,3 +391,15 @@ def test_a_redis_successor_keeps_its_role_after_a_node_timeout(awaits: str, wait
 
     assert bool(of_kind(effects, StartReplication)) is (waited_ms > TIMEOUT_MS)
     assert bench.state.manual.can_start is (awaits != "INFO" and waited_ms <= TIMEOUT_MS)
+
+
+@pytest.mark.parametrize("load_ms", [TIMEOUT_MS, TIMEOUT_MS + 1])
+def test_the_time_of_loading_counts_against_a_redis_successor(load_ms: int) -> None:
+    bench = Harness(failback_master_id=MY_ID)
+    bench.state.restart.stop_record = f"{bench.state.to_unix_ms(bench.now_ms)},aa,{BY_CONTENT}"
+    bench.step(load_ms)
+    bench.role.note_start(OTHER)
+    bench.on_handover()
+    bench.a.persistence_level = persistence_levels.UNKNOWN
+
+    assert bool(of_kind(bench.step(), StartReplication)) is (load_ms > TIMEOUT_MS)
