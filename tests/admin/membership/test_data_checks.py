@@ -153,7 +153,8 @@ def test_a_new_node_gets_the_users_that_all_nodes_have(monkeypatch: pytest.Monke
         if words[1] == b"SETUSER":
             created.append(words[2])
             return ErrorReply("ERR Syntax error") if is_refused else b"OK"
-        names = [b"default", *[b"app"] * (node.address != NEW), *[b"former"] * (node.address == B)]
+        has_app = node.address != NEW or (b"app" in created and not is_refused)
+        names = [b"default", *[b"app"] * has_app, *[b"former"] * (node.address == B)]
         return [b"user %b on" % name for name in names]
 
     monkeypatch.setattr(ModelNode, "do_acl", acl, raising=False)
