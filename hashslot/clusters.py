@@ -433,7 +433,7 @@ class Cluster(ServerSet):
         views = views_of(nodes)
         for master in lost:
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
-            voters = [node for node in replicas if _durable_position(node)]
+            voters = [node for node in replicas if _has_intact_log(node)]
             voters = [node for node in voters if not self._faults.active("loading", on=node)]
             if len(voters) > (1 + self.replica_count) // 2:
                 successor = max(_by_priority(voters), key=_durable_position)
@@ -608,7 +608,18 @@ def _may_take_over(replica: Server) -> bool:
     with contextlib.suppress(ReplyError, IndexError):
         if setting_of(replica, "cluster-replica-no-failover") == b"yes":
             return False
+    return _has_replicated(replica)
+
+
+def _has_replicated(replica: Server) -> bool:
+    """Return whether a replica has been connected to a master since its start."""
     return replica.info("replication").get("master_link_down_since_seconds") != "-1"
+
+
+def _has_intact_log(member: Server) -> bool:
+    """Return whether a member's vote counts while another is absent. After a restart, that needs fsync or a master."""
+    is_proven = _has_replicated(member) or _durable_field(member, "storage") == "synced"
+    return is_proven and bool(_durable_position(member))
 
 
 def _durable_field(node: Server, name: str) -> str:

@@ -64,3 +64,18 @@ def test_a_cluster_that_lacks_a_shard(fault):
         getattr(servers, fault)("master-1", noticed=True)
         with pytest.raises(TimeoutError, match=f"active faults: {fault} on master-1"):
             servers.wait_until_ok()
+
+
+@pytest.mark.parametrize(("appendfsync", "elects"), [("everysec", False), ("always", True)])
+def test_a_partition_waits_for_an_election_only_if_a_restarted_member_can_vouch_for_its_data(appendfsync, elects):
+    with hashslot.Shard(directives={"appendonly": True, "appendfsync": appendfsync}) as shard:
+        shard.master.call("SET", "order", "paid")
+        replicas = shard.replicas
+        shard.partition(replicas[:1], noticed=True)
+        shard.restart(replicas[0])
+
+        shard.partition(replicas, noticed=True)
+
+        assert any(node.info("replication")["role"] == "master" for node in replicas) is elects
+        shard.heal()
+        assert shard.master.call("GET", "order") == b"paid"
