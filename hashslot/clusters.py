@@ -433,9 +433,9 @@ class Cluster(ServerSet):
         views = views_of(nodes)
         for master in lost:
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
-            voters = [node for node in replicas if _has_intact_log(node)]
+            voters = [node for node in replicas if _durable_position(node)]
             voters = [node for node in voters if not self._faults.active("loading", on=node)]
-            if len(voters) > (1 + self.replica_count) // 2:
+            if _can_elect(voters, 1 + self.replica_count):
                 successor = max(_by_priority(voters), key=_durable_position)
                 with contextlib.suppress(ReplyError):  # Another replica has won.
                     successor.call("CLUSTER", "FAILOVER", "FORCE")
@@ -464,6 +464,16 @@ class Cluster(ServerSet):
         views = views_of(self._reachable())
         compared = {view.id for node, view in views.items() if not self._awaits_election(node)}
         return len({frozenset(view.voters & compared) for view in views.values()}) == 1
+
+    def _is_syncing(self, server: Server) -> bool:
+        """Also return True until a durable shard's master has confirmed a member's data, which its vote needs."""
+        if super()._is_syncing(server):
+            return True
+        master = self._master_in(server.info("replication")) if self._is_durable else None
+        if master is None or not self._stalled().isdisjoint((server, master)):
+            return False
+        own, of_master = (fields(node.call("CLUSTER", "INFO")).get("durable_state") for node in (server, master))
+        return (own, of_master) == ("fail", "ok")
 
     def _can_serve_replicas(self, server: Server) -> bool:
         return super()._can_serve_replicas(server) and not self._awaits_election(server)
@@ -616,10 +626,13 @@ def _has_replicated(replica: Server) -> bool:
     return replica.info("replication").get("master_link_down_since_seconds") != "-1"
 
 
-def _has_intact_log(member: Server) -> bool:
-    """Return whether a member's vote counts while another is absent. After a restart, that needs fsync or a master."""
-    is_proven = _has_replicated(member) or _durable_field(member, "storage") == "synced"
-    return is_proven and bool(_durable_position(member))
+def _can_elect(voters: list[Server], members: int) -> bool:
+    """Return whether these members of a durable shard are a majority, and every majority has one of their intact logs.
+
+    After a restart, a log is intact only if it was synced, or once the member has replicated again.
+    """
+    intact = sum(_has_replicated(node) or _durable_field(node, "storage") == "synced" for node in voters)
+    return 2 * len(voters) > members and 2 * intact >= members
 
 
 def _durable_field(node: Server, name: str) -> str:

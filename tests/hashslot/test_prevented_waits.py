@@ -66,9 +66,11 @@ def test_a_cluster_that_lacks_a_shard(fault):
             servers.wait_until_ok()
 
 
-@pytest.mark.parametrize(("appendfsync", "elects"), [("everysec", False), ("always", True)])
-def test_a_partition_waits_for_an_election_only_if_a_restarted_member_can_vouch_for_its_data(appendfsync, elects):
-    with hashslot.Shard(directives={"appendonly": True, "appendfsync": appendfsync}) as shard:
+@pytest.mark.parametrize(
+    ("count", "appendfsync", "elects"), [(2, "everysec", False), (2, "always", True), (3, "everysec", True)]
+)
+def test_a_partition_waits_for_an_election_only_with_enough_intact_logs(count, appendfsync, elects):
+    with hashslot.Shard(replicas=count, directives={"appendonly": True, "appendfsync": appendfsync}) as shard:
         shard.master.call("SET", "order", "paid")
         replicas = shard.replicas
         shard.partition(replicas[:1], noticed=True)
@@ -79,3 +81,10 @@ def test_a_partition_waits_for_an_election_only_if_a_restarted_member_can_vouch_
         assert any(node.info("replication")["role"] == "master" for node in replicas) is elects
         shard.heal()
         assert shard.master.call("GET", "order") == b"paid"
+
+
+def test_a_restarted_member_can_elect_the_next_master_at_once():
+    with hashslot.Shard() as shard:
+        for number in range(1, 4):
+            assert shard.master.call("INCR", "orders") == number
+            shard.restart(shard.kill(shard.master))
