@@ -470,7 +470,7 @@ class Cluster(ServerSet):
         if super()._is_syncing(server):
             return True
         master = self._master_in(server.info("replication")) if self._is_durable else None
-        if master is None or not self._stalled().isdisjoint((server, master)):
+        if master is None or server in self._stalled() or not self._can_serve_replicas(master):
             return False
         own, of_master = (fields(node.call("CLUSTER", "INFO")).get("durable_state") for node in (server, master))
         return (own, of_master) == ("fail", "ok")
