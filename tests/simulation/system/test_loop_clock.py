@@ -10,7 +10,7 @@ import os, time, trio
 from cluster.machine import MACHINE
 
 async def print_phase():
-    offset_s = max(trio.current_time() - time.perf_counter() for _ in range(10))
+    offset_s = max(trio.current_time() - time.monotonic() for _ in range(10))
     print(int(offset_s * 100) % 10, flush=True)
     return 0
 
