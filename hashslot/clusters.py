@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 from collections.abc import Iterator, Sequence
 from functools import partial
 from inspect import signature
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 from hashslot.cluster_views import View, first_slot, master_of_slots, views_of
 from hashslot.connection import as_bytes
 from hashslot.directives import values_of, word_of
+from hashslot.durable_members import can_elect, durable_field, durable_position, has_lost_its_data, has_replicated
 from hashslot.errors import FaultError, ReplyError, StartError
 from hashslot.faults import Fault
 from hashslot.injection import answering, exclusive, setting_of
@@ -433,10 +433,10 @@ class Cluster(ServerSet):
         views = views_of(nodes)
         for master in lost:
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
-            voters = [node for node in replicas if _durable_position(node)]
+            voters = [node for node in replicas if durable_position(node)]
             voters = [node for node in voters if not self._faults.active("loading", on=node)]
-            if _can_elect(voters, 1 + self.replica_count):
-                successor = max(_by_priority(voters), key=_durable_position)
+            if can_elect(voters, 1 + self.replica_count):
+                successor = max(_by_priority(voters), key=durable_position)
                 with contextlib.suppress(ReplyError):  # Another replica has won.
                     successor.call("CLUSTER", "FAILOVER", "FORCE")
                 what = f"a replica to take over from {master!r}"
@@ -447,7 +447,7 @@ class Cluster(ServerSet):
         self._follow_failovers()
         masters = [node for node, view in views_of(shard).items() if "master" in view.flags]
         is_stalled = not self._stalled().isdisjoint(shard)
-        return len(masters) == 1 and (is_stalled or all(_durable_field(node, "state") == "ok" for node in shard))
+        return len(masters) == 1 and (is_stalled or all(durable_field(node, "state") == "ok" for node in shard))
 
     def _elect(self, replica: Server, master_id: str) -> None:
         if self.is_hashslot:
@@ -482,8 +482,8 @@ class Cluster(ServerSet):
         """Return whether a node is in a durable shard without a master, whose election faults may prevent."""
         hindered = self._stalled() | self._faults.servers_with("kill", "pause")
         for shard in self._durable_shards:
-            if server in shard and (hindered.intersection(shard) or _has_lost_its_data(shard)):
-                return not any(node in shard and _durable_field(node, "state") == "ok" for node in self._writable())
+            if server in shard and (hindered.intersection(shard) or has_lost_its_data(shard)):
+                return not any(node in shard and durable_field(node, "state") == "ok" for node in self._writable())
         return False
 
     @property
@@ -491,7 +491,7 @@ class Cluster(ServerSet):
         return [self.nodes[first :: self.master_count] for first in range(self.master_count) if self._is_durable]
 
     def _obstacle_to_recovery(self) -> str:
-        for shard in filter(_has_lost_its_data, self._durable_shards):
+        for shard in filter(has_lost_its_data, self._durable_shards):
             return (
                 f"the durable shard of {shard[0].name} cannot elect a master, because most of its members have "
                 "restarted without their data. With the directive appendonly yes, a killed server keeps them"
@@ -618,35 +618,7 @@ def _may_take_over(replica: Server) -> bool:
     with contextlib.suppress(ReplyError, IndexError):
         if setting_of(replica, "cluster-replica-no-failover") == b"yes":
             return False
-    return _has_replicated(replica)
-
-
-def _has_replicated(replica: Server) -> bool:
-    """Return whether a replica has been connected to a master since its start."""
-    return replica.info("replication").get("master_link_down_since_seconds") != "-1"
-
-
-def _can_elect(voters: list[Server], members: int) -> bool:
-    """Return whether these members of a durable shard are a majority, and every majority has one of their intact logs.
-
-    After a restart, a log is intact only if it was synced, or once the member has replicated again.
-    """
-    intact = sum(_has_replicated(node) or _durable_field(node, "storage") == "synced" for node in voters)
-    return 2 * len(voters) > members and 2 * intact >= members
-
-
-def _durable_field(node: Server, name: str) -> str:
-    return fields(node.call("CLUSTER", "INFO"))[f"durable_{name}"]
-
-
-def _has_lost_its_data(shard: list[Server]) -> bool:
-    """Return whether a majority of a durable shard runs without data, and no elected master can send them any."""
-    running = [node for node in shard if node.is_reachable]
-    empty = [node for node in running if not _durable_position(node)]
-    if 2 * len(empty) <= len(shard):
-        return False
-    masters = [node for node, view in views_of(running).items() if "master" in view.flags]
-    return all(b"durable_elected:no" in node.call("CLUSTER", "INFO") for node in masters)
+    return has_replicated(replica)
 
 
 def _by_priority(replicas: list[Server]) -> list[Server]:
@@ -659,11 +631,6 @@ def _by_priority(replicas: list[Server]) -> list[Server]:
         return 0
 
     return sorted(replicas, key=priority) if len(replicas) > 1 else replicas
-
-
-def _durable_position(node: Server) -> list[int]:
-    """Return the term and the index, or nothing."""
-    return [int(number) for number in re.findall(r"\d+", _durable_field(node, "position"))]
 
 
 def _slots_of(shard: int, masters: int) -> str:
