@@ -59,7 +59,7 @@ class Faults:
         """The ports of peers to which this node does not connect: client ports and bus ports."""
         self.delay_ms = 0
         self._refuses_writes = False
-        self._pretends_to_load = False
+        self.pretends_to_load = False
 
     @property
     def is_active(self) -> bool:
@@ -98,7 +98,7 @@ class Faults:
             case b"refuse-writes":
                 self._refuses_writes = True
             case b"load":
-                self._pretends_to_load = True
+                self.pretends_to_load = True
                 self._server.loader.begin_loading(1)
             case _:
                 self._await_commands(Effect(name), *(argument.encode("latin-1") for argument in arguments))
@@ -191,7 +191,7 @@ class Faults:
 
     def hides_load(self, client: Client, cmd: Command) -> bool:
         """Return whether a request runs despite a pretended load, because the test needs to know the nodes' roles."""
-        return self._pretends_to_load and _is_control(client) and cmd.name.startswith(b"cluster|")
+        return self.pretends_to_load and _is_control(client) and cmd.name.startswith(b"cluster|")
 
     def _delay(self, client: Client, argv: list[bytes]) -> bool:
         """Block a client, unless its request has waited already. Return whether the client is blocked."""
@@ -253,7 +253,7 @@ class Faults:
         self._listeners.clear()
         if server.bus is not None:
             server.bus.refused_ports = frozenset()
-        if self._pretends_to_load:
+        if self.pretends_to_load:
             server.loader.end_loading()
         set_time.shorten_waits(server, (LATE_REPLY,), _CENTURY_MS)
         server.faults = Faults(server, self._record)
