@@ -98,6 +98,8 @@ class Trial:
     def on_replica(self, below: str, stride: int) -> list[str]:
         """Fail the steps with which a replica applies the case. Return the violations."""
         with self._replica() as (_, apply):
+            apply()  # A handler's first call has more steps, and the stream may have other commands than the case.
+        with self._replica() as (_, apply):
             steps = run_traced(apply, below=below)
         return _violations(partial(self._fail_replica, below), steps, stride)
 
