@@ -558,3 +558,11 @@ def test_the_operator_repeats_a_refused_failover(steps: str, monkeypatch: pytest
     monkeypatch.setattr(Node, "try_command", refuse_the_first)
     tell(Story(0, steps_in(steps)))
     assert next(attempts) > 1
+
+
+def test_a_restore_may_fail_if_its_node_is_marked_as_failed_just_after_the_load() -> None:
+    steps = """
+        load-time 100|400; set repl-diskless-load swapdb|on-empty-db; set cluster-stop-wait 0|3|3; set maxmemory 1500kb
+        form 6 1; clients log; call-operator; hurry 200; wait 150..300; restore-snapshot any-ordinary-master 0|200
+    """
+    tell(Story(82, steps_in(steps), {"compatible_with": "redis-8.0"}))

@@ -69,10 +69,17 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
         yield Wait(pause_ms)
         master.start()
         world.converge()
-        if not master.is_master and world.checker.roles[master].flagged_by:
-            return  # A slow load has outlasted the failback window, which ends with FAIL.
+        if _may_have_missed_failback(world, master) and values != {item: item.value_on(master) for item in values}:
+            return
         for item, value in values.items():
             world.checker.replies.expect(item, [value])
+
+
+def _may_have_missed_failback(world: World, node: Node) -> bool:
+    """Return whether a slow load may have outlasted the failback window, which ends with FAIL."""
+    role = world.checker.roles[node]
+    is_late = role.loaded_ms - node.ended_ms > node.settings.cluster_node_timeout
+    return bool(role.flagged_by) or (node.in_cluster and is_late)
 
 
 def _put_in_place(node: Node, snapshot: bytes) -> None:
