@@ -41,6 +41,14 @@ def test_a_snapshot_that_reaches_the_promotion_is_no_backup(end: str) -> None:
     assert former.has_logged("are no backup")
 
 
+def test_a_node_recognises_its_own_aof_without_asking_the_successor() -> None:
+    world, former, _ = start(appendonly=True)
+    perform(world, "stop node0; wait 300")
+
+    assert value_after_return(world) == b"last"
+    assert not former.has_logged("My data files")
+
+
 def test_a_copy_of_the_successors_aof_is_no_backup() -> None:
     world, former, successor = start(appendonly=True)
     perform(world, "stop node0; wait 300")
