@@ -15,6 +15,7 @@ pytestmark = pytest.mark.ci
 
 KEY = tag_of(0).decode()
 SNAPSHOT = f"{DIR}/dump.rdb"
+ABOUT_FILES = "My data files"
 
 
 def start(*, appendonly: bool) -> tuple[BareWorld, Node, Node]:
@@ -38,7 +39,7 @@ def test_a_snapshot_that_reaches_the_promotion_is_no_backup(end: str) -> None:
     former.disk.write(SNAPSHOT, successor.disk.read(SNAPSHOT))
 
     assert value_after_return(world) == b"last"
-    assert former.has_logged("are no backup")
+    assert former.has_logged(f"{ABOUT_FILES} are no backup")
 
 
 def test_a_node_recognises_its_own_aof_without_asking_the_successor() -> None:
@@ -46,7 +47,7 @@ def test_a_node_recognises_its_own_aof_without_asking_the_successor() -> None:
     perform(world, "stop node0; wait 300")
 
     assert value_after_return(world) == b"last"
-    assert not former.has_logged("My data files")
+    assert not former.has_logged(ABOUT_FILES)
 
 
 def test_a_copy_of_the_successors_aof_is_no_backup() -> None:
