@@ -9,7 +9,7 @@ from __future__ import annotations
 import gc
 import tracemalloc
 from collections.abc import Iterator
-from itertools import islice
+from itertools import islice, pairwise
 from pathlib import Path
 from random import Random
 
@@ -191,31 +191,42 @@ def _used_after_cleaning(bench: ServerHarness) -> int:
     return _allocated(bench)
 
 
+def _growth_per_round(used: list[int]) -> int:
+    """Return the smallest growth between two measurements, because a leak shows in every round.
+
+    A single jump is no leak. When Python rebuilds a dict that is older than the trace, tracemalloc counts the new table
+    but not the release of the old one. An example is the simulator's dict of all sockets of the process.
+    """
+    return min(after - before for before, after in pairwise(used))
+
+
 @pytest.mark.parametrize("name", _STORIES)
 @pytest.mark.usefixtures("_traced")
 def test_clients_that_wait_subscribe_or_leave_keep_nothing(bench: ServerHarness, name: str) -> None:
     for _ in range(3):
         _tell(bench, _STORIES[name])
     gc.collect()
-    before = _used_after_cleaning(bench)
-    for _ in range(100):
-        _tell(bench, _STORIES[name])
-    assert not gc.collect()
-    assert _used_after_cleaning(bench) - before < 100 * 500
+    used = [_used_after_cleaning(bench)]
+    for _round in range(2):
+        for _ in range(50):
+            _tell(bench, _STORIES[name])
+        assert not gc.collect()
+        used.append(_used_after_cleaning(bench))
+    assert _growth_per_round(used) < 50 * 500, used
 
 
 @pytest.mark.usefixtures("_traced")
 def test_the_same_requests_need_no_more_memory_the_next_time(bench: ServerHarness) -> None:
     used: list[int] = []
     asked = 0
-    for _ in range(3):
+    for _ in range(4):
         asked = sum(1 for _request in _all(bench, step=7))
         while RECLAIMER.drain(1_000_000):
             pass
         used.append(_allocated(bench))
     assert asked > 100
     # The slow log and the ACL log need some memory. Each request was sent in five ways.
-    assert used[2] - used[1] < 5 * 100 * asked, used
+    assert _growth_per_round(used[1:]) < 5 * 100 * asked, used
 
 
 @pytest.mark.parametrize("script", ["return redis.call('GET')", "return redis.pcall('GET')", "return redis.sha1hex()"])
