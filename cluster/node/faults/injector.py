@@ -99,7 +99,7 @@ class Faults:
                 self._refuses_writes = True
             case b"load":
                 self.pretends_to_load = True
-                self._server.loader.begin_loading(1)
+                self._server.loader.pretend(is_loading=True)
             case _:
                 self._await_commands(Effect(name), *(argument.encode("latin-1") for argument in arguments))
 
@@ -254,7 +254,8 @@ class Faults:
         if server.bus is not None:
             server.bus.refused_ports = frozenset()
         if self.pretends_to_load:
-            server.loader.end_loading()
+            server.loader.pretend(is_loading=False)
+            server.aof_adapter.data_set_is_settled()  # A full sync may have stopped the file.
         set_time.shorten_waits(server, (LATE_REPLY,), _CENTURY_MS)
         server.faults = Faults(server, self._record)
         server.conditions.refresh()

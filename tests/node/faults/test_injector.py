@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -63,6 +64,26 @@ def test_a_server_that_pretends_to_load_still_takes_orders(client: HarnessClient
     assert client.ask(b"GET", b"k").startswith(b"-LOADING")
     assert client.ask(b"DEBUG", b"FAULT", b"HEAL") == b"+OK\r\n"
     assert client.ask(b"GET", b"k") == b"$-1\r\n"
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_real_and_a_pretended_load_do_not_end_each_other(
+    bench: ServerHarness, client: HarnessClient, is_async: bool
+) -> None:
+    loader = bench.server.loader
+    for order in permutations(["real", "real", "fault", "fault"]):
+        active: set[str] = set()
+        for load in order:
+            active ^= {load}
+            if load == "fault":
+                client.ask("DEBUG", "FAULT", "LOAD" if load in active else "HEAL")
+            elif load in active:
+                loader.begin_loading(100, is_async=is_async)
+            else:
+                loader.end_loading()
+            hides_data = "fault" in active or ("real" in active and not is_async)
+            assert client.ask("GET", "k").startswith(b"-LOADING") == hides_data, (order, active)
+            assert (b"loading_total_bytes" in client.ask("INFO", "persistence")) == bool(active), (order, active)
 
 
 @pytest.mark.linux
