@@ -76,10 +76,11 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
 
 
 def _may_have_missed_failback(world: World, node: Node) -> bool:
-    """Return whether a slow load may have outlasted the failback window, which ends with FAIL."""
+    """Return whether the node may have come back after the failback window, which ends with FAIL."""
     role = world.checker.roles[node]
     is_late = role.loaded_ms - node.ended_ms > node.settings.cluster_node_timeout
-    return bool(role.flagged_by) or (node.in_cluster and is_late)
+    has_been_replica = role.synced_with is not None
+    return bool(role.flagged_by) or (node.in_cluster and is_late and has_been_replica)
 
 
 def _put_in_place(node: Node, snapshot: bytes) -> None:
