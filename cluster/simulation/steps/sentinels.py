@@ -79,8 +79,8 @@ def _may_have_missed_failback(world: World, node: Node) -> bool:
     """Return whether the node may have come back after the failback window, which ends with FAIL."""
     role = world.checker.roles[node]
     is_late = role.loaded_ms - node.ended_ms > node.settings.cluster_node_timeout
-    has_been_replica = role.synced_with is not None
-    return bool(role.flagged_by) or (node.in_cluster and is_late and has_been_replica)
+    has_synced = role.synced_with is not None  # Only a sync with its successor can have replaced its data.
+    return bool(role.flagged_by) or (node.in_cluster and is_late and has_synced)
 
 
 def _put_in_place(node: Node, snapshot: bytes) -> None:
