@@ -74,6 +74,19 @@ def test_a_replica_saves_the_first_slots_of_its_master_at_once() -> None:
     assert of_kind(bench.hear(master, MessageType.PONG, slots=[5, 6]), SaveConfig) == []
 
 
+@pytest.mark.parametrize("is_mine", [True, False])
+def test_a_master_syncs_the_arrival_of_its_own_replica_at_once(is_mine: bool) -> None:
+    bench = EngineHarness(slots=[1], epoch=1)
+    other, newcomer = bench.peer("a", slots=[5], epoch=2), bench.peer("b")
+    master = bench.myself if is_mine else other
+    bench.tick()
+
+    effects = bench.hear(newcomer, MessageType.PONG, master_id=master.node_id)
+
+    assert newcomer.master is master
+    assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=is_mine)]
+
+
 def test_a_claim_under_a_new_epoch_is_synced_at_once() -> None:
     bench = EngineHarness(slots=[1, 2], epoch=1)
     a, b = bench.peer("a", slots=[5], epoch=2), bench.peer("b", epoch=3)
