@@ -63,7 +63,7 @@ VARIABLES: Final = (
     Variable("durableDir", "durable_directory", _TEXT),
     Variable("durableShard", "durable_record", _TEXT),
 )
-"""All but Redis's two epochs, which come last and are always written, and ``shardId``, which belongs to a node."""
+"""All but Redis's two epochs, which come last and are always written, and the two about the shard's nodes."""
 BY_NAME: Final = {variable.name.lower(): variable for variable in VARIABLES}
 values_of: Final[Callable[[ClusterState], tuple[Any, ...]]] = attrgetter(*(variable.path for variable in VARIABLES))
 """Returns the fields of all variables, in the order of the table."""

@@ -38,6 +38,23 @@ vars currentEpoch 9 lastVoteEpoch 6
 """
 
 
+@pytest.mark.parametrize("founder_id", [A, C, "d" * 40])
+def test_a_former_master_stays_in_its_shard(founder_id: str) -> None:
+    state = parse(WRITTEN_BY_REDIS.replace(f"slave,fail {B}", "master,fail -"), NOW_MS).state
+    state.myself.own_shard_id = state.nodes[C].own_shard_id = founder_id[::-1]
+
+    loaded = parse(format_nodes_conf(state), NOW_MS)
+
+    assert {node.node_id for node in loaded.state.nodes.values() if node.shard_id == state.myself.shard_id} == {A, C}
+    assert not loaded.warnings
+
+
+def test_a_former_master_whose_line_was_deleted_is_ignored() -> None:
+    state = parse(f"{WRITTEN_BY_REDIS}vars formerMasters {'d' * 40},x\n", NOW_MS).state
+
+    assert state.nodes.keys() == {A, B, C}
+
+
 def test_what_redis_writes_is_read() -> None:
     state = parse(WRITTEN_BY_REDIS, NOW_MS).state
     a, b, c = (state.nodes[node_id] for node_id in (A, B, C))
