@@ -180,7 +180,12 @@ class Comparison:
         self._changes = local_node.change_count()
         """The number of changes before this master began to serve, such as the deletion of migrated keys."""
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
-        self._former_masters = [node for node in idle if node.shard_id == myself.shard_id and node is not myself]
+        saved_ids = ctx.state.restart.former_master_ids
+        self._former_masters = [
+            node
+            for node in idle
+            if (node.shard_id == myself.shard_id or node.node_id in saved_ids) and node is not myself
+        ]
         """The masters without slots in this shard. They can return with data, and become replicas."""
         self.keyless: set[Node] = set()
         """The replicas that have answered a command with "no keys"."""

@@ -76,7 +76,7 @@ class _Reader:
     """(replica, master), in the order read."""
     slots: list[tuple[Node, list[str]]] = attrs.field(factory=list)
     shard_id: str = ""
-    former_master_ids: list[str] = attrs.field(factory=list)
+    former_master_ids: frozenset[str] = frozenset()
     epochs: dict[str, int] = attrs.field(factory=lambda: {"currentepoch": 0, "lastvoteepoch": 0})
     variables: dict[Variable, object] = attrs.field(factory=dict)
     warnings: list[str] = attrs.field(factory=list)
@@ -102,7 +102,7 @@ class _Reader:
             elif name.lower() == "shardid" and is_node_id(value):
                 self.shard_id = value
             elif name.lower() == "formermasters":
-                self.former_master_ids = value.split(",")
+                self.former_master_ids = frozenset(value.split(","))
             elif variable is not None and (parsed := variable.notation.parse(value)) is not None:
                 self.variables[variable] = parsed
             else:
@@ -210,8 +210,7 @@ class _Reader:
             self._assign(state, node, pieces)
         if self.shard_id:
             (self.myself.master or self.myself).own_shard_id = self.shard_id
-        for node_id in self.nodes.keys() & self.former_master_ids:
-            self.nodes[node_id].own_shard_id = self.myself.shard_id
+        state.restart.former_master_ids = self.former_master_ids
         state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
         return LoadedConfig(state, tuple(self.warnings))
 

@@ -38,21 +38,21 @@ vars currentEpoch 9 lastVoteEpoch 6
 """
 
 
-@pytest.mark.parametrize("founder_id", [A, C, "d" * 40])
-def test_a_former_master_stays_in_its_shard(founder_id: str) -> None:
+@pytest.mark.parametrize("founder_id", [A, "d" * 40])
+def test_a_former_master_is_remembered_through_two_restarts(founder_id: str) -> None:
     state = parse(WRITTEN_BY_REDIS.replace(f"slave,fail {B}", "master,fail -"), NOW_MS).state
     state.myself.own_shard_id = state.nodes[C].own_shard_id = founder_id[::-1]
 
-    loaded = parse(format_nodes_conf(state), NOW_MS)
-
-    assert {node.node_id for node in loaded.state.nodes.values() if node.shard_id == state.myself.shard_id} == {A, C}
-    assert not loaded.warnings
+    for _ in range(2):
+        state = parse(format_nodes_conf(state), NOW_MS).state
+        assert state.restart.former_master_ids == {C}
+        assert state.nodes[C].shard_id != state.myself.shard_id, "Redis 7.0 would not announce a change of its shard"
 
 
 def test_a_former_master_whose_line_was_deleted_is_ignored() -> None:
     state = parse(f"{WRITTEN_BY_REDIS}vars formerMasters {'d' * 40},x\n", NOW_MS).state
 
-    assert state.nodes.keys() == {A, B, C}
+    assert "formerMasters" not in format_nodes_conf(state)
 
 
 def test_what_redis_writes_is_read() -> None:
