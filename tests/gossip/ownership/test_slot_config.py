@@ -392,6 +392,17 @@ def test_the_member_that_takes_the_slots_is_followed_and_not_one_that_leads_anot
     assert bench.myself.master is successor
 
 
+def test_a_departed_member_that_gets_the_last_slot_does_not_displace_a_newer_successor() -> None:
+    bench = EngineHarness(slots=[1, 2], epoch=1)
+    successor, departed = bench.peer("a", epoch=4), bench.peer("b", slots=[9], epoch=3)
+    successor.own_shard_id = departed.own_shard_id = bench.myself.shard_id
+
+    bench.hear(successor, MessageType.PING, slots=[1])
+    bench.hear(departed, MessageType.PING, slots=[2, 9])
+
+    assert bench.myself.master is successor
+
+
 @pytest.mark.parametrize(("others", "follows"), [([], True), ([9], False)])
 def test_without_replica_migration_only_the_successor_of_the_whole_shard_is_followed(
     others: list[int], follows: bool
