@@ -9,10 +9,10 @@ from functools import partial
 from inspect import signature
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
+from hashslot._durable_members import can_elect, durable_field, durable_position, has_lost_its_data, has_replicated
 from hashslot.cluster_views import View, first_slot, master_of_slots, views_of
 from hashslot.connection import as_bytes
 from hashslot.directives import values_of, word_of
-from hashslot.durable_members import can_elect, durable_field, durable_position, has_lost_its_data, has_replicated
 from hashslot.errors import FaultError, ReplyError, StartError
 from hashslot.faults import Fault
 from hashslot.injection import answering, exclusive, setting_of
