@@ -1,9 +1,11 @@
 """The build backend (PEP 517) of hashslot-kit. It packs files of the checkout, and needs no package.
 
-Invariants  The wheel shares no file with the distribution hashslot, so that removing either leaves the other whole.
-            The package lies in a directory that a .pth file appends to the search path. If both distributions are
-            installed, Python therefore imports the package that has the server beside it.
-Reason      Setuptools packs nothing from outside a project's directory, and a link is lost in a checkout on Windows.
+Setuptools cannot do this, because it packs nothing from outside a project's directory, and a link is lost in a
+checkout on Windows.
+
+The wheel shares no file with the distribution hashslot, so that removing either leaves the other whole. The package
+lies in a directory that a .pth file appends to the search path. If both distributions are installed, Python therefore
+imports the package that has the server beside it.
 """
 
 from __future__ import annotations
