@@ -403,6 +403,52 @@ def test_a_departed_member_that_gets_the_last_slot_does_not_displace_a_newer_suc
     assert bench.myself.master is successor
 
 
+@pytest.mark.parametrize("may_migrate", [True, False])
+@pytest.mark.parametrize(
+    "claims",
+    [
+        pytest.param([("a", [1, 2, 3, 7])], id="gained a slot"),
+        pytest.param([("c", [3, 8]), ("a", [1, 2])], id="lost a slot, successor last"),
+        pytest.param([("a", [1, 2]), ("c", [3, 8])], id="lost a slot, successor first"),
+        pytest.param([("a", [1, 2]), ("b", [3, 9])], id="lost a slot to the departed node"),
+    ],
+)
+def test_a_departed_member_is_not_followed_after_the_slots_of_the_shard_have_changed(
+    claims: list[tuple[str, list[int]]], may_migrate: bool
+) -> None:
+    bench = EngineHarness(slots=[1, 2, 3], epoch=1, cluster_allow_replica_migration=may_migrate)
+    successor, departed = bench.peer("a", epoch=3), bench.peer("b", slots=[9], epoch=4)
+    successor.own_shard_id = departed.own_shard_id = bench.myself.shard_id
+    peers = {"a": successor, "b": departed, "c": bench.peer("c", slots=[7, 8], epoch=2)}
+
+    for letter, slots in claims:
+        bench.hear(peers[letter], MessageType.PING, slots=slots)
+
+    assert bench.myself.master is successor
+
+
+def test_a_departed_member_is_not_followed_in_place_of_a_successor_that_has_joined_later() -> None:
+    bench = EngineHarness(slots=[1, 2], epoch=1)
+    successor, departed = bench.peer("a", epoch=3), bench.peer("b", slots=[9], epoch=2)
+    departed.own_shard_id = bench.myself.shard_id
+
+    bench.hear(successor, MessageType.PING, slots=[1, 2])
+
+    assert bench.myself.master is successor
+
+
+def test_a_replica_does_not_stay_with_its_departed_master_on_the_word_of_the_node_that_it_replaced() -> None:
+    bench = EngineHarness()
+    departed, replaced = bench.peer("a", slots=[1, 2], epoch=1), bench.peer("b", slots=[9], epoch=2)
+    successor = bench.peer("c", of=departed)
+    bench.replicate(departed)
+
+    bench.hear(replaced, MessageType.PING, master_id=departed.node_id, slots=[9], config_epoch=4, current_epoch=4)
+    bench.hear(successor, MessageType.PING, master_id=None, slots=[1, 2], config_epoch=3, current_epoch=4)
+
+    assert bench.myself.master is successor
+
+
 @pytest.mark.parametrize(("others", "follows"), [([], True), ([9], False)])
 def test_without_replica_migration_only_the_successor_of_the_whole_shard_is_followed(
     others: list[int], follows: bool
