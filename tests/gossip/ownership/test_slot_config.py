@@ -392,17 +392,6 @@ def test_the_member_that_takes_the_slots_is_followed_and_not_one_that_leads_anot
     assert bench.myself.master is successor
 
 
-def test_a_departed_member_that_gets_the_last_slot_does_not_displace_a_newer_successor() -> None:
-    bench = EngineHarness(slots=[1, 2], epoch=1)
-    successor, departed = bench.peer("a", epoch=4), bench.peer("b", slots=[9], epoch=3)
-    successor.own_shard_id = departed.own_shard_id = bench.myself.shard_id
-
-    bench.hear(successor, MessageType.PING, slots=[1])
-    bench.hear(departed, MessageType.PING, slots=[2, 9])
-
-    assert bench.myself.master is successor
-
-
 @pytest.mark.parametrize("may_migrate", [True, False])
 @pytest.mark.parametrize(
     "claims",
@@ -410,7 +399,8 @@ def test_a_departed_member_that_gets_the_last_slot_does_not_displace_a_newer_suc
         pytest.param([("a", [1, 2, 3, 7])], id="gained a slot"),
         pytest.param([("c", [3, 8]), ("a", [1, 2])], id="lost a slot, successor last"),
         pytest.param([("a", [1, 2]), ("c", [3, 8])], id="lost a slot, successor first"),
-        pytest.param([("a", [1, 2]), ("b", [3, 9])], id="lost a slot to the departed node"),
+        pytest.param([("b", [3, 9]), ("a", [1, 2])], id="lost a slot to the departed node"),
+        pytest.param([("b", [2, 3, 9]), ("a", [1, 7])], id="lost most slots to the departed node"),
     ],
 )
 def test_a_departed_member_is_not_followed_after_the_slots_of_the_shard_have_changed(
@@ -423,6 +413,18 @@ def test_a_departed_member_is_not_followed_after_the_slots_of_the_shard_have_cha
 
     for letter, slots in claims:
         bench.hear(peers[letter], MessageType.PING, slots=slots)
+
+    assert bench.myself.master is successor
+
+
+def test_if_another_shard_takes_the_last_slot_the_member_with_most_of_the_others_is_followed() -> None:
+    bench = EngineHarness(slots=[1, 2, 3, 4], epoch=1)
+    successor, departed = bench.peer("a", epoch=3), bench.peer("b", slots=[9], epoch=4)
+    successor.own_shard_id = departed.own_shard_id = bench.myself.shard_id
+
+    bench.hear(successor, MessageType.PING, slots=[1, 2])
+    bench.hear(departed, MessageType.PING, slots=[3, 9])
+    bench.hear(bench.peer("c", slots=[8], epoch=2), MessageType.PING, slots=[4, 8])
 
     assert bench.myself.master is successor
 
