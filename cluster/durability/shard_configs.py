@@ -18,7 +18,9 @@ from cluster.durability.commits import Commits
 from cluster.durability.members import Members
 from cluster.durability.records import HISTORY_MAX, MessageKind
 from cluster.durability.shard import Shard
+from cluster.gossip import outgoing
 from cluster.gossip.nodes import Node
+from cluster.gossip.wire.messages import MessageType
 
 
 class ShardConfigs:
@@ -65,10 +67,25 @@ class ShardConfigs:
             if len(members) != len(old.members):
                 shard.log(f"the members are now {', '.join(members)}.")
             shard.adopt(new._replace(position=(shard.term, shard.position[1] + 1)))
+            if len(members) > len(old.members):
+                self._introduce_members()
             self._commits.append_marker(now_ms)
         if is_first or self._announced_replid != shard.replication.state.replid:
             self._announced_replid = shard.replication.state.replid
             shard.notify(shard.followers(), MessageKind.LEADER)
+
+    def _introduce_members(self) -> None:
+        """Send gossip about the other members to each member that knows other nodes than this master does.
+
+        A node ignores the votes of a node that it does not know, and ordinary gossip can take seconds to name one.
+        Suppose that master A adds D to B and C, and crashes before they have heard of D. The majority is now three, so
+        nobody could be elected.
+        """
+        ctx, peers = self._shard.ctx, self._shard.peers()
+        for node in peers:
+            if node.link is not None and node.members != ctx.state.pongs.members.digest:
+                others = [other for other in peers if other is not node]
+                outgoing.send_ping(ctx, node.link, MessageType.PONG, about=others)
 
     def _keep_stream(self) -> None:
         """Start the stream if there is none, so that its id is known before a replica asks for it."""

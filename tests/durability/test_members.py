@@ -9,6 +9,7 @@ import pytest
 from cluster.durability.election import COMPLAIN_MS
 from cluster.durability.records import MessageKind, Slots
 from cluster.errors import CommandError
+from cluster.gossip import outgoing
 from cluster.simulation.machines.node import Node
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRange
@@ -182,3 +183,24 @@ def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_mas
     called, alone = [line for line in replica.log if "no master can be elected" in line]
     assert "CLUSTER RESET" in called and master.shard.my_id in called and "TAKEOVER" not in called
     assert "TAKEOVER" in alone
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("knows_others", [True, False])
+def test_the_members_elect_a_master_if_it_crashes_right_after_adding_one(
+    knows_others: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shard, spare = with_spare(3)
+    master, *replicas, _ = shard.nodes
+    monkeypatch.setattr(outgoing, "random_entries", lambda _ctx: ())  # Gossip happens not to name the new node.
+    for replica in replicas:
+        for node, stranger in [(replica, spare)] if knows_others else [(replica, spare), (spare, replica)]:
+            shard.forget(node, stranger)
+            node.state.forgotten.clear()
+    shard.run(TIMEOUT_MS)
+    replicate(spare, master)
+    shard.until(lambda: all(members(node) == ids(*shard.nodes) for node in shard.nodes))
+
+    master.kill()
+
+    assert shard.elected([*replicas, spare]) is not master
