@@ -580,3 +580,12 @@ def test_an_empty_master_waits_for_a_former_master_that_has_not_founded_the_shar
     perform(world, "kill node0; start node0; wait 500; start node3; wait 5000")
 
     assert world.nodes[0].key_count == former.key_count == 1
+
+
+def test_peers_reconnect_to_a_master_that_lost_power_with_their_pings_unanswered() -> None:
+    """TCP has acknowledged the PINGs, so nothing resets the old links, on which the votes for node 3 would be sent."""
+    steps = """
+        set appendonly no; set save ''; cluster 2 1 1; clients log; hurry 200; wait 300
+        freeze node0; wait 600; cut-power node0; wait 100; start node0; expect node3 serving 5000
+    """
+    tell(Story(0, steps_in(steps)))
