@@ -589,3 +589,18 @@ def test_peers_reconnect_to_a_master_that_lost_power_with_their_pings_unanswered
         freeze node0; wait 600; cut-power node0; wait 100; start node0; expect node3 serving 5000
     """
     tell(Story(0, steps_in(steps)))
+
+
+@pytest.mark.parametrize(
+    ("command", "text"),
+    [("import 1 --copy", "Importing"), ("restore --missing", "Restoring")],
+    ids=["import", "restore"],
+)
+def test_a_load_of_missing_keys_may_write_a_key_that_its_master_loses_meanwhile(command: str, text: str) -> None:
+    """Node 0 has a newer value than the backup when the command starts, but then restarts without its data."""
+    steps = f"""
+        set appendonly no; set save; cluster 1; clients watch; call-operator
+        hurry 100; wait 100; backup; hurry 100; wait 100
+        meanwhile until-tool {text} 4000, kill node0, start node0; {command}
+    """
+    tell(Story(0, steps_in(steps)))

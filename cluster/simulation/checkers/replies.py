@@ -102,6 +102,11 @@ class Replies(Rule):
         window = record.window_of(record.main)
         return record.main.values + ([window.value] if window else [])
 
+    def has_window(self, item: Item) -> bool:
+        """Return whether an open loss window lets the item fall back on the rightful master."""
+        record = self._records[item]
+        return record.window_of(record.main) is not None
+
     def items_of_shard(self, node: Node) -> list[Item]:
         """Return the items whose rightful master is in the shard of this node."""
         checker = self.world.checker

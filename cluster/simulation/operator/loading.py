@@ -6,7 +6,8 @@ it, and only a later loss window may then lose it. ``restore`` and ``import`` wa
 must have arrived when they exit.
 
 On failure, each selected key has its old or its new value, or is missing if the command deletes keys. After "Nothing
-was changed" it must have the old one. Other items never change.
+was changed" it must have the old one. Other items never change. If a loss window opens during the command, the command
+may also apply its rule to the value of that window.
 """
 
 from __future__ import annotations
@@ -165,9 +166,21 @@ class Load(Job):
         self.arrived.add(item)
         self.world.checker.replies.expect(item, self._finals(item))
 
+    def _allow_write_after_loss(self, item: Item, *, has_succeeded: bool) -> None:
+        """Accept what the command makes of the value to which an item has fallen back.
+
+        For example, ``import`` must not replace a key that master A has. But if A restarts without its data before the
+        command reaches that key, the command finds it missing and writes the source's value.
+        """
+        replies = self.world.checker.replies
+        if replies.has_window(item) and not self.cli.has_printed(UNCHANGED):
+            values = self._finals(item) if has_succeeded else self._intermediate_values(item)
+            replies.allow(item, [value for value in values if value not in replies.possible(item)])
+
     def ended(self, *, has_succeeded: bool) -> None:
         world, replies = self.world, self.world.checker.replies
         for item, values in self._on_the_way.items():
+            self._allow_write_after_loss(item, has_succeeded=has_succeeded)
             if has_succeeded:
                 if item not in self.arrived:
                     self._expect(item)
