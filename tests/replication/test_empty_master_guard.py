@@ -9,7 +9,15 @@ from typing import Any
 import pytest
 
 from cluster.errors import CommandError
-from cluster.replication.empty_master_guard import NO_QUORUM, OFFER_MS, PROTECTION_MS, RECONNECT_MS, YIELD_MS
+from cluster.replication.empty_master_guard import (
+    NO_QUORUM,
+    OFFER_MS,
+    PROTECTION_MS,
+    QUORUM_MS,
+    RECONNECT_MS,
+    SENTINELS_MS,
+    YIELD_MS,
+)
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.world import World
 from tests.replication import fakes
@@ -235,6 +243,40 @@ def test_without_sentinels_the_replica_saves_its_data_and_syncs_from_the_master(
         os.replace(copy, Path(master.directory, "dump.rdb"))
         master.start()
         assert master.call("GET", "key") == b"value"
+
+
+def restart_without_the_sentinel(*, has_snapshot: bool) -> World:
+    """Return a world whose replica has reached its restarted master while the only Sentinel is down."""
+    world = cache()
+    master, replica = world.nodes
+    if has_snapshot:
+        master.command("SAVE")
+    master.command("SET", "last", "write")
+    world.run(SENTINELS_MS)
+    world.sentinels[0].kill()
+    restart(world, 0)
+    world.run(1200)
+    assert replica.command("GET", "last") == b"write"
+    return world
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_replica_waits_for_a_sentinel_that_restarts_with_the_master(has_snapshot: bool) -> None:
+    world = restart_without_the_sentinel(has_snapshot=has_snapshot)
+    replica = world.nodes[1]
+
+    world.sentinels[0].start()
+
+    world.run_until(lambda: is_master(replica), LIMIT_MS)
+    assert replica.command("GET", "last") == b"write"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("has_snapshot", "wait_ms"), [(False, SENTINELS_MS), (True, QUORUM_MS)])
+def test_a_replica_syncs_if_no_sentinel_returns(has_snapshot: bool, wait_ms: int) -> None:
+    world = restart_without_the_sentinel(has_snapshot=has_snapshot)
+
+    world.run_until(lambda: world.nodes[1].replication.state.link_up, wait_ms + 1500)
 
 
 @pytest.mark.parametrize(("most", "left", "lacks_quorum"), [(3, 3, False), (3, 2, False), (3, 1, True), (6, 3, False)])
