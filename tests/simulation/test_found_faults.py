@@ -604,3 +604,12 @@ def test_a_load_of_missing_keys_may_write_a_key_that_its_master_loses_meanwhile(
         meanwhile until-tool {text} 4000, kill node0, start node0; {command}
     """
     tell(Story(0, steps_in(steps)))
+
+
+@pytest.mark.parametrize("step", [10, 11], ids=["last-replica-reset", "last-replica-forgotten"])
+def test_shrink_is_repeated_although_the_emptied_durable_master_refuses_clients(step: int) -> None:
+    steps = f"""
+        form 3 2; grow; heal; reshard master-of-grown
+        meanwhile until-tool Plan 4000, until-step {step}, kill node0, wait 1200, start node0; shrink grown
+    """
+    tell(Story(0, steps_in(steps), {"durable_writes": "yes"}))

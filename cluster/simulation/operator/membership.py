@@ -204,12 +204,24 @@ class Shrink(Change):
         return "shrink", self.contact(*self._leaving), *(node.name for node in self._leaving)
 
     def _update_away(self) -> None:
-        """Count only the nodes that are reset as away. A leaving replica may have to take over."""
+        """Count the nodes that are reset as away, but no other replica, because it may have to take over.
+
+        A durable master whose slots and replicas are gone refuses clients until the repeated command removes it, so
+        it is away too while the cluster recovers.
+        """
         world = self.world
         outside = [node for node in self._leaving if node.has_started and len(node.state.nodes) == 1]
+        if self._is_recovering:
+            inside = [node for node in self._leaving if node not in outside]
+            outside += [node for node in inside if self._is_emptied_durable_master(node)]
         world.away[:] = [node for node in world.away if node not in self._leaving] + outside
         if self._is_recovering:
             world.scheduler.after(POLL_MS, lambda: self._update_away() if self._is_recovering else None)
+
+    def _is_emptied_durable_master(self, node: Node) -> bool:
+        if not (node.is_ready and node.is_durable and node.is_master) or _has_slots(node):
+            return False
+        return not any(other.has_started and other.master is node is not other for other in self.world.nodes)
 
     def ended(self, *, has_succeeded: bool) -> None:
         self._update_away()
