@@ -79,11 +79,16 @@ def test_an_unresponsive_link_is_replaced_after_half_the_node_timeout() -> None:
     assert [opened.link.node for opened in of_kind(bench.tick(), OpenLink)] == [peer]
 
 
+@pytest.mark.parametrize("has_reconnected", [False, True])
 @pytest.mark.parametrize("flag", [None, NodeFlags.PFAIL, NodeFlags.FAIL])
-def test_a_link_without_a_pong_is_replaced_for_a_failed_node_that_uses_the_other_link(flag: NodeFlags | None) -> None:
-    """The peer has lost the ping in a power failure, and would keep the flag for ever."""
+def test_a_link_without_a_pong_is_replaced_if_the_node_is_suspected_or_has_reconnected(
+    flag: NodeFlags | None, has_reconnected: bool
+) -> None:
+    """The peer may have lost the ping in a power failure, and would then never answer it."""
     bench = EngineHarness()
     peer = bench.peer("a", of=bench.myself)
+    if not has_reconnected:
+        bench.hear(peer, MessageType.PING)  # The inbound link is older than the last PONG.
     bench.ticks(TIMEOUT_MS, answering=[peer])
     link = peer.link
     if flag is not None:
@@ -94,7 +99,7 @@ def test_a_link_without_a_pong_is_replaced_for_a_failed_node_that_uses_the_other
         bench.hear(peer, MessageType.PING)
         bench.tick()
 
-    assert (peer.link is not link) == (flag is not None)
+    assert (peer.link is not link) == (flag is not None or has_reconnected)
 
 
 def test_a_ping_unanswered_for_the_node_timeout_makes_pfail() -> None:
