@@ -279,6 +279,17 @@ def test_a_replica_syncs_if_no_sentinel_returns(has_snapshot: bool, wait_ms: int
     world.run_until(lambda: world.nodes[1].replication.state.link_up, wait_ms + 1500)
 
 
+@pytest.mark.slow
+def test_with_the_failover_behavior_of_redis_a_replica_does_not_wait_for_sentinels() -> None:
+    world = cache(failover_behavior="redis")
+    world.run(SENTINELS_MS)
+    world.sentinels[0].kill()
+
+    restart(world, 0)
+
+    world.run_until(lambda: not world.nodes[1].key_count, SENTINELS_MS // 2)
+
+
 @pytest.mark.parametrize(("most", "left", "lacks_quorum"), [(3, 3, False), (3, 2, False), (3, 1, True), (6, 3, False)])
 def test_a_replica_tells_its_master_when_most_sentinels_are_gone(
     most: int, left: int, lacks_quorum: bool, monkeypatch: pytest.MonkeyPatch
