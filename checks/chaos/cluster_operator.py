@@ -60,6 +60,15 @@ FAULTS: Final[Mapping[str, Fault]] = {
 }
 
 
+def has_only_left_other_values(output: str) -> bool:
+    """Return whether ``fix`` has failed only because a key has different values on its owner and on another master.
+
+    That happens if the source of MIGRATE dies before its replica has deleted the key, and clients then write to it.
+    """
+    errors = [line for line in output.splitlines() if line.startswith("[ERR]")]
+    return bool(errors) and all(line.endswith("has a different value, which clients see") for line in errors)
+
+
 class ClusterOperator:
     """The source of the faults of one cluster. It harms the masters of ``slots``, the first of which is slot 0."""
 
@@ -124,7 +133,9 @@ class ClusterOperator:
             self._wait_for_replicas()
             address = self._cluster.nodes[0].address
             done = hashslot_cli("fix", address, "--search-multiple-owners", "--replace", stdin="yes\n")
-            assert done.returncode == 0, done.stdout + done.stderr
+            output = done.stdout + done.stderr
+            is_excused = not isinstance(self._cluster, DurableCluster) and has_only_left_other_values(output)
+            assert done.returncode == 0 or is_excused, output
             self._cluster.wait_ok(FAULT_SECONDS)
             return True
 
