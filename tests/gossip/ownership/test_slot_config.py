@@ -439,6 +439,17 @@ def test_a_departed_member_is_not_followed_in_place_of_a_successor_that_has_join
     assert bench.myself.master is successor
 
 
+@pytest.mark.parametrize("held", [[], [1]])
+def test_a_replica_gives_its_master_the_slots_of_a_master_that_now_replicates_it(held: list[int]) -> None:
+    bench = EngineHarness()
+    master, replaced = bench.peer("a", slots=held, epoch=3), bench.peer("b", slots=[9], epoch=2)
+    bench.replicate(master)
+
+    bench.hear(replaced, MessageType.PING, master_id=master.node_id, slots=[*held, 9], config_epoch=3)
+
+    assert owners(bench, 9) == [master]
+
+
 def test_a_replica_does_not_stay_with_its_departed_master_on_the_word_of_the_node_that_it_replaced() -> None:
     bench = EngineHarness()
     departed, replaced = bench.peer("a", slots=[1, 2], epoch=1), bench.peer("b", slots=[9], epoch=2)
