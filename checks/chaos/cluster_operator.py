@@ -65,7 +65,7 @@ def has_only_left_other_values(output: str) -> bool:
 
     That happens if the source of MIGRATE dies before its replica has deleted the key, and clients then write to it.
     """
-    errors = [line for line in output.splitlines() if line.startswith("[ERR]")]
+    errors = [line for line in output.splitlines() if line.startswith(("[ERR]", "Traceback"))]
     return bool(errors) and all(line.endswith("has a different value, which clients see") for line in errors)
 
 
@@ -135,7 +135,7 @@ class ClusterOperator:
             done = hashslot_cli("fix", address, "--search-multiple-owners", "--replace", stdin="yes\n")
             output = done.stdout + done.stderr
             is_excused = not isinstance(self._cluster, DurableCluster) and has_only_left_other_values(output)
-            assert done.returncode == 0 or is_excused, output
+            assert done.returncode == 0 or (done.returncode == 1 and is_excused), output
             self._cluster.wait_ok(FAULT_SECONDS)
             return True
 

@@ -12,7 +12,8 @@ LEFT_OUT = "[ERR] Left out: key k: it stays on a:1, because the owner b:1 has a 
     [
         ([">>> Fixing multiple owners for slot 0...", LEFT_OUT], True),
         ([LEFT_OUT, "[ERR] b:1 has not taken slot 0 yet."], False),
-        (["Traceback (most recent call last):"], False),
+        ([LEFT_OUT, "Traceback (most recent call last):"], False),
+        ([], False),
     ],
 )
 def test_only_keys_with_different_values_may_be_left_out(lines, is_accepted):
