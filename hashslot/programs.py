@@ -49,10 +49,10 @@ _TOOL_DIRECTORIES: Final = (
     "/usr/local/bin",
 )
 _INSTALL: Final = (
-    f"Install version {__version__} of the server from the same source as this plugin:\n"
-    f"    from a package index: uv tool install --force hashslot=={__version__}\n"
-    "    from a checkout:      HASHSLOT_COMPILE=0 uv tool install --force /path/to/checkout\n"
-    "In place of uv tool install, pipx install works too.\n"
+    f"Install version {__version__} of the server from the same source as this plugin, with one of:\n"
+    "    HASHSLOT_COMPILE=0 uv tool install --force /path/to/checkout\n"
+    "    HASHSLOT_COMPILE=0 pipx install --force /path/to/checkout\n"
+    f"If the plugin came from a package index, write hashslot=={__version__} in place of the path.\n"
     f"Or set {_VARIABLE} to the path of its program {_NODE}."
 )
 _ANSWER_S: Final = 60.0

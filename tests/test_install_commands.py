@@ -35,7 +35,7 @@ def test_a_name_is_told_from_a_path(line: str, expected: bool) -> None:
     assert asks_an_index(line) is expected
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_install_commands_name_a_path_or_a_dependency() -> None:
     paths = [*ROOT.iterdir(), *(path for directory in DIRECTORIES for path in (ROOT / directory).rglob("*"))]
     texts = [path for path in paths if path.suffix in SUFFIXES and path.is_file() and not path.samefile(__file__)]
