@@ -53,7 +53,7 @@ _INSTALL: Final = (
     "    HASHSLOT_COMPILE=0 uv tool install --force /path/to/checkout\n"
     "    HASHSLOT_COMPILE=0 pipx install --force /path/to/checkout\n"
     f"If the plugin came from a package index, write hashslot=={__version__} in place of the path.\n"
-    f"Or set {_VARIABLE} to the path of its program {_NODE}."
+    f"Or set {_VARIABLE} to the path of the server's program {_NODE}."
 )
 _ANSWER_S: Final = 60.0
 _VERSION_LINE: Final = re.compile(r"\(Hashslot ([^\s,)]+)")
