@@ -22,8 +22,8 @@ _STARTS: Final = frozenset({"subprocess.Popen", "os.fork", "os.forkpty", "os.pos
 _BEGAN_S: Final = pytest.StashKey[float]()
 
 
-def _on_audit_event(event: str, _arguments: object) -> None:
-    if event in _STARTS:
+def _on_audit_event(event: str, _arguments: object, starts: frozenset[str] = _STARTS) -> None:
+    if event in starts:  # A hook also runs at exit, after Python has cleared this module's globals.
         processes.require_marker()
 
 
