@@ -9,6 +9,8 @@ import pytest
 import trio
 
 from cluster.node.persistence import snapshot_loader
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
@@ -84,3 +86,19 @@ def test_no_client_notices_a_short_load(
         trio.run(load)
         assert (turns_while_loading > 0) == is_interrupted
         assert len(server.keyspace.databases[0]) == 3000
+
+
+@pytest.mark.ci
+def test_a_running_bgsave_does_not_replace_the_newer_snapshot_of_debug_reload() -> None:
+    world = World(0, appendonly="no")
+    perform(world, "cluster 1")
+    node = world.nodes[0]
+    node.command("SET", "key", "old")
+    perform(world, "slow-save node0 400; wait 50")
+    node.command("SET", "key", "new")
+    assert node.server.saving.disk_snapshot_is_running()
+
+    node.command("DEBUG", "RELOAD")
+
+    perform(world, "wait 1000; kill node0; start node0; expect node0 serving 5000")
+    assert node.command("GET", "key") == b"new"
