@@ -6,7 +6,8 @@ iteration with the following steps, whose order ensures that state is stored bef
 1. ``commits.request_commit`` if there are replies that need a ticket, then :meth:`Durability.before_saving`.
 2. ``before_sleep`` of the cluster engine, which saves nodes.conf and returns this engine's effects too.
 3. Append the saved position (files.py) to the append-only file if it has changed, and write the file.
-4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
+4. :meth:`Durability.note_synced_record` if nodes.conf is on disk, :meth:`Durability.after_saving`, and ``before_sleep``
+   of the replication engine.
 5. Put the new replies into a queue of held.py, and send those that it releases.
 
 While ``is_batching``, steps 3 and 4 may be left to a later iteration. In a shard without ``durable-writes``, the engine
@@ -206,7 +207,7 @@ class Durability:
                 if shard.shard_config.parents:  # A former majority that has missed the takeover elects under its epoch.
                     self._ctx.take_next_epoch()
                 shard.end()
-            elif self.commits.is_marker_due and (not shard.yields_to_successors or self.commits.is_greeted()):
+            elif self.commits.is_marker_due and self._may_append_marker():
                 self.is_batching = shard.shard_config.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_batching:
                     self.commits.append_marker(now_ms)
@@ -219,6 +220,14 @@ class Durability:
             stream.replicas_needed = len(shard.shard_config.members)
         if stream.has_own_writes and shard.is_active and shard.shard_config.mode == "yes":
             stream.has_own_writes = False  # No client got a reply for them, so they are no lost writes.
+
+    def _may_append_marker(self) -> bool:
+        return not self.shard.awaits_save and (not self.shard.yields_to_successors or self.commits.is_greeted())
+
+    def note_synced_record(self) -> bool:
+        """Record that nodes.conf has the shard's state. Return True if the master has waited for that."""
+        has_waited, self.shard.awaits_save = self.shard.awaits_save, False
+        return has_waited
 
     def after_saving(self, now_ms: int, *, is_stored: bool) -> None:
         """Acknowledge the last log marker.
@@ -250,7 +259,7 @@ class Durability:
             shard_id = new_node_id(self._ctx.rng)
             first = ShardConfig(shard_id, (1, 0), shard.wanted_mode, (shard.my_id,), slots.describe(shard))
             shard.join(with_past(shard, first))
-            shard.is_new = True
+            shard.is_new = shard.awaits_save = True
             self._election.lead()
         self.dropped_mode = ""
         self.storage.follow_settings()

@@ -64,6 +64,8 @@ class Shard:
 
         Nothing is committed, so it can still back out.
         """
+        self.awaits_save = False
+        """True on the master of a new shard while its members are not on disk. It sends nothing (shard_configs.py)."""
         self.voted_for = ""
         self.storage = LogIntegrity.LOST
         """The log integrity that this node will have after a restart, given its append-only file settings."""
@@ -212,7 +214,7 @@ class Shard:
 
     def _forget_data(self) -> None:
         self.position, self.integrity, self.data_set = NO_POSITION, LogIntegrity.LOST, _NO_DATA_SET
-        self.leads = self.is_confirmed_by_master = self.is_new = False
+        self.leads = self.is_confirmed_by_master = self.is_new = self.awaits_save = False
         self.fence_reason = None
 
     # -- nodes.conf -----------------------------------------------------------------------------------
@@ -299,7 +301,7 @@ class Shard:
         self._send([link], message)
 
     def _send(self, links: list[Link], message: ShardMessage) -> None:
-        if links and not self.is_halted:
+        if links and not self.is_halted and not self.awaits_save:
             header = outgoing.build_header(self.ctx, MessageType.MODULE)
             outgoing.send(self.ctx, links, header, Module(MODULE_ID, 0, encode_shard_message(message)))
 

@@ -98,6 +98,41 @@ def test_at_the_ok_of_yes_all_nodes_have_stored_one_shard_config_under_a_new_id(
 
 
 @pytest.mark.ci
+def test_a_master_with_a_failing_disk_refuses_to_enable_durable_writes() -> None:
+    master = ordinary_shard().nodes[0]
+    master.disk.is_failing = True
+    with pytest.raises(CommandError, match="Can't update cluster config file: Input/output error"):
+        switch(master, "yes")
+    assert master.settings.durable_writes == "no" and accepts_queries(master)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("unsaved", ["shard", "members"])
+def test_a_master_announces_only_those_steps_of_a_new_shard_that_it_has_saved(unsaved: str, restarts: bool) -> None:
+    """Otherwise the replicas elect a successor, and the restarted master leads beside it."""
+    shard = ordinary_shard()
+    master, *replicas = shard.nodes
+    master.disk.is_failing = unsaved == "shard"
+    set_mode(master, "yes")
+    if unsaved == "members":
+        shard.until(lambda: any(node.shard.is_active for node in replicas))
+        master.disk.is_failing = True
+
+    shard.run(2 * TIMEOUT_MS)
+
+    saved_members = (master.node_id,) if unsaved == "members" else ()
+    assert [node.state.durable_members for node in replicas] == [saved_members] * 2
+    master.disk.is_failing = False
+    if restarts:
+        master.cut_power()
+        master.start()
+        shard.until(lambda: len(master.replication.feed.replicas) == 2 and accepts_queries(master))
+        assert switch(master, "yes") == b"OK"
+    shard.until(lambda: all(node.shard.is_bound and node.admits_clients() for node in shard.nodes))
+
+
+@pytest.mark.ci
 def test_no_takes_effect_only_when_all_members_have_stored_it() -> None:
     shard = ShardHarness()
     master, replica, absent = shard.nodes
