@@ -130,6 +130,10 @@ class SnapshotScheduler:
         """Write a snapshot while clients wait (SAVE). On an error, log it and return False.
 
         Without ``has_position``, the snapshot names no position in the replication stream or in a durable shard.
+
+        DEBUG RELOAD also saves during a BGSAVE, whose older file will replace this one. Such a save is not recorded:
+        otherwise no save point would cover the changes since the fork, and the older file would look like a restored
+        backup. Killing the child instead would restart a replica's full sync.
         """
         if has_position:
             options = self.options(self.save_info())
@@ -139,12 +143,15 @@ class SnapshotScheduler:
         unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1
         is_saved = save_file(self.keyspace, self.directory, self.settings.dbfilename, options, unix_s, self.log)
-        self.on_save_ended()
+        is_final = self.child is None or self.child.kind is not ChildKind.RDB_DISK
+        if is_final:
+            self.on_save_ended()
         if not is_saved:
             return False
-        self.file_on_disk = self.files_begun
-        self.saved_changes += self.keyspace.dirty
-        self.keyspace.dirty = self.dirty_before_bgsave = 0  # A running child's snapshot has no later changes.
+        if is_final:
+            self.file_on_disk = self.files_begun
+            self.saved_changes += self.keyspace.dirty
+            self.keyspace.dirty = 0
         self.last_save_unix_s = clock.system_unix_ms() // 1000
         self.last_bgsave_ok = True
         return True

@@ -231,15 +231,16 @@ def test_reads_write_nothing_while_a_child_shares_the_memory(tmp_path: Path) -> 
 
 
 @pytest.mark.ci
-def test_what_is_saved_while_a_child_is_at_work_is_subtracted_once(tmp_path: Path) -> None:
+def test_changes_since_the_fork_still_count_after_a_save_beside_the_child(tmp_path: Path) -> None:
     keyspace = given_keyspace()
     saver, _lines = given_saver(tmp_path, keyspace)
     keyspace.dirty = 5
     assert saver.start_background_save()
+    keyspace.dirty += 1
     assert saver.save()
-    keyspace.dirty = 2
+    keyspace.dirty += 2
     eventually(saver.poll)
-    assert keyspace.dirty == 2
+    assert keyspace.dirty == 3
 
 
 @pytest.mark.parametrize(("number", "counts_as_failure"), [(signal.SIGUSR1, False), (signal.SIGKILL, True)])

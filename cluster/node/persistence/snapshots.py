@@ -67,7 +67,9 @@ class Snapshots:
         if saver.rdb_child_is_running:
             saver.kill_child()
         if self._server.settings.save and not self._server.loader.is_loading:  # A logged FLUSHALL is in the past.
-            self._save(has_position=False)  # The stream lacks the FLUSHALL, and a crash may keep it from the replicas.
+            if self.disk_snapshot_is_running():
+                self.kill_child()  # Waits for the child's end, so that its file cannot replace the new one.
+            saver.save(has_position=False)  # The stream lacks the FLUSHALL, and a crash may keep it from the replicas.
 
     # SAVE and BGSAVE ----------------------------------------------------------------------------------------
 
@@ -76,14 +78,9 @@ class Snapshots:
 
         The stream lacks the writes of a running transaction, so the snapshot then names no position in it.
         """
-        saved = self._save(has_position=not is_in_transaction)
+        saved = self.saver.save(has_position=not is_in_transaction)
         self._server.conditions.refresh()
         return saved
-
-    def _save(self, *, has_position: bool) -> bool:
-        if self.disk_snapshot_is_running():
-            self.kill_child()  # Waits for the child's end, so that its older file cannot replace the new one.
-        return self.saver.save(has_position=has_position)
 
     def start_background_save(self) -> bool:
         """Fork a child that writes the snapshot file; return False if that fails."""

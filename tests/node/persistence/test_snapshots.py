@@ -88,17 +88,29 @@ def test_no_client_notices_a_short_load(
         assert len(server.keyspace.databases[0]) == 3000
 
 
-@pytest.mark.ci
-def test_a_running_bgsave_does_not_replace_the_newer_snapshot_of_debug_reload() -> None:
-    world = World(0, appendonly="no")
-    perform(world, "cluster 1")
+def _reload_during_bgsave(cluster: str) -> World:
+    """Return a cluster in which node 0 has just saved a new value of "b", while its child saves the old one."""
+    world = World(0, appendonly="no", cluster_node_timeout=15_000)
+    perform(world, cluster)
     node = world.nodes[0]
-    node.command("SET", "key", "old")
+    node.command("SET", "b", "old")
     perform(world, "slow-save node0 400; wait 50")
-    node.command("SET", "key", "new")
-    assert node.server.saving.disk_snapshot_is_running()
-
+    node.command("SET", "b", "new")
     node.command("DEBUG", "RELOAD")
+    assert node.server.saving.disk_snapshot_is_running()
+    return world
 
-    perform(world, "wait 1000; kill node0; start node0; expect node0 serving 5000")
-    assert node.command("GET", "key") == b"new"
+
+@pytest.mark.ci
+def test_a_save_point_follows_if_a_bgsave_replaces_the_newer_snapshot_of_debug_reload() -> None:
+    world = _reload_during_bgsave("cluster 1")
+    world.nodes[0].command("CONFIG", "SET", "save", "1 1")
+    perform(world, "wait 4000; kill node0; start node0; expect node0 serving 5000")
+    assert world.nodes[0].command("GET", "b") == b"new"
+
+
+@pytest.mark.ci
+def test_a_bgsave_that_replaces_the_newer_snapshot_of_debug_reload_is_not_taken_for_a_backup() -> None:
+    world = _reload_during_bgsave("cluster 2 1 1")
+    perform(world, "wait 1000; kill node0; expect node3 serving 5000; start node0; wait 6000")
+    assert world.nodes[3].master.command("GET", "b") == b"new"

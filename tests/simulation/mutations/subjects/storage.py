@@ -135,8 +135,8 @@ MUTATIONS = [
     Mutation(
         "flushall-snapshot-has-place",
         "cluster/node/persistence/snapshots.py",
-        "self._save(has_position=False)",
-        "self._save(has_position=True)",
+        "saver.save(has_position=False)",
+        "saver.save()",
         "the empty snapshot of an uncommitted FLUSHALL continues the stream",
         "storage-timings",
         5,
