@@ -55,6 +55,7 @@ WARN_MS: Final = 5000
 NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
 BAD_DISK: Final = b"CLUSTERDOWN The master of the durable shard is stepping down because of disk errors"
+UNSAVED: Final = b"CLUSTERDOWN The master of the new durable shard cannot save nodes.conf"
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_SYNC: Final = b"CLUSTERDOWN This replica is not in sync with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
@@ -169,6 +170,8 @@ class Durability:
     def refusal_of_master(self, now_ms: int) -> bytes:
         """Return the error of a master that is not elected or has no majority, or nothing."""
         shard, commits, timeout_ms = self.shard, self.commits, self._ctx.node_timeout_ms
+        if shard.awaits_save and self._ctx.state.failing_files:
+            return UNSAVED
         if not shard.is_active or len(shard.shard_config.members) == 1:
             return NO_REPLICA
         if not shard.leads:
@@ -248,6 +251,8 @@ class Durability:
             if shard.shard_config.mode == "no":
                 shard.shard_config = shard.shard_config._replace(mode="yes")  # This node is no witness of an end.
             shard.leave()
+        if shard.is_new and shard.awaits_save and shard.wanted_mode == "no":
+            shard.back_out()
         if not shard.is_active:
             # A master that serves has made sure that it was not replaced while it was away.
             # Without a replica it begins only to replace the record of an end, which a restart would obey.
@@ -358,8 +363,7 @@ class Durability:
     def _on_header(self, sender: Node, header: Header) -> None:
         is_gossip = header.type in (MessageType.PING, MessageType.PONG)
         if is_gossip and self._is_replaced_by(header):
-            self.shard.shard_config = self.shard.shard_config._replace(mode="no", position=(self.shard.term + 1, 0))
-            self.shard.end()
+            self.shard.back_out()
         if self.shard.is_active and is_gossip:
             self._election.later_owners.on_gossip(sender, header)
             self._election.takeover.slots.on_gossip(sender, header)

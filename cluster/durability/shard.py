@@ -65,7 +65,7 @@ class Shard:
         Nothing is committed, so it can still back out.
         """
         self.awaits_save = False
-        """True on the master of a new shard while its members are not on disk. It sends nothing (shard_configs.py)."""
+        """True on the master of a new shard until nodes.conf has its members. See shard_configs.py."""
         self.voted_for = ""
         self.storage = LogIntegrity.LOST
         """The log integrity that this node will have after a restart, given its append-only file settings."""
@@ -211,6 +211,11 @@ class Shard:
         """Leave a shard that has ended, and tell its other nodes. The record keeps the end."""
         self.leave()
         self.notify(self.followers(), MessageKind.OUTDATED)
+
+    def back_out(self) -> None:
+        """End a new shard without asking its replicas. It has committed nothing."""
+        self.shard_config = self.shard_config._replace(mode="no", position=(self.term + 1, 0))
+        self.end()
 
     def _forget_data(self) -> None:
         self.position, self.integrity, self.data_set = NO_POSITION, LogIntegrity.LOST, _NO_DATA_SET

@@ -7,9 +7,9 @@ the change.
 A new shard starts with its master as the only member, and commits nothing. Once all replicas have joined, so that the
 other masters can no longer elect one of them, a single configuration makes them all members.
 
-Save before announcing: neither of these two steps is a single-server change, so master A sends no message or log marker
-until it has saved the step. If its disk failed and replicas B and C went ahead, they could elect B, while A restarted
-as an ordinary master or as the only member, and led without their votes.
+Neither of these two steps is a single-server change, so master A sends no shard message or log marker until it has
+saved the step (``awaits_save``). If its disk failed and replicas B and C went ahead, they could elect B, while A
+restarted as an ordinary master or as the only member, and led without their votes.
 
 A configuration with the mode ``no`` ends durable writes. It is replicated like any other and a successor repeats it;
 the shard stays durable until all members have stored it.
@@ -53,7 +53,7 @@ class ShardConfigs:
         shard, state, old = self._shard, self._shard.ctx.state, self._shard.shard_config
         if shard.awaits_save:
             return
-        if old.position > shard.position:  # Its log marker has waited for the save.
+        if old.position > shard.position:  # The configuration with all members is saved, but not yet in the stream.
             self._commits.append_marker(now_ms)
         is_first, version = not shard.position[1], (state.routing_version, state.migrations.granted)
         if not (is_first or self.is_review_due or version != self._version):

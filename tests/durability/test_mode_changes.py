@@ -133,6 +133,20 @@ def test_a_master_announces_only_those_steps_of_a_new_shard_that_it_has_saved(un
 
 
 @pytest.mark.ci
+def test_no_ends_a_new_shard_that_its_master_cannot_save() -> None:
+    shard = ordinary_shard()
+    master = shard.nodes[0]
+    master.command("CONFIG", "SET", "appendfsync", "everysec")  # With `always`, an ordinary master exits.
+    master.disk.is_failing = True
+    set_mode(master, "yes")
+    shard.run(2 * TIMEOUT_MS)
+    with pytest.raises(CommandError, match=r"cannot save nodes\.conf"):
+        master.command("GET", "key")
+    assert switch(master, "no") == b"OK"
+    assert master.command("GET", "key") is None
+
+
+@pytest.mark.ci
 def test_no_takes_effect_only_when_all_members_have_stored_it() -> None:
     shard = ShardHarness()
     master, replica, absent = shard.nodes

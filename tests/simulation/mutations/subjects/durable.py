@@ -106,7 +106,7 @@ MUTATIONS = [
         "if (not is_of_master or index <= self.committed) and (",
         "a replica shows writes that are not committed",
         "durable-members",
-        1,
+        3,
     ),
     Mutation(
         "durable-members-change-at-once",
