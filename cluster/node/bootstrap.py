@@ -77,7 +77,8 @@ class BootstrapAdapter:
     def info(self) -> str:
         """Return the lines for CLUSTER INFO."""
         engine = self.engine
-        fields = {"state": engine.stage.value, "entry": engine.entry, "waits": self.problem() or engine.reason}
+        waits = self.problem() or engine.reason
+        fields = {"state": engine.stage.value, "entry": engine.confirmed_entry, "waits": waits}
         return "".join(info_line(f"cluster_members_{name}", without_colons(value)) for name, value in fields.items())
 
     def tick(self) -> None:

@@ -103,7 +103,7 @@ class NodeHarness(EngineHarness):
     """The node ME, whose list has the entries of ``members``."""
 
     def __init__(self, members: str = "abm", **settings: Any) -> None:
-        super().__init__(cluster_members=tuple(map(entry, members)), **{"cluster_replicas": 0} | settings)
+        super().__init__(**{"cluster_members": tuple(map(entry, members)), "cluster_replicas": 0} | settings)
         self.ctx = self.engine.context
         self.own: Any = FakeShard()
 

@@ -7,14 +7,27 @@ from typing import Any
 import pytest
 
 from cluster.bootstrap.discovery import ANSWER, FAST_POLL_MS, MODULE_ID, REQUEST
+from cluster.bootstrap.discovery_view import PATIENCE_MS
 from cluster.bootstrap.engine import LOG_MS, REST_MS, SEARCH_MS, BootstrapEngine
-from cluster.bootstrap.node_info import NodeInfo, Stage
+from cluster.bootstrap.node_info import NodeInfo, Stage, parse_record
 from cluster.bootstrap.spares import SPARE_MS
 from cluster.errors import ConfigError
 from cluster.gossip.effects import RefuseReplicas
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.messages import MessageType, Module
-from tests.bootstrap.harness import ME, NodeHarness, empty, entry, ids, master, member, record_of, replica, silent
+from tests.bootstrap.harness import (
+    ME,
+    NodeHarness,
+    answer,
+    empty,
+    entry,
+    ids,
+    master,
+    member,
+    record_of,
+    replica,
+    silent,
+)
 from tests.support.engines import of_kind, sent, stranger
 
 A, M = ids("am")
@@ -466,6 +479,49 @@ def test_the_pauses_between_connections_to_a_responsive_and_an_unresponsive_node
     reason_after(node, *node_infos)
 
     assert tuple(found) == pauses_ms
+
+
+def find_myself_at(node: NodeHarness, name: str, age_ms: int) -> None:
+    node.bootstrap.discovery.drop_all()
+    node.bootstrap.discovery.contacts[name].answer = answer(member(ME), node.now_ms, age_ms)
+    node.bootstrap.tick()
+
+
+@pytest.mark.parametrize(
+    ("name", "age_ms", "confirmed"),
+    [
+        pytest.param("a:1", PATIENCE_MS - 1, "", id="the record may still be stale"),
+        pytest.param("a:1", PATIENCE_MS, "a:1", id="the directory has moved"),
+        pytest.param("m:1", 0, "m:1", id="the record has expired"),
+    ],
+)
+def test_stale_dns_record_gives_a_member_no_other_entry(
+    node: NodeHarness, name: str, age_ms: int, confirmed: str
+) -> None:
+    node.heard("a"), node.heard("b")
+    engine = node.start(record_of("abm"))
+    find_myself_at(node, "a:1", 0)
+    assert engine.confirmed_entry == ""
+
+    find_myself_at(node, name, age_ms)
+
+    assert engine.confirmed_entry == confirmed
+    assert parse_record(node.state.members_record).entries[M] == (confirmed or "m:1")
+
+
+@pytest.mark.parametrize(
+    ("members", "name"),
+    [(("m:1", "10.0.0.1:1"), "10.0.0.1:1"), (("a:1", "b:1"), "b:1")],
+    ids=["an address", "a renamed entry"],
+)
+def test_new_entry_that_no_stale_dns_record_explains_is_confirmed_at_once(members: tuple[str, ...], name: str) -> None:
+    node = NodeHarness(cluster_members=members)
+    node.heard("a")
+    engine = node.start(record_of("am"))
+
+    find_myself_at(node, name, 0)
+
+    assert engine.confirmed_entry == name
 
 
 # -- the return of a removed node -----------------------------------------------------------------

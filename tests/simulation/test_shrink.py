@@ -73,3 +73,17 @@ def test_shrink_is_repeated_although_the_emptied_durable_master_refuses_clients(
         meanwhile until-tool Plan 4000, until-step {step}, kill node0, wait 1200, start node0; shrink grown
     """
     tell(Story(0, steps_in(steps), {"durable_writes": "yes"}))
+
+
+@pytest.mark.ci
+def test_stale_dns_records_of_swapped_members_make_shrink_wait_until_they_expire() -> None:
+    world = formed(8, 1)
+    one, other, *_ = [node for node in world.nodes if not node.is_master]
+    perform(world, f"swap-addresses {one} {other} 3000; start {one} {other}; wait 1500")
+
+    assert world.cli.call("shrink", contact(world.nodes[0]), one.name, "--replicas", "0") == 1
+    assert world.cli.has_printed("wait until the old DNS records expire")
+
+    perform(world, "wait 3000")
+    assert world.cli.call("shrink", contact(world.nodes[0]), one.name, "--replicas", "0") == 0
+    assert (len(one.state.nodes), len(other.state.nodes)) == (1, 7)

@@ -26,7 +26,10 @@ def read_entries(view: ClusterView) -> dict[str, ClusterNode | None]:
     for node in view.nodes if entries else ():
         own = info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_members_entry") or ""
         if not own and read_list(node):
-            raise Refused(f"[ERR] {node.address} has not found its entry in cluster-members. Nothing was changed.")
+            raise Refused(
+                f"[ERR] {node.address} has not found its entry in cluster-members. Nothing was changed.",
+                hint="If addresses have just changed, wait until the old DNS records expire, and try again.",
+            )
         entry = spelled.get(own, own.replace("/", ":"))
         if (twin := entries.get(entry)) is not None:
             raise Refused(f"[ERR] {twin.address} and {node.address} both have the entry {entry}. Nothing was changed.")
