@@ -15,19 +15,7 @@ from cluster.errors import ConfigError
 from cluster.gossip.effects import RefuseReplicas
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.messages import MessageType, Module
-from tests.bootstrap.harness import (
-    ME,
-    NodeHarness,
-    answer,
-    empty,
-    entry,
-    ids,
-    master,
-    member,
-    record_of,
-    replica,
-    silent,
-)
+from tests.bootstrap.harness import ME, NodeHarness, empty, entry, ids, master, member, record_of, replica, silent
 from tests.support.engines import of_kind, sent, stranger
 
 A, M = ids("am")
@@ -481,47 +469,44 @@ def test_the_pauses_between_connections_to_a_responsive_and_an_unresponsive_node
     assert tuple(found) == pauses_ms
 
 
-def find_myself_at(node: NodeHarness, name: str, age_ms: int) -> None:
+def entry_after(node: NodeHarness, *node_infos: NodeInfo) -> str:
+    """Return the entry that the node reports when these are its only answers."""
     node.bootstrap.discovery.drop_all()
-    node.bootstrap.discovery.contacts[name].answer = answer(member(ME), node.now_ms, age_ms)
+    node.has_answers(*node_infos)
     node.bootstrap.tick()
+    return node.bootstrap.confirmed_entry
 
 
 @pytest.mark.parametrize(
-    ("name", "age_ms", "confirmed"),
+    ("wait_ms", "node_infos", "confirmed"),
     [
-        pytest.param("a:1", PATIENCE_MS - 1, "", id="the record may still be stale"),
-        pytest.param("a:1", PATIENCE_MS, "a:1", id="the directory has moved"),
-        pytest.param("m:1", 0, "m:1", id="the record has expired"),
+        pytest.param(PATIENCE_MS - 1, [member(ME, entry="a:1")], "", id="the record may still be stale"),
+        pytest.param(PATIENCE_MS, [member(ME, entry="a:1")], "a:1", id="the directory has moved"),
+        pytest.param(PATIENCE_MS, [], "a:1", id="the new entry no longer answers"),
+        pytest.param(1, [member(ME)], "m:1", id="its own record has expired"),
+        pytest.param(1, [member("a", knows=ME)], "m:1", id="the other record has expired"),
     ],
 )
 def test_stale_dns_record_gives_a_member_no_other_entry(
-    node: NodeHarness, name: str, age_ms: int, confirmed: str
+    node: NodeHarness, wait_ms: int, node_infos: list[NodeInfo], confirmed: str
 ) -> None:
     node.heard("a"), node.heard("b")
-    engine = node.start(record_of("abm"))
-    find_myself_at(node, "a:1", 0)
-    assert engine.confirmed_entry == ""
+    node.start(record_of("abm"))
+    assert entry_after(node, member(ME, entry="a:1")) == ""
 
-    find_myself_at(node, name, age_ms)
+    node.wait(wait_ms)
 
-    assert engine.confirmed_entry == confirmed
+    assert entry_after(node, *node_infos) == confirmed
     assert parse_record(node.state.members_record).entries[M] == (confirmed or "m:1")
 
 
-@pytest.mark.parametrize(
-    ("members", "name"),
-    [(("m:1", "10.0.0.1:1"), "10.0.0.1:1"), (("a:1", "b:1"), "b:1")],
-    ids=["an address", "a renamed entry"],
-)
-def test_new_entry_that_no_stale_dns_record_explains_is_confirmed_at_once(members: tuple[str, ...], name: str) -> None:
-    node = NodeHarness(cluster_members=members)
+@pytest.mark.parametrize(("recorded", "name"), [("am", "10.0.0.1:1"), ("a", "m:1")], ids=["address", "first entry"])
+def test_new_entry_is_confirmed_at_once_if_it_replaces_no_name_with_another(recorded: str, name: str) -> None:
+    node = NodeHarness(cluster_members=("m:1", "10.0.0.1:1"))
     node.heard("a")
-    engine = node.start(record_of("am"))
+    node.start(record_of(recorded))
 
-    find_myself_at(node, name, 0)
-
-    assert engine.confirmed_entry == name
+    assert entry_after(node, member(ME, entry=name)) == name
 
 
 # -- the return of a removed node -----------------------------------------------------------------
