@@ -20,6 +20,7 @@ from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refu
 from cluster.admin.nodes.node_table import NodeRow, ownership, parse_nodes, slots_text
 from cluster.admin.nodes.published_ports import as_published, may_be_published
 from cluster.admin.open_files import require_open_files
+from cluster.slots.ranges import compress, ranges_to_bits
 
 # The field of INFO that a node has while its plain port is on.
 PLAIN_PORT_FIELD = "hashslot_plain_port"
@@ -244,7 +245,11 @@ def tables_agree(tables: Collection[Iterable[NodeRow]], moving: Set[int] = froze
     """Return whether all tables name the same owners of the slots that are not ``moving``."""
     distinct = {ownership(rows): rows for rows in tables}
     if moving:
-        owners = ({(slot, row.node_id) for row in rows for slot in row.slots - moving} for rows in distinct.values())
+        others = ~ranges_to_bits(compress(moving))
+        owners = (
+            {row.node_id: bits for row in rows if (bits := ranges_to_bits(row.slot_ranges) & others)}
+            for rows in distinct.values()
+        )
         return all(one == other for one, other in itertools.pairwise(owners))
     return len(tables) <= 1 or (len(distinct) == 1 and frozenset() not in distinct)
 
