@@ -129,6 +129,7 @@ def test_a_member_saves_its_state_in_both_directories_after_a_change_of_dir() ->
     assert before != replica.disk.read(first, is_synced=True) == replica.disk.read("/elsewhere/nodes.conf")
 
 
+@pytest.mark.ci
 def test_a_member_also_saves_its_state_in_an_intermediate_directory() -> None:
     replica = ShardHarness(appendfsync="always", enable_protected_configs=True).nodes[1]
     for directory in ("/second", "/third"):

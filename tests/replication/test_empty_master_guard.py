@@ -260,6 +260,7 @@ def restart_without_the_sentinel(*, has_snapshot: bool) -> World:
     return world
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_a_replica_waits_for_a_sentinel_that_restarts_with_the_master(has_snapshot: bool) -> None:
     world = restart_without_the_sentinel(has_snapshot=has_snapshot)

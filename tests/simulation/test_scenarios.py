@@ -18,8 +18,21 @@ def is_variant(stories: tuple[str, ...], seed: int) -> bool:
     return comment.startswith("#") and comment in earlier
 
 
+SAMPLED = (
+    *("members-healing", "members-in-time", "members-shrinking", "members-updates"),
+    *("partial-partition", "half-the-masters", "crashes-of-most", "crashes-with-rivals"),
+)
+"""Scenarios with long scripts, whose subject is availability. CI always runs the others."""
+
+
+def marker_of(name: str, seed: int) -> pytest.MarkDecorator:
+    if is_variant(SCENARIOS[name].stories, seed):
+        return pytest.mark.release
+    return pytest.mark.slow if name in SAMPLED else pytest.mark.ci
+
+
 FIXED = [
-    pytest.param(name, seed, marks=pytest.mark.release if is_variant(scenario.stories, seed) else ())
+    pytest.param(name, seed, marks=marker_of(name, seed))
     for name, scenario in SCENARIOS.items()
     for seed in range(len(scenario.stories))
 ]
@@ -38,7 +51,6 @@ def test_the_checker_accepts_a_generated_script(seed: int) -> None:
     assert run(DEFAULT, seed) > 1000
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("scenario", "seed"), FIXED)
 def test_the_checker_accepts_the_fixed_script(scenario: str, seed: int) -> None:
     assert run(scenario, seed) > 0

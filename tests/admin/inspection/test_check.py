@@ -119,6 +119,7 @@ def test_nodes_that_disagree() -> None:
     assert "[ERR] Nodes don't agree about configuration!\n" in person.seen
 
 
+@pytest.mark.slow
 def test_multiple_owners_are_found_only_when_looked_for() -> None:
     cluster = three_masters()
     cluster.nodes[1].data[b"foo"] = b"bar"  # Slot 12182, the third node's.

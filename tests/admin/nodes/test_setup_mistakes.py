@@ -72,6 +72,7 @@ def doctor(*states: State, contact: str = "A") -> tuple[int, str]:
     return world.run(f"doctor {contact}"), world.output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", OBSTACLES)
 def test_every_command_names_a_replica_that_cannot_sync_and_the_cause(cause: str) -> None:
     state, down_links = OBSTACLES[cause], unsynced(EVERYONE)

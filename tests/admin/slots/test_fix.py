@@ -181,6 +181,7 @@ def test_uncovered_slots_with_keys_in_several_nodes_are_gathered_where_most_are(
     assert_whole(cluster, C)
 
 
+@pytest.mark.ci
 def test_stray_keys_are_brought_home_when_looked_for() -> None:
     cluster = three_masters()
     cluster.nodes[0].data, cluster.nodes[1].data = keys(*range(8)), keys(*range(8, 12))
@@ -248,6 +249,7 @@ def test_a_migration_is_finished_with_the_copies_of_the_source() -> None:
     assert_whole(cluster, B)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("replace", "search"), [(False, False), (True, False), (False, True)])
 def test_stale_copies_get_neither_the_slot_nor_the_keys_and_are_named(replace: bool, search: bool) -> None:
     cluster = three_masters()
@@ -370,6 +372,7 @@ def test_check_names_an_open_atomic_migration_and_finds_no_fault_in_its_slots(st
     )
 
 
+@pytest.mark.ci
 def test_fix_repairs_other_slots_and_leaves_those_of_an_atomic_migration_alone() -> None:
     cluster = three_masters()
     granted(cluster)

@@ -258,6 +258,7 @@ def test_cluster_shards_shows_new_offsets_without_formatting_the_slots_again(
     assert [each is kept for each in bench.server.topologies.values()] == [True]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_cluster_shards_slots_and_nodes_are_never_stale_after_random_changes(
     bench: ServerHarness, state: ClusterState, client: HarnessClient, protocol: int

@@ -139,6 +139,7 @@ def test_a_mock_of_a_clock_has_no_effect_in_a_run_and_none_after_its_end(stage: 
     assert calls == [0]
 
 
+@pytest.mark.slow
 def test_time_machine_has_no_effect_in_a_run(stage: Any) -> None:
     with stage():
         usual = read()

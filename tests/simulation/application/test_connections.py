@@ -70,6 +70,7 @@ def test_each_instance_has_its_own_connection_in_a_global_client_and_runs_repeat
     assert results() == first
 
 
+@pytest.mark.slow
 def test_the_test_reaches_an_instance_that_listens_and_sees_its_kill(stage: Any) -> None:
     def serve() -> None:
         with socket.create_server(("", 8000)) as listener, listener.accept()[0] as sock:

@@ -86,7 +86,7 @@ def test_a_writer_is_paused_only_at_a_new_key_and_if_instances_may_pause(kinds, 
     assert {fault for fault in faults if "writer" in fault} == expected
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_paused_writer_loses_its_new_key_and_a_known_key_does_not_begin_that_fault() -> None:
     assert replay(REPLICATION, "lag-and-paused-writer@INCRBY:1")[1][:2] == [1, 1]
     assert replay(REPLICATION, "lag-and-paused-writer@INCRBY:2")[0].accounts == {}
@@ -98,12 +98,12 @@ def test_a_wrong_plan_is_refused(text: str) -> None:
         read_plan(text, NODE.words)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_lost_reply_hits_exactly_its_request() -> None:
     assert replay(NODE, "lost-reply@INCRBY:3")[1:] == ([1, 2, 4, 5, 6, 7], 7)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_lost_request_does_not_run() -> None:
     run, *outcome = replay(NODE, "lost-request@INCRBY:3")
 
@@ -111,12 +111,12 @@ def test_a_lost_request_does_not_run() -> None:
     assert outcome == [[1, 2, 3, 4, 5, 6], 6]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_killed_instance_begins_again_and_its_results_stay() -> None:
     assert len(replay(NODE, "killed-copy@INCRBY:3")[1]) in (8, 9)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_fault_keeps_its_choices_without_the_others() -> None:
     def last_sentence(faults: str) -> str:
         return list(replay(NODE, faults)[0].accounts.values())[-1][-1].partition(" s  ")[2]
@@ -124,7 +124,7 @@ def test_a_fault_keeps_its_choices_without_the_others() -> None:
     assert last_sentence("clock-of-copy@INCRBY:1,clock-of-copy@INCRBY:5") == last_sentence("clock-of-copy@INCRBY:5")
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_disruptive_fault_waits_for_the_end_of_another() -> None:
     first, second = replay(NODE, "freeze@INCRBY:1,freeze@INCRBY:2")[0].accounts.values()
 

@@ -91,7 +91,7 @@ def test_an_address_goes_away_but_the_data_and_the_redundancy_stay(setup: Setup,
     replay(setup, f"{row}@SET:1", test)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_moved_cluster_node_announces_its_new_address() -> None:
     def test(world):
         world.run(lambda: redis.Redis().get("b"), allow=redis.RedisError)
@@ -101,7 +101,7 @@ def test_a_moved_cluster_node_announces_its_new_address() -> None:
     replay(MASTERS, "new-address@GET:1", test)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_client_that_never_fails_over_hangs() -> None:
     def main(host):
         client = redis.Redis(host, socket_timeout=1, retry=Retry(ConstantBackoff(0.5), -1))
@@ -117,7 +117,7 @@ def test_a_client_that_never_fails_over_hangs() -> None:
         replay(PAIR, "lost-machine@GET:1", test)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "setup",
     [CLUSTER._replace(masters=1), PAIR._replace(directives={"replica-priority": ["0"]})],
@@ -127,7 +127,7 @@ def test_a_master_that_cannot_be_replaced_is_not_lost(setup: Setup) -> None:
     assert "not return" not in replay(setup, "lost-machine@SET:1", lambda world: world.run(write, world))
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_one_initial_address_always_stays() -> None:
     account = replay(PAIR, "lost-machine@SET:1,lost-process@SET:2", lambda world: world.run(write, world, 30))
 
@@ -145,7 +145,7 @@ def test_a_slow_failover_takes_the_default_timeout_of_redis(setup: Setup, second
     replay(setup, "slow-failover@SET:1", test)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_failovers_repeat_while_the_application_runs() -> None:
     def promotions():
         for _ in range(20):
@@ -160,7 +160,7 @@ def test_failovers_repeat_while_the_application_runs() -> None:
     replay(PAIR, "many-failovers@GET:1", test)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_an_open_migration_redirects_even_a_single_request() -> None:
     def test(world):
         world.client().set("b", 1)
@@ -171,7 +171,7 @@ def test_an_open_migration_redirects_even_a_single_request() -> None:
     replay(MASTERS, "open-migration@GET:1", test)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(("row", "masters"), [("added-shard", 3), ("removed-shard", 1)])
 def test_a_resized_cluster_keeps_its_keys_and_functions(row: str, masters: int) -> None:
     def test(world):
@@ -185,7 +185,7 @@ def test_a_resized_cluster_keeps_its_keys_and_functions(row: str, masters: int) 
     replay(MASTERS, f"{row}@SET:1", test)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_client_can_be_asked_to_go_to_a_node_without_slots() -> None:
     def main():
         for _ in range(30):
@@ -198,7 +198,7 @@ def test_a_client_can_be_asked_to_go_to_a_node_without_slots() -> None:
     assert (redirect.type, redirect.value.host) == (redis.exceptions.AskError, "10.0.0.3")
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("row", ["open-migration", "move-keys"])
 @pytest.mark.parametrize(("key", "migrates"), [("a", False), ("b", True)])
 def test_other_migrations_never_ask_for_a_new_address(row: str, key: str, migrates: bool) -> None:
@@ -211,7 +211,7 @@ def test_other_migrations_never_ask_for_a_new_address(row: str, key: str, migrat
     assert (account.count("sends"), "begins to" in account) == (2, migrates)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_reconnect_breaks_too() -> None:
     def test(world):
         assert world.run(write, world, 1)[0] >= 0.6
