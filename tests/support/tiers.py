@@ -30,8 +30,12 @@ _SAMPLED: Final = "sampled"
 _MARKERS: Final = {"release": RELEASE, "story": TEST, "ci": TEST_ALL, "slow": _SAMPLED}
 """The first of these markers that a test has decides its tier. CI always runs a test that has none."""
 _NEEDS: Final = ("real_redis", "newer_servers", "isolated")
-_LATER_DIRECTORIES: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/native/")
-"""Tests here, and those with one of `_NEEDS`, need processes or programs that `make test` does not have."""
+_LATER_DIRECTORIES: Final = (
+    *("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/native/"),
+    *("tests/checks/", "tests/documents/", "tests/search/"),
+)
+"""Tests in the first row, and those with one of `_NEEDS`, need processes or programs that `make test` does not have.
+Those in the second row are fast, but cover nothing that a cluster needs."""
 _LATER_MARKERS: Final = "|".join((*(marker for marker, tier in _MARKERS.items() if tier != TEST), *_NEEDS))
 _MARKS_WHOLE_FILE: Final = re.compile(rf"^pytestmark = .*\bpytest\.mark\.({_LATER_MARKERS})\b(?!\()", re.MULTILINE)
 _PROFILES: Final = {frozenset({TEST}): "quick", frozenset({TEST_ALL}): "quarter"}
