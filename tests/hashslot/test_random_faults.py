@@ -30,7 +30,7 @@ SETS = {
     "redis-cluster": lambda directives: hashslot.Cluster(directives=directives, server="redis-server"),
     "redis-sentinel": lambda directives: hashslot.Sentinel(directives=directives, server="redis-server"),
 }
-IN_CI = [("cluster", 0), ("sentinel", 0), ("shard", 0)]
+IN_CI = [("cluster", 0), ("sentinel", 0), ("shard", 0), ("redis-cluster", 0)]
 FIRST_SEED, LAST_SEED = map(int, os.environ.get("FAULT_SEEDS", "0-5").split("-"))
 ROUNDS, FAULTS_PER_ROUND = 2, 5
 STOPPING = ("kill", "pause", "partition")

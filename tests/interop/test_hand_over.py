@@ -72,7 +72,6 @@ def test_to_the_other_kind_and_back_under_load(kind: Kind) -> None:
         print(f"{account.writes} writes, longest gap {account.longest_gap:.3f} s")
 
 
-@pytest.mark.slow
 def test_a_durable_shard_moves_to_new_nodes_but_not_to_redis() -> None:
     with DurableCluster() as cluster, ExitStack() as stack:
         master, replica, _ = cluster.nodes

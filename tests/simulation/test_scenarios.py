@@ -18,10 +18,7 @@ def is_variant(stories: tuple[str, ...], seed: int) -> bool:
     return comment.startswith("#") and comment in earlier
 
 
-SAMPLED = (
-    *("members-healing", "members-in-time", "members-shrinking", "members-updates"),
-    *("partial-partition", "half-the-masters", "crashes-of-most", "crashes-with-rivals"),
-)
+SAMPLED = ("members-in-time", "partial-partition", "crashes-of-most", "crashes-with-rivals")
 """Scenarios with long scripts, whose subject is availability. CI always runs the others."""
 
 
