@@ -196,6 +196,8 @@ def _replicate(site: Site) -> Task:
 
 def _del_node(role: str, *options: object) -> Callable[[Site], Task]:
     def prepare(site: Site) -> Task:
+        if role == "second" and site[role].kind == "real":
+            site.has_databases = False  # Without slots it follows first, and Redis 7.0 crashes on loading database 1.
         _filled(site)
         others = [other for other in CLUSTER if other != role]
 
