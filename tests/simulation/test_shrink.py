@@ -75,6 +75,7 @@ def test_shrink_is_repeated_although_the_emptied_durable_master_refuses_clients(
     tell(Story(0, steps_in(steps), {"durable_writes": "yes"}))
 
 
+@pytest.mark.ci
 def test_stale_dns_records_of_swapped_members_make_shrink_wait_until_they_expire() -> None:
     world = formed(8, 1)
     one, other, *_ = [node for node in world.nodes if not node.is_master]
