@@ -12,7 +12,6 @@ from collections.abc import Generator
 from typing import Final
 
 import pytest
-from hypothesis import strategies
 
 from tests.support import processes, tiers
 
@@ -33,11 +32,6 @@ def _has_budget(item: pytest.Item) -> bool:
 
 def pytest_configure() -> None:
     sys.addaudithook(_on_audit_event)
-
-
-def pytest_collection_finish() -> None:
-    """Let Hypothesis build its Unicode tables now. In a new checkout, that would cost the first test of text 2 s."""
-    strategies.text().validate()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,0 +1,39 @@
+"""Fills Hypothesis's caches before the first test, as a pytest plugin.
+
+In a new checkout, Hypothesis parses all imported modules for their constants, and builds its Unicode tables. One worker
+does that while the others wait, and they then read its files.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+from collections.abc import Generator, Iterator
+from pathlib import Path
+
+import pytest
+from hypothesis import strategies
+
+
+@contextlib.contextmanager
+def first_alone(directory: Path) -> Iterator[None]:
+    """Run the block alone in the first process that reaches it. Those that come meanwhile then run it together."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        with contextlib.suppress(OSError):  # On a file system without locks, each process does the work.
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                fcntl.flock(descriptor, fcntl.LOCK_SH)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config) -> Generator[None]:
+    """Surround Hypothesis's own hook, which collects the constants."""
+    with first_alone(config.rootpath):
+        strategies.text().validate()  # Otherwise the tables would count towards the first test that draws text.
+        return (yield)
