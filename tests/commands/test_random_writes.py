@@ -118,6 +118,7 @@ def _seeds() -> range:
     return range(*map(int, chosen.split(":"))) if chosen else range(scaled(60))
 
 
+@pytest.mark.ci
 @pytest.mark.scaled
 @pytest.mark.parametrize("seed", _seeds())
 def test_replica_and_files_have_the_state_of_the_master(seed: int, tmp_path: Path, still_time: FakeClock) -> None:

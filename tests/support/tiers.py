@@ -32,7 +32,7 @@ _MARKERS: Final = {"release": RELEASE, "story": TEST, "ci": TEST_ALL, "slow": _S
 _NEEDS: Final = ("real_redis", "newer_servers", "isolated")
 _LATER_DIRECTORIES: Final = (
     *("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/native/"),
-    *("tests/checks/", "tests/documents/", "tests/search/"),
+    *("tests/admin/watch/", "tests/checks/", "tests/docs/", "tests/documents/", "tests/search/", "tests/simulation/"),
 )
 """Tests in the first row, and those with one of `_NEEDS`, need processes or programs that `make test` does not have.
 Those in the second row are fast, but cover nothing that a cluster needs."""
