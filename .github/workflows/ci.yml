@@ -47,7 +47,7 @@ jobs:
           python-version: "3.13"
       # Under CI=true a skipped test is an error, and macOS skips the tests that need Linux.
       - run: env -u CI make test PYTHON="$(command -v python)"
-      - name: The fast tests that `make test` leaves to `make test-all`
+      - name: The fast tests of five more directories
         run: >-
           env -u CI .venv/bin/python -m pytest -q --hypothesis-profile=quick -m "not (slow or ci or release or isolated)"
           tests/admin/watch tests/docs tests/documents tests/search tests/simulation

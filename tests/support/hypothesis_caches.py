@@ -18,7 +18,7 @@ from hypothesis import strategies
 
 @contextlib.contextmanager
 def first_alone(directory: Path) -> Iterator[None]:
-    """Run the block alone in the first process that reaches it. Those that come meanwhile then run it together."""
+    """Let the first process run the block alone. Those that arrive in the meantime wait, then run it concurrently."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         with contextlib.suppress(OSError):  # On a file system without locks, each process does the work.

@@ -27,6 +27,7 @@ def test_first_alone_lets_the_others_wait_and_then_run_together(tmp_path, monkey
         for other in others:
             other.start()
         all_have_come.wait()
+        others[0].join(0.02)  # A thread that does not wait for the lock has time to show that.
         events.append("first")
     for other in others:
         other.join()

@@ -35,7 +35,7 @@ _LATER_DIRECTORIES: Final = (
     *("tests/admin/watch/", "tests/checks/", "tests/docs/", "tests/documents/", "tests/search/", "tests/simulation/"),
 )
 """Tests in the first row, and those with one of `_NEEDS`, need processes or programs that `make test` does not have.
-Those in the second row are fast, but cover nothing that a cluster needs."""
+Those in the second row need neither, and run later to keep `make test` short."""
 _LATER_MARKERS: Final = "|".join((*(marker for marker, tier in _MARKERS.items() if tier != TEST), *_NEEDS))
 _MARKS_WHOLE_FILE: Final = re.compile(rf"^pytestmark = .*\bpytest\.mark\.({_LATER_MARKERS})\b(?!\()", re.MULTILINE)
 _PROFILES: Final = {frozenset({TEST}): "quick", frozenset({TEST_ALL}): "quarter"}
