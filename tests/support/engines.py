@@ -117,7 +117,8 @@ class FakeLocalNode:
 
 
 def _bits(slots: Iterable[int]) -> int:
-    if isinstance(slots, range) and slots.step == 1:  # Most tests pass thousands of slots in this form.
+    if isinstance(slots, range) and slots.step == 1 and 0 <= slots.start <= slots.stop <= SLOT_COUNT:
+        # Most tests pass thousands of slots in this form.
         return ((1 << len(slots)) - 1) << slots.start
     return int.from_bytes(slots_to_bitmap(slots), "little")
 
