@@ -34,7 +34,7 @@ def _score(pid: int) -> int:
 def test_a_child_runs_where_it_shall_and_is_killed_before_its_parent(command: str, announcement: str) -> None:
     cpus = os.sched_getaffinity(0)
     with OurNode(
-        arguments=["--server_cpulist", str(min(cpus)), "--bgsave_cpulist", ",".join(map(str, cpus))],
+        arguments=["--server_cpulist", str(min(cpus)), "--bgsave_cpulist", f"{min(cpus)}-{max(cpus)}"],
         oom_score_adj="relative",
         oom_score_adj_values="0 0 100",
         repl_diskless_sync="yes",
