@@ -51,3 +51,4 @@ jobs:
         run: >-
           env -u CI .venv/bin/python -m pytest -q --hypothesis-profile=quick -m "not (slow or ci or release or isolated)"
           tests/admin/watch tests/docs tests/documents tests/search tests/simulation
+      - run: env -u CI .venv/bin/python -m pytest -q --hypothesis-profile=quick tests/commands/test_random_writes.py
