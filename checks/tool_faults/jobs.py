@@ -13,9 +13,8 @@ from checks.tool_faults.site import CLUSTER, FEW, SLOTS_OF, Site, wait_for_copy
 from checks.tool_faults.tool import run_cli
 from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
 from tests.support.servers import Server
-from tests.support.waiting import eventually
 
-READ_ONLY: Final = frozenset({"check", "info", "watch", "doctor", "history", "monitor", "hotkeys"})
+READ_ONLY: Final = frozenset({"check", "info", "watch", "doctor", "history", "monitor", "hotkeys", "lost-writes"})
 """The commands that change nothing. The local commands, which start and break servers for tests, need no job either."""
 
 
@@ -357,37 +356,6 @@ def _import(*, copies: bool) -> Callable[[Site], Task]:
     return prepare
 
 
-def _lost_writes(site: Site) -> Task:
-    """Let a master accept writes after its replica has taken over."""
-    former, successor = site["former"], site["successor"]
-    kept, lost = site.draw("own"), site.draw("other")
-    successor.call("REPLICAOF", "127.0.0.1", former.port)
-    wait_for_copy(former, successor)
-    contents.write_keys(former, kept.keys)
-    wait_for_copy(former, successor)
-    successor.call("REPLICAOF", "NO", "ONE")
-    contents.write_keys(former, dict(list(lost.keys.items())[::4]))
-    everything = _keys(site, "former", {})
-    former.call("REPLICAOF", "127.0.0.1", successor.port)
-    eventually(lambda: "The lost writes are in" in former.log_text())
-    wait_for_copy(successor, former)
-    (path,) = former.directory.glob("lost-writes*.txt")
-    text = path.read_bytes()
-
-    def is_kept() -> list[str]:
-        found = _keys(site, "successor", everything)
-        expected = {key: entry for key, entry in everything.items() if key in kept.keys or key in found}
-        return differences("the master", expected, found) + _unless(
-            path.read_bytes().startswith(text), "the file is truncated"
-        )
-
-    def is_done() -> list[str]:
-        return differences("the master", everything, _keys(site, "successor", everything))
-
-    # The file is named, because a master outside a cluster knows nothing of a former master that is down.
-    return Task(["lost-writes", successor.address, path, "--write-back"], is_done, is_kept)
-
-
 _WITH_NEW: Final = (*CLUSTER, "new")
 _WITH_SOURCE: Final = (*CLUSTER, "source")
 _KEY_BY_KEY: Final = ("--key-by-key", "--pipeline", 4)
@@ -416,6 +384,5 @@ JOBS: Final = {
     "restore --replace": Job(_restore(replaces=True), 14, _WITH_SOURCE, bystanders=("source",)),
     "import": Job(_import(copies=False), 8, _WITH_SOURCE),
     "import --copy": Job(_import(copies=True), 5, _WITH_SOURCE),
-    "lost-writes": Job(_lost_writes, 10, ("former", "successor"), is_repeatable=False),
 }
 """The jobs by their names. The first word of a name is the command."""

@@ -105,8 +105,7 @@ def _attempt(case: Case, steps: int, patience_s: float, real_sleeps: int) -> Out
     """Return the outcome, or a lower number of steps if the fault did not strike."""
     job, fault, rng = JOBS[case.job], FAULTS[case.fault], random.Random(str(case))
     is_other = case.fault == OTHER_VERSION
-    # Only a former master of Hashslot saves its lost writes.
-    victims = [role for role in job.roles if role not in job.bystanders and not (is_other and role == "former")]
+    victims = [role for role in job.roles if role not in job.bystanders]
     victims += [role for role in victims if role != "replica"]  # Most commands do little with a replica.
     role, kind = "first" if case.fault == EMPTY else rng.choice(victims), rng.choice(_OTHER_KINDS)
     step = 0 if rng.random() < 0.25 else round(0.5 + rng.random() * steps)

@@ -255,11 +255,6 @@ def _copy_config_options(parser: argparse.ArgumentParser) -> None:
     json_option(parser)
 
 
-def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--write-back", action="store_true", help="replay the writes that are provably safe")
-    json_option(parser)
-
-
 def _restore_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--slots", metavar="SLOTS", help="only the keys of slots such as 0-99,120")
@@ -508,9 +503,9 @@ COMMANDS: dict[str, Command] = {
     ),
     "lost-writes": Command(
         "host:port [file ...]",
-        "list or replay lost writes, and inspect safety snapshots",
-        add_options=_lost_writes_options,
-        example="lost-writes 127.0.0.1:7000 --write-back",
+        "list lost writes, and inspect safety snapshots",
+        add_options=json_option,
+        example="lost-writes 127.0.0.1:7000",
         more="After a network partition, a former master saves the writes that its successor lacks in its data\n"
         "directory. Files on this machine are found automatically; copy others here and pass their names. The\n"
         "command also compares safety snapshots with the cluster, and prints the restore command that recovers\n"

@@ -420,7 +420,8 @@ def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.recovery.lost_writes import list_lost_writes
 
     contact, *paths = arguments.words
-    return list_lost_writes(context, _address(contact), paths, write_back=arguments.write_back)
+    list_lost_writes(context, _address(contact), paths)
+    return True
 
 
 @_runs("call")

@@ -1,4 +1,4 @@
-"""The keys and databases that a command of the replication stream touches, for the report of lost writes.
+"""The keys that a command of the replication stream touches, for the report of lost writes.
 
 The command table names only the keys in the selected database. This module adds what a command touches elsewhere.
 """
@@ -8,16 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-import attrs
-
 Command = list[bytes]
 Key = tuple[int, bytes]
 """A database and the name of a key in it."""
 
 MESSAGES: Final = frozenset({b"PING", b"REPLCONF", b"PUBLISH", b"SPUBLISH"})
 """Commands in the stream that change no data. Sentinels publish on their master every two seconds."""
-_IN_ALL_DATABASES: Final = frozenset({b"FLUSHALL", b"EVAL", b"EVALSHA"})
-"""Servers before Redis 7.0 can replicate a script, which may write to any key."""
 
 
 def touched_keys(database: int, command: Command, names: Sequence[bytes]) -> list[Key]:
@@ -29,24 +25,3 @@ def touched_keys(database: int, command: Command, names: Sequence[bytes]) -> lis
         targets = [int(word) for word in command[3:] if word.isdigit()]  # Only the option DB has a number.
         return [(database, command[1]), (targets[-1] if targets else database, command[2])]
     return [(database, key) for key in names]
-
-
-@attrs.define
-class ReplacedDatabases:
-    """The databases in which commands such as FLUSHDB have changed all keys."""
-
-    _numbers: set[int] = attrs.field(factory=set)
-    _has_all: bool = False
-
-    def note(self, database: int, command: Command) -> None:
-        """Add the databases that a command empties or swaps."""
-        name = command[0].upper()
-        if name == b"FLUSHDB":
-            self._numbers.add(database)
-        elif name == b"SWAPDB" and all(word.isdigit() for word in command[1:]):
-            self._numbers.update(map(int, command[1:]))
-        elif name == b"SWAPDB" or name in _IN_ALL_DATABASES:
-            self._has_all = True
-
-    def __contains__(self, database: int) -> bool:
-        return self._has_all or database in self._numbers

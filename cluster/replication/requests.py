@@ -107,8 +107,8 @@ def _exceeds_backlog_size(replication: Replication, replid: str, offset: int) ->
     """Return True if a replica may not continue, although the backlog has kept its offset to find lost writes.
 
     As in Redis, repl-backlog-size decides: tests of applications exceed it to get a full synchronisation. There are two
-    exceptions. The former master, which asks with the former replication id, reads the older bytes to find its lost
-    writes. In a durable shard, a replica that loads a snapshot would be missing from the majority.
+    exceptions. After a failover, the other members of the shard ask with the former replication id, and may
+    continue. In a durable shard, a replica that loads a snapshot would be missing from the majority.
     """
     state = replication.state
     is_exception = replid.lower() == state.replid2.lower() or state.rules.is_durable

@@ -22,7 +22,7 @@ from cluster.replication.effects import (
     SendToMaster,
     UnblockClients,
 )
-from cluster.replication.feed import SUCCESSION_MS, ReplicationFeed
+from cluster.replication.feed import ReplicationFeed
 from cluster.replication.resume_points import ResumePoint
 from cluster.replication.server_view import ServerView
 from cluster.replication.state import LinkState, ReplicationState, Transfer
@@ -113,9 +113,9 @@ class Role:
         self.feed.disconnect_replicas()
         state.link = LinkState.NONE
         self.feed.selected_database = NO_DATABASE
-        # The former master may return, and need to know which keys have changed since.
         self.feed.confirmed_offset = state.master_repl_offset
-        self.feed.keep_from(state.second_repl_offset, now_ms + SUCCESSION_MS)
+        self.feed.stop_retention()
+        self.feed.keep_unconfirmed()
         # repl-backlog-ttl counts from now, not from the time of the last replica.
         self.feed.no_replicas_since_ms = now_ms
         state.down_since_ms, state.has_yielded = None, False

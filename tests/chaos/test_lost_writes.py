@@ -2,25 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
-import json
 import os
-import re
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from cluster.admin.address import Address
-from cluster.admin.connection import Argument, Connection
-from cluster.admin.recovery.lost_writes import list_lost_writes
 from cluster.node.replication import lost_writes
 from cluster.recovery.lost_writes_file import PREFIX, parse
 from cluster.replication.lost_writes import LostStream
 from hashslot import Cluster
-from tests.admin.cluster_model import ModelCluster
-from tests.admin.fake_user import person_at
 from tests.support.history import assert_failover
 from tests.support.replication import in_sync
 from tests.support.sentinels import NAME, SentinelGroup
@@ -51,14 +42,8 @@ def replace(master: OurNode, replica: Server) -> Path:
     return path
 
 
-def write_back(server: Server, *paths: Path) -> str:
-    done = hashslot_cli("lost-writes", server.address, *map(str, paths), "--write-back")
-    assert done.returncode == (" 0 left out" not in done.stdout), done.stdout + done.stderr
-    return done.stdout + done.stderr
-
-
 @pytest.mark.ci
-def test_lost_writes_are_saved_and_can_be_written_back(pair: tuple[OurNode, Server]) -> None:
+def test_lost_writes_are_saved_and_listed_but_never_repeated(pair: tuple[OurNode, Server]) -> None:
     master, replica = pair
     replica.call("REPLICAOF", "NO", "ONE")
     master.call("INCR", "kept")
@@ -73,20 +58,12 @@ def test_lost_writes_are_saved_and_can_be_written_back(pair: tuple[OurNode, Serv
     assert master.info("replication")["lost_writes"] == "5"
     assert f"The lost writes are in {path}." in master.log_text()
     assert '"kept" (1), "changed" (1), "new\\n" (1), "first" (1), "second" (1).' in master.log_text()
-    content = parse(path.read_bytes())
-    changed = {key.name: key.state for key in content.keys if key.state != "unchanged"}
-    assert len(content.keys) == 5 and changed == {b"changed": "changed"}
+    assert b'\n"RPUSH" "new\\n" "element"\n' in path.read_bytes()
 
-    replica.call("SET", "second", "after that")  # It was written together with the first.
     listed = hashslot_cli("lost-writes", replica.address)
-    assert listed.returncode == 0 and '  "kept": 1 write, unchanged\n' in listed.stdout
-    assert replica.call("GET", "kept") == b"0"
-    done = hashslot_cli("lost-writes", replica.address, "--write-back", "--json")
-    assert done.returncode == 1 and "2 writes written back, 3 left out" in done.stderr
-    reason = "3 writes cannot be written back: a key has changed since"
-    assert json.loads(done.stdout)["left_out"] == [{"kind": "file", "name": str(path), "reason": reason}]
-    assert [replica.call("GET", name) for name in ("kept", "changed", "first")] == [b"1", b"since", b"0"]
-    assert replica.call("LRANGE", "new\n", 0, -1) == [b"element"]
+    assert listed.returncode == 0 and '  "kept": 1 write\n' in listed.stdout
+    assert hashslot_cli("lost-writes", replica.address, "--write-back").returncode != 0
+    assert replica.call("MGET", "kept", "changed", "first") == [b"0", b"since", b"0"]
 
 
 @pytest.mark.parametrize("pair", ["ours"], indirect=True)
@@ -97,8 +74,7 @@ def test_the_replica_of_a_replica_leads_to_the_master(pair: tuple[OurNode, Serve
     replace(master, replica)
 
     with OurNode(replicaof=f"127.0.0.1 {master.port}") as last:
-        assert "1 writes written back" in write_back(last)
-        assert replica.call("GET", "kept") == b"1"
+        assert '"kept": 1 write' in hashslot_cli("lost-writes", last.address).stdout
 
         replica.call("REPLICAOF", "127.0.0.1", master.port)
         refused = hashslot_cli("lost-writes", last.address)
@@ -124,88 +100,6 @@ def test_each_server_leads_to_the_file_of_a_replica_of_a_replica(pair: tuple[Our
             assert (listed.returncode, listed.stdout.count(str(path))) == (0, 1), listed.stdout + listed.stderr
 
 
-@pytest.mark.release(except_for=["ours"])
-def test_a_second_run_after_a_complete_one_leaves_nothing_out(pair: tuple[OurNode, Server]) -> None:
-    master, replica = pair
-    replica.call("REPLICAOF", "NO", "ONE")
-    master.call("INCR", "kept")
-    replace(master, replica)
-
-    assert "1 writes written back, 0 left out" in write_back(replica)
-    assert "earlier run.\n0 writes written back, 0 left out" in write_back(replica)
-    assert replica.call("GET", "kept") == b"1"
-
-
-@pytest.mark.release(except_for=["ours"])
-def test_writes_go_back_into_their_own_database_and_change_no_other_key(pair: tuple[OurNode, Server]) -> None:
-    master, replica = pair
-    replica.call("REPLICAOF", "NO", "ONE")
-    master.call("EVAL", "redis.call('SELECT', 1) redis.call('SET', 'kept', 'in 1')", 0)
-    master.call("INCR", "kept")
-    master.call("EVAL", "redis.call('INCR', 'first') redis.call('SELECT', 1) redis.call('SET', 'first', 'in 1')", 0)
-    master.call("EVAL", "redis.call('SELECT', 2) redis.call('FLUSHDB') redis.call('SET', 'alone', 1)", 0)
-    replace(master, replica)
-
-    assert "2 writes written back, 4 left out" in hashslot_cli("lost-writes", replica.address, "--write-back").stdout
-    assert replica.call("MGET", "kept", "first", "second") == [b"1", b"0", b"0"]
-    assert replica.call("EVAL", "redis.call('SELECT', 1) return redis.call('GET', 'kept')", 0) == b"in 1"
-
-
-@pytest.mark.release(except_for=["ours"])
-def test_nothing_is_written_twice_elsewhere_or_over_a_later_change(
-    pair: tuple[OurNode, Server], tmp_path: Path
-) -> None:
-    master, replica = pair
-    replica.call("REPLICAOF", "NO", "ONE")
-    master.call("RPUSH", "jobs", "pay")
-    for name in "session", "moved", "kept", "late":
-        master.call("SET", name, "lost")
-    master.call("PEXPIRE", "late", 900)
-    master.call("APPEND", "late", "!")
-    copy = tmp_path / "copy.txt"
-    copy.write_bytes(replace(master, replica).read_bytes())
-    replica.call("SET", "session", "new")
-    replica.call("DEL", "session")
-    replica.call("EVAL", "redis.call('SELECT', 1) redis.call('SET', 'moved', 1) redis.call('MOVE', 'moved', 0)", 0)
-    replica.call("EVAL", "redis.call('MOVE', 'moved', 1) redis.call('SADD', 'names', 'kept')", 0)
-
-    assert "2 writes written back, 5 left out" in write_back(replica)
-    assert replica.call("MGET", "session", "moved", "kept", "late") == [None, None, b"lost", None]
-    assert replica.call("LPOP", "jobs") == b"pay"
-    assert "0 writes written back" in write_back(replica, copy)
-    assert "0 writes written back, 7 left out" in write_back(replica)
-    master.call("REPLICAOF", "NO", "ONE")
-    assert "other servers, or a failover" in write_back(master, copy)
-    assert replica.call("EXISTS", "jobs") == 0 and replica.info("stats")["sync_full"] == "1"
-
-
-def test_a_change_just_before_the_transaction_prevents_it(pair: tuple[OurNode, Server]) -> None:
-    """The changes leave no trace in the values. A concurrent write-back whose job is done looks the same."""
-    master, replica = pair
-    replica.call("REPLICAOF", "NO", "ONE")
-    master.call("RPUSH", "before-watch", "pay")
-    master.call("RPUSH", "after-watch", "pay")
-    replace(master, replica)
-    moments = [("WATCH", "before-watch"), ("MULTI", "after-watch")]
-
-    class Overtaken(Connection):
-        def send(self, *command: Argument) -> None:
-            if moments and command[0] == moments[0][0]:
-                name = moments.pop(0)[1]
-                replica.call("RPUSH", name, "pay")
-                replica.call("LPOP", name)
-            super().send(*command)
-
-    person = person_at(ModelCluster())
-    person.context.open_link = lambda address, _: Overtaken(
-        address, socket.create_connection((address.host, address.port))
-    )
-    with contextlib.closing(person.context):
-        assert list_lost_writes(person.context, Address("127.0.0.1", replica.port), [], write_back=True)
-
-    assert not moments and replica.call("EXISTS", "before-watch", "after-watch") == 0
-
-
 def test_expired_and_evicted_data_does_not_count() -> None:
     with OurNode() as master, OurNode(replicaof=f"127.0.0.1 {master.port}") as replica:
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
@@ -225,7 +119,7 @@ def test_expired_and_evicted_data_does_not_count() -> None:
         content = parse(replace(master, replica).read_bytes())
 
         assert master.info("replication")["lost_writes"] == "1"
-        assert [(key.name, key.state) for key in content.keys] == [(b"evicted", "dropped")]
+        assert [key.name for key in content.keys] == [b"evicted"]
 
 
 def test_the_files_can_be_turned_off(pair: tuple[OurNode, Server]) -> None:
@@ -238,18 +132,6 @@ def test_the_files_can_be_turned_off(pair: tuple[OurNode, Server]) -> None:
 
     assert eventually(lambda: master.info("replication").get("lost_writes")) == "1"
     assert not list(master.directory.glob(f"{PREFIX}*"))
-
-
-def test_the_enquiry_names_the_address_of_the_replication_link(pair: tuple[OurNode, Server]) -> None:
-    """Sentinels never forget an address that the master has listed as a replica."""
-    master, replica = pair
-    master.call("CONFIG", "SET", "replica-announce-ip", "10.0.0.7", "replica-announce-port", 7007)
-    replica.call("REPLICAOF", "NO", "ONE")
-    master.call("INCR", "kept")
-
-    replace(master, replica)
-
-    assert re.findall(r"Replica (\S+) asks for synchronization", replica.log_text()) == ["10.0.0.7:7007"] * 2
 
 
 def test_a_master_that_sentinels_have_replaced_keeps_an_account() -> None:
@@ -290,10 +172,7 @@ def test_a_partitioned_master_counts_all_that_it_has_accepted() -> None:
         eventually(lambda: path.read_bytes().count(b"value") == len(names))
         assert {key.name.decode() for key in parse(path.read_bytes()).keys} == set(names)
 
-        eventually(lambda: parse(path.read_bytes()).is_intact)
         assert_failover(cluster.master_of(tag).port, cause="silence", lost_writes=len(names))
-        done = hashslot_cli("lost-writes", cluster.master_of(tag).address, "--write-back")
-        assert "500 writes written back, 0 left out" in done.stdout
 
 
 def test_a_full_disk_leaves_no_part_of_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

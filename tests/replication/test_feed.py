@@ -613,7 +613,8 @@ def test_only_what_precedes_the_backlog_size_counts_as_kept_for_lost_writes() ->
     feed = World().replication.feed
     feed.settings.repl_backlog_size = 20_000
     feed.create_backlog()
-    feed.keep_from(1)
+    feed.confirmed_offset = 1
+    feed.keep_unconfirmed()
     feed.feed([(0, [b"SET", b"k", bytes(50_000)])])
     feed.settle()
     first = feed.state.master_repl_offset + 1 - 20_000

@@ -9,7 +9,6 @@ from cluster.replication.feed import KEPT_BYTES_MAX
 from cluster.replication.lost_writes import (
     LostStream,
     OwnStream,
-    changed_keys,
     divergence_offset,
     find_lost,
     keys_by_count,
@@ -107,24 +106,23 @@ def test_it_keeps_it_also_for_replicas_that_are_unresponsive() -> None:
 
 
 @pytest.mark.ci
-def test_a_new_master_keeps_its_history_from_the_beginning() -> None:
-    """Its predecessor asks which keys have changed since."""
+def test_a_new_master_keeps_its_stream_only_until_a_replica_confirms_it() -> None:
     world = World()
     world.input(world.replication.set_master, *NEW_MASTER)
     world.replication.role.begin_transfer(world.now_ms)
     world.input(world.replication.role.full_sync_loaded, "d" * 40, 900, 0)
     world.input(world.replication.unset_master)
-    replica = world.online_replica()
     for _ in range(10):
         world.write(b"SET", b"k", bytes(1 << 20))
         world.sleep()
-        acknowledge(world, replica)
     assert backlog_start(world) == 901
     replication = world.replication
-    synchronise(replication, world.session(), replication.state.replid, 901, world.now_ms)
-    assert (replication.sync_partial_ok, replication.sync_partial_err) == (0, 1)
-    synchronise(replication, world.session(), "d" * 40, 901, world.now_ms)
-    assert (replication.sync_partial_ok, replication.sync_partial_err) == (1, 1)
+    assert replication.feed.is_only_kept(901)
+
+    acknowledge(world, world.online_replica())
+    world.write(b"SET", b"k", bytes(1 << 20))
+    world.sleep()
+    assert backlog_start(world) > 901
 
 
 # --- taking it --------------------------------------------------------------------------------------------------------
@@ -244,24 +242,6 @@ def test_expired_and_evicted_keys_are_no_writes() -> None:
     lost = lost_since(world, shared)
 
     assert [write for write in lost.commands if len(write[1]) > 1] == [(2, deletion)] and len(lost.commands) == 3
-    assert len(lost.housekeeping) == 1503 and lost.housekeeping[-1] == (3, deletion)
-
-
-@pytest.mark.parametrize(
-    ("words", "expected"),
-    [
-        ("SET a b", {(1, b"a")}),
-        ("MOVE a 2", {(1, b"a"), (2, b"a")}),
-        ("COPY x b DB 2 REPLACE", {(2, b"b")}),
-        ("FLUSHDB", {(1, b"a"), (1, b"b")}),
-        ("SWAPDB 2 3", {(2, b"a"), (2, b"b")}),
-        ("FLUSHALL", {(1, b"a"), (1, b"b"), (2, b"a"), (2, b"b")}),
-    ],
-)
-def test_changes_at_the_new_master(words: str, expected: set[tuple[int, bytes]]) -> None:
-    keys = [(database, name) for database in (1, 2) for name in (b"a", b"b")]
-    stream = command(b"SELECT", b"1") + command(*words.encode().split())
-    assert changed_keys(keys, stream, lambda words: words[1:2]) == expected
 
 
 def test_a_backlog_that_begins_too_late_says_how_much_is_missing() -> None:

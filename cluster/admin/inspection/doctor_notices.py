@@ -37,8 +37,7 @@ def lost_writes(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             yield Finding(
                 Severity.WARNING,
                 f"{address} was replaced as a master, and saved the writes that its successor lacks to {path}",
-                "on that node's machine, review them and write back what you need; "
-                "deleting the file clears this finding",
+                "on that node's machine, review them and repeat what you need; deleting the file clears this finding",
                 (cli_command("lost-writes", address, path),),
                 (address,),
             )

@@ -1,6 +1,5 @@
-"""``lost-writes``: lists the writes that a failover has lost, and reapplies those that are safe.
+"""``lost-writes``: lists the writes that a failover has lost, and the keys that only safety snapshots have.
 
-``lost_writes`` is the command, ``lost_write_groups`` groups dependent writes, and ``successor`` applies them to the new
-master. ``safety_snapshot_search`` and ``safety_snapshot_review`` find safety snapshots and compare them with the
-cluster.
+``lost_writes`` is the command. ``safety_snapshot_search`` and ``safety_snapshot_review`` find safety snapshots and
+compare them with the cluster.
 """

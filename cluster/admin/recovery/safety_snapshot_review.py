@@ -104,23 +104,6 @@ class SafetySnapshotReview:
                 listing, f"{place}. Run the command on the node's machine, or copy the file here and pass its name."
             )
 
-    def refuse_write_back(self, named: Sequence[str] | None) -> None:
-        """Name the safety snapshots, which ``--write-back`` never writes. ``named`` is None after a search."""
-        if named is None:
-            files = [(listing.path, [listing]) for listing in self._listings]
-        else:
-            files = [(path, self._owners(path)) for path in named]
-        for path, owners in files:
-            text = "".join(f"{_origin(owner)} " for owner in owners)
-            text += (
-                "--write-back does not apply to safety snapshots. To compare them: "
-                f"{self._command('lost-writes', path)}"
-            )
-            if not owners or any(owner.is_alarm for owner in owners):
-                self._console.left_out("file", path, text)
-            elif named is not None:
-                self._console.line(f"{printable_name(path)}: {text}")
-
     def _owners(self, path: str) -> list[Listing]:
         return [listing for listing in self._listings if listing.fits(path)]
 

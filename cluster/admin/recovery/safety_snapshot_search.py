@@ -12,7 +12,7 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Link, call_text
 from cluster.admin.nodes.node_config import read_setting
 from cluster.machine import MACHINE
-from cluster.recovery.safety_snapshots import AOF_SUFFIX, NAME, SafetySnapshot, State, listed_in
+from cluster.recovery.safety_snapshots import AOF_SUFFIX, NAME, SafetySnapshot, listed_in
 
 
 @attrs.frozen
@@ -23,10 +23,6 @@ class Listing:
     path: str
     """The path on the node's machine."""
     file: SafetySnapshot
-
-    @property
-    def is_alarm(self) -> bool:
-        return self.file.state is State.MISSING
 
     @property
     def is_directory(self) -> bool:

@@ -12,7 +12,7 @@ from cluster.machine import MACHINE
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.info_text import parse_info
-from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, REPLY_BYTES_MAX, InvalidReply, ReplyReader
+from cluster.resp.replies import INCOMPLETE, REPLY_BYTES_MAX, InvalidReply, ReplyReader
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -78,26 +78,6 @@ class PeerConnection:
         """Return the fields of the reply to INFO or CLUSTER INFO; none if the server refuses. Raises ValueError."""
         (reply,) = await self.ask(command)
         return parse_info(reply.decode("utf-8", "replace")) if isinstance(reply, bytes) else {}
-
-    async def follow(self, replid: str, offset: int, end_offset: int) -> bytes | None:
-        """Return the part of the server's replication stream between two offsets. None: it does not have all of it."""
-        if end_offset - offset > REPLY_BYTES_MAX:
-            raise ConnectionAbortedError("its stream is too long")
-        self._socket.send(encode_command((b"PSYNC", replid.encode(), b"%d" % offset)))
-        data = b""
-        while b"\r\n" not in data:
-            if len(data) > LINE_BYTES_MAX:
-                raise ConnectionAbortedError("a line of its reply is too long")
-            data += await self.receive()
-        reply, _, stream = data.partition(b"\r\n")
-        if not reply.startswith(b"+CONTINUE"):
-            return None
-        parts = [stream]
-        missing_bytes = end_offset - offset - len(stream)
-        while missing_bytes > 0:
-            parts.append(await self.receive())
-            missing_bytes -= len(parts[-1])
-        return b"".join(parts)
 
     async def receive(self) -> bytes:
         """Return the next bytes."""

@@ -1,4 +1,4 @@
-"""Steps that follow the manual's recovery procedures for a lost majority, lost writes and erased keys.
+"""Steps that follow the manual's recovery procedures for a lost majority and erased keys.
 
 In scripts, ``lost`` names the machines that are permanently gone, and ``survivors`` the nodes that must take over.
 """
@@ -10,15 +10,14 @@ import shlex
 from typing import Final
 
 from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
-from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.external_server import ExternalServer
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.operator import advice, membership
 from cluster.simulation.operator.backups import Restore
-from cluster.simulation.operator.canary_keys import Content, canary_keys, keys_of, owner_of
-from cluster.simulation.operator.job import Words, master_of
-from cluster.simulation.operator.loading import Load, content_of, may_vanish
+from cluster.simulation.operator.canary_keys import owner_of
+from cluster.simulation.operator.job import master_of
+from cluster.simulation.operator.loading import content_of, may_vanish
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
 
@@ -102,62 +101,6 @@ def recover_and_return(world: World, nodes: list[Node], pause_ms: int) -> None:
         advice.take_advice(world, [])
 
 
-# Recover lost writes -------------------------------------------------------------------------------------------------
-
-
-class WriteBack(Load):
-    """``lost-writes --write-back`` on the machine of a former master. It leaves the items alone that have changed."""
-
-    def __init__(self, world: World, former: Node, lost: Content, inherited: Content) -> None:
-        super().__init__(world, {}, "--replace")
-        self.cli, self._lost, self._inherited = world.cli.beside(former), lost, inherited
-        self._is_raced = world.rng.random() < 0.5
-        """True if a client writes keys just before the command does. The command then leaves these out."""
-
-    def command_line(self) -> Words:
-        self.content = {item: value for item, value in self._lost.items() if self._may_be_unchanged(item)}
-        self.begin()
-        return "lost-writes", self.contact(), "--write-back"
-
-    def before_step(self, node: Node, request: bytes) -> None:
-        if self._is_raced:
-            self.writer.write_named(request)
-
-    def _may_be_unchanged(self, item: Item) -> bool:
-        now, then = item.value_on(owner_of(self.world, item.slot)), self._inherited[item]
-        has_old_key = any(one == other for one, other in zip(keys_of(item, now), keys_of(item, then), strict=True))
-        return has_old_key or may_vanish(self.world, then)
-
-    def has_refused(self) -> bool:
-        """Also count a run that names the writes which it has refused to repeat, or the snapshot that has them."""
-        texts = ("cannot be written back", "does not apply to safety snapshots")
-        return any(map(self.cli.has_printed, texts)) or super().has_refused()
-
-
-def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
-    """Cut one of these masters off until it is replaced. After a pause, write its lost writes back, and try again."""
-    clients = world.clients
-    masters = [node for node in nodes if len(world.shard_of(node)) > 1]
-    if not masters:
-        return
-    former = world.rng.choice(masters)
-    world.partition([former])
-    canary_keys(world, [former], 3 * len(world.slots))
-    items = [item for item in (*clients.items, *world.cli.canary_keys) if former.claims(item.slot)]
-    clients.hurry(300)
-    world.run(300)
-    with clients.stopped():
-        world.run_until(lambda: owner_of(world, items[0].slot) is not former)
-        successor = owner_of(world, items[0].slot)
-        lost, inherited = ({item: item.value_on(node) for item in items} for node in (former, successor))
-        world.repair_network()
-        world.converge()
-    world.run(pause_ms)
-    for _ in range(2):
-        WriteBack(world, former, lost, inherited).execute()
-        lost = {}
-
-
 # Bring back erased keys ----------------------------------------------------------------------------------------------
 
 
@@ -197,6 +140,5 @@ STEPS: Final[Steps] = {
     "take-over": take_over,
     "replace": replace,
     "recover-and-return": recover_and_return,
-    "write-back": write_back,
     "bring-back": bring_back,
 }

@@ -192,7 +192,6 @@ def test_a_search_fails_only_for_a_file_that_may_matter_and_was_not_compared(
     status, output = cli("lost-writes", single.address)
     assert status == (place != "here" and state is not State.QUIET)
     assert "10.0.0.1:7000" in output and str(path) in output and ('"a": missing' in output) == (place == "here")
-    assert cli("lost-writes", single.address, "--write-back")[0] == (state is State.MISSING)
     assert single.call("DBSIZE") == 0
 
 

@@ -48,12 +48,6 @@ def test_a_reply_beyond_a_limit_ends_the_connection(
         answered(bench, answer, lambda link: link.ask([b"PING"], [b"PING"]))
 
 
-@pytest.mark.parametrize(("answer", "end_offset"), [(b"+" * 70_000, 10), (b"+CONTINUE\r\n", 1 << 40)], ids=["line", ""])
-def test_the_stream_of_a_peer_has_limits(bench: ServerHarness, answer: bytes, end_offset: int) -> None:
-    with pytest.raises(ConnectionAbortedError, match="too long"):
-        answered(bench, answer, lambda link: link.follow("a" * 40, 1, end_offset))
-
-
-def test_a_command_in_that_stream_has_limits() -> None:
+def test_a_command_of_a_stored_stream_has_limits() -> None:
     with pytest.raises(ValueError, match="too many elements"):
         parse_commands(b"*20000000\r\n")
