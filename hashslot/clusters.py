@@ -77,6 +77,8 @@ class Cluster(ServerSet):
     def _own_directives(self, server: Server) -> dict[str, Any]:
         # Without a crash timeout, a master can restart without a failover.
         ours: dict[str, Any] = {"cluster-crash-timeout": 0} if self.is_hashslot else {}
+        if self.is_hashslot and "failover-behavior" not in self._settings:
+            ours["failover-behavior"] = "hashslot"
         if self.is_hashslot and self._needs_token and "cluster-token-file" not in self._settings:
             ours["cluster-token"] = self._token
         return {"cluster-enabled": True, "cluster-config-file": "nodes.conf", **ours}

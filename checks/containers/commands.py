@@ -50,7 +50,7 @@ def official_commands(space: Workspace) -> Iterator[str]:
         server.wait_for_server()
         assert (_setting(server, "maxmemory"), _user_of_process_1(server)) == expected, command
         assert (_setting(server, "cluster-enabled"), _setting(server, "shutdown-timeout")) == ("no", "5")
-        assert _setting(server, "failover-behavior") == "redis"
+        assert _setting(server, "failover-behavior") == "no-handover"
         assert server.cli("-h", server.ip(), "SET", "order:17", "paid") == "OK"  # Not from a loopback address.
         server.stop()
     assert not server.inspect()["Config"].get("Healthcheck")

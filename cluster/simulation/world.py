@@ -46,6 +46,7 @@ DEFAULTS: Final[Configuration] = {
     "loglevel": "warning",
     "appendonly": True,
     "cluster_node_timeout": 1000,
+    "failover_behavior": "hashslot",  # The word ``default`` leaves the directive unset.
     "repl_diskless_sync_delay": 0,
 }
 _ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
@@ -62,7 +63,7 @@ class World:
     node_class: type[Node] = Node
     checker_class: type[InvariantChecker] = InvariantChecker
     crash_timeout_ms = 500
-    """The usual ``cluster-crash-timeout``. It is explicit, so that masters fail over early despite their AOF."""
+    """The usual ``cluster-crash-timeout`` with ``failover-behavior hashslot``."""
 
     def __init__(self, seed: int, nodes: int = 0, **settings: int | bool | str) -> None:
         close_worlds()

@@ -52,7 +52,8 @@ def fields_by_heading() -> Iterator[tuple[str, list[tuple[str, str]]]]:
 
 
 def row_text(row: Directive, meaning: str) -> str:
-    shown = row.kind.show(getattr(Settings(), row.attribute)).decode()
+    attribute = "failover_behavior_in_effect" if row.name == "failover-behavior" else row.attribute
+    shown = row.kind.show(getattr(Settings(), attribute)).decode()
     default = f"`{shown}`" if shown else "none"
     may_set = "no" if row.flags & Flag.IMMUTABLE else "protected" if row.flags & Flag.PROTECTED else "yes"
     alias = f"<br>`{row.alias}`" if row.alias else ""

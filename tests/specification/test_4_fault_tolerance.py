@@ -93,7 +93,7 @@ class TestPfailFlag:
         transcript = net.run_until(lambda: observer.flags(suspect) == "PFAIL")
 
         ping_ms = transcript.times(f"{observer} -> {suspect} PING")[0]
-        early_ms = {"redis": 2 * TICK, "hashslot": 0}[behavior]
+        early_ms = {"redis": 2 * TICK, "no-handover": 0, "hashslot": 0}[behavior]
         assert NODE_TIMEOUT < net.now_ms - ping_ms <= NODE_TIMEOUT + early_ms + TICK
 
     def test_link_is_reconnected_after_half_the_node_timeout_without_a_pong(self):
@@ -117,7 +117,7 @@ class TestPfailFlag:
 
         assert a.flags(b) == ""
 
-    def test_crashed_master_is_pfail_after_the_node_timeout_and_by_default_after_half_a_second(self, behavior):
+    def test_crashed_master_is_pfail_after_the_node_timeout_and_with_hashslot_after_half_a_second(self, behavior):
         net = Network("A B C A1", cluster_node_timeout=3000, appendonly=False)
         a, b, _, _ = net.nodes
         net.run(NODE_TIMEOUT)
@@ -127,7 +127,7 @@ class TestPfailFlag:
         net.run_until(lambda: b.flags(a))
 
         # In Redis, the timeout starts with the next PING, up to half a node timeout later.
-        least_ms, most_ms = {"redis": (3000, 4500), "hashslot": (500, 500)}[behavior]
+        least_ms, most_ms = {"redis": (3000, 4500), "no-handover": (3000, 4500), "hashslot": (500, 500)}[behavior]
         assert least_ms <= net.now_ms - crash_ms <= most_ms + 2 * TICK
 
     def test_explicit_crash_timeout_applies_with_every_failover_behavior(self):
@@ -217,7 +217,7 @@ class TestFailFlag:
         b.sends(a, "FAIL", Fail(c.id))
         net.run_until(lambda: a.flags(c) == "")
 
-        least_ms = {"redis": 2 * 2000, "hashslot": 2000}[behavior]
+        least_ms = {"redis": 2 * 2000, "no-handover": 2000, "hashslot": 2000}[behavior]
         assert least_ms <= net.now_ms - failed_ms <= least_ms + 1000  # It takes a PONG.
 
     def test_all_nodes_agree_on_fail_of_a_stopped_master(self):

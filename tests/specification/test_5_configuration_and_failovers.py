@@ -175,7 +175,11 @@ class TestReplicaElectionAndPromotion:
             voter.state.current_epoch = 5
         transcript = a1.net.run(2 * NODE_TIMEOUT)
 
-        repeated = {"redis": [], "hashslot": ["A1 -> A B C AUTH_REQUEST epoch 6"]}[behavior]
+        repeated = {
+            "redis": [],
+            "no-handover": ["A1 -> A B C AUTH_REQUEST epoch 6"],
+            "hashslot": ["A1 -> A B C AUTH_REQUEST epoch 6"],
+        }[behavior]
         assert transcript.of("AUTH_REQUEST") == repeated
 
     @pytest.mark.parametrize(("node_timeout", "retry_ms"), [(1500, 6000), (600, 4000)])
@@ -291,7 +295,12 @@ class TestMastersReplyToReplicaVoteRequest:
 
         repeated = votes(a1.sends(b, "AUTH_REQUEST", current_epoch=5))
 
-        assert repeated == {"redis": [], "hashslot": ["B -> A1 AUTH_ACK epoch 5"]}[behavior]
+        assert (
+            repeated
+            == {"redis": [], "no-handover": ["B -> A1 AUTH_ACK epoch 5"], "hashslot": ["B -> A1 AUTH_ACK epoch 5"]}[
+                behavior
+            ]
+        )
 
     def test_vote_for_a_replica_of_another_failed_master_needs_only_a_new_epoch(self):
         _, b, c, _, _, a1, b1 = with_failed_master("A B C D E A1 B1")

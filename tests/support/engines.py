@@ -127,7 +127,7 @@ class EngineHarness:
     """A ClusterEngine with its effects, collected in ``effects`` in the order in which a shell would perform them."""
 
     def __init__(self, *, slots: Iterable[int] = (), epoch: int = 0, **settings: Any) -> None:
-        self.settings = Settings()
+        self.settings = Settings(failover_behavior="hashslot")  # It enables every rule.
         self.settings.cluster_node_timeout = TIMEOUT_MS
         for name, value in settings.items():
             setattr(self.settings, name, value)

@@ -457,7 +457,6 @@ VALKEY_DEFAULTS: Final[dict[str, object]] = {
 REDIS_FAILOVER_DEFAULTS: Final[dict[str, object]] = {"cluster_crash_timeout": 0}
 """The defaults under ``failover-behavior redis``. Failovers without a directive read Settings.fails_over_like_redis."""
 REDIS_IMAGE_DEFAULTS: Final[dict[str, object]] = {
-    "failover_behavior": "redis",  # Its users follow runbooks that were written for Redis.
     "shutdown_timeout": 5,  # The final save must begin before Docker sends SIGKILL, after 10 seconds.
     "protected_mode": None,  # Clients are in other containers, so private addresses are accepted.
 }

@@ -111,7 +111,9 @@ class Node(Host):
 
     def _wanted_directives(self) -> Configuration:
         wanted = self.world.settings | self.directives
-        if wanted.get("cluster_enabled") and wanted.get("failover_behavior") != "redis":
+        if wanted["failover_behavior"] == "default":
+            del wanted["failover_behavior"]
+        elif wanted.get("cluster_enabled") and wanted["failover_behavior"] == "hashslot":
             wanted.setdefault("cluster_crash_timeout", self.world.crash_timeout_ms)
         return wanted
 

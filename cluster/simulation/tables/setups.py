@@ -77,6 +77,7 @@ OPTIONS: Final = {
         "set cluster-node-timeout 3000; set cluster-silence-timeout 500", needs="votes", weight=0.5
     ),
     "no-crash-timeout": Setup("set cluster-crash-timeout 0|-1|-1", needs="cluster", weight=0.6),
+    "default-failovers": Setup("set failover-behavior default", needs="cluster !listed", weight=2),
     # Durable shards and cluster-members refuse this value.
     "redis-failovers": Setup("set failover-behavior redis", needs="cluster|sentinels !durable !listed"),
     "token": Setup("set cluster-token secret-0123456789", needs="cluster", weight=0.3),

@@ -59,22 +59,21 @@ def started(*words: object, program: str = "/usr/local/bin/redis-server") -> Con
 
 
 def values(config: Config) -> tuple[str, int, bool | None]:
-    return config.settings.failover_behavior, config.settings.shutdown_timeout, config.settings.protected_mode
+    return config.settings.failover_behavior_in_effect, config.settings.shutdown_timeout, config.settings.protected_mode
 
 
 @pytest.mark.parametrize("program", ["redis-server", "/usr/local/bin/redis-sentinel"])
 def test_the_names_of_redis_get_the_defaults_of_the_image(program: str) -> None:
     config = started(program=program)
-    assert values(config) == ("redis", 5, None)
-    assert config.settings.crash_timeout_ms == 0
+    assert values(config) == ("no-handover", 5, None)
     assert config.get([b"protected-mode"]) == [(b"protected-mode", b"yes")]
 
 
 def test_no_default_changes_under_another_name_or_outside_the_image(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert values(started(program="redis-cluster-node")) == ("hashslot", 10, True)
+    assert values(started(program="redis-cluster-node")) == ("no-handover", 10, True)
     monkeypatch.delenv("HASHSLOT_IMAGE")
-    assert values(started()) == ("hashslot", 10, True)
-    assert values(started(program="redis-sentinel")) == ("hashslot", 10, False)
+    assert values(started()) == ("no-handover", 10, True)
+    assert values(started(program="redis-sentinel")) == ("no-handover", 10, False)
 
 
 @pytest.mark.parametrize("program", ["redis-server", "redis-sentinel"])
@@ -82,7 +81,7 @@ def test_config_rewrite_writes_no_default_of_the_image(file: Path, program: str)
     started(file, program=program).rewrite()
     assert not {"failover-behavior", "shutdown-timeout", "protected-mode"} & set(file.read_text().split())
     started(file, program=program).rewrite(force_all=True)
-    assert values(started(file, program=program)) == ("redis", 5, None)
+    assert values(started(file, program=program)) == ("no-handover", 5, None)
 
 
 @pytest.mark.parametrize("is_protected", [True, False])
@@ -95,9 +94,9 @@ def test_config_rewrite_keeps_explicit_values_that_are_defaults_elsewhere(file: 
 
 
 def test_config_rewrite_keeps_lines_that_repeat_the_defaults_of_the_image(file: Path) -> None:
-    file.write_text("logfile /dev/null\nfailover-behavior redis\nshutdown-timeout 5\n")
+    file.write_text("logfile /dev/null\nfailover-behavior no-handover\nshutdown-timeout 5\n")
     started(file).rewrite()
-    assert values(started(file, program="redis-cluster-node")) == ("redis", 5, True)
+    assert values(started(file, program="redis-cluster-node")) == ("no-handover", 5, True)
 
 
 def test_config_set_makes_protected_mode_explicit_unless_it_fails(file: Path) -> None:
@@ -109,13 +108,6 @@ def test_config_set_makes_protected_mode_explicit_unless_it_fails(file: Path) ->
     assert config.unsaved() == ["protected-mode"]
     config.rewrite()
     assert started(file).settings.protected_mode is True
-
-
-def test_cluster_members_is_refused_with_the_remedy() -> None:
-    options = ["--cluster-enabled", "yes", "--cluster-members", "a:1", "b:1", "c:1"]
-    with pytest.raises(ConfigError, match="Set failover-behavior hashslot"):
-        started(*options)
-    assert started(*options, "--failover-behavior", "hashslot").settings.cluster_members
 
 
 def refused(bench: ServerHarness) -> list[str]:
@@ -137,3 +129,17 @@ def test_an_explicit_protected_mode_wins(bench: ServerHarness, word: bytes, expe
     bench.server.settings.protected_mode = started().settings.protected_mode
     bench.server.config.set([(b"protected-mode", word)])
     assert refused(bench) == expected
+
+
+@pytest.mark.parametrize("program", ["redis-server", "redis-cluster-node"])
+@pytest.mark.parametrize("options", ["--cluster-members a:1 b:1 c:1", "--durable-writes yes"])
+def test_cluster_members_and_durable_writes_imply_failover_behavior_hashslot_unless_it_is_set(
+    file: Path, program: str, options: str
+) -> None:
+    words = [file, "--cluster-enabled", "yes", *options.split()]
+    with pytest.raises(ConfigError, match="Set failover-behavior hashslot"):
+        started(*words, "--failover-behavior", "no-handover", program=program)
+    config = started(*words, program=program)
+    assert config.get([b"failover-behavior"]) == [(b"failover-behavior", b"hashslot")]
+    config.rewrite()
+    assert "failover-behavior" not in file.read_text()
