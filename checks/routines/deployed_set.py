@@ -29,7 +29,7 @@ from tests.support.processes import BUILD_VARIABLE
 from tests.support.sentinels import NAME
 from tests.support.servers import REPOSITORY, Kind, Server, make_server
 from tests.support.waiting import PATIENCE, eventually
-from tests.support.wire import RawConnection
+from tests.support.wire import RawConnection, ReplyError
 
 PAUSE_SECONDS: Final = 0.25
 DURABLE_PAUSE_SECONDS: Final = 0.05
@@ -183,6 +183,34 @@ class DeployedSet(OperatedSet):
     def _fail_over(self, sentinels: Sequence[Server]) -> None:
         self._send(sentinels, ("SENTINEL", "FAILOVER", NAME))
 
+    # Runbooks ---------------------------------------------------------------------------------------------------------
+
+    def _launch(self, servers: Sequence[Server]) -> None:
+        for server in servers:
+            server.start(wait=False)
+
+    def _kill_at_once(self, servers: Sequence[Server]) -> None:
+        """Kill servers without asking any server first, because some may be starting or suspended."""
+        for server in servers:
+            self._discards.forget(self._servers.index(server))
+        self._kill(servers)
+
+    def _send_signal(self, servers: Sequence[Server], number: signal.Signals) -> None:
+        for server in servers:
+            server.signal(number)
+
+    def _lose_data_files(self, servers: Sequence[Server]) -> None:
+        for server in servers:
+            (self._directories[server] / "dump.rdb").unlink(missing_ok=True)
+            shutil.rmtree(self._directories[server] / "appendonlydir", ignore_errors=True)
+
+    def _try_to_flush(self, servers: Sequence[Server]) -> None:
+        """Send FLUSHALL to servers that should be replicas, which refuse it. Otherwise the keys count as lost."""
+        for server in servers:
+            self._discards.forget(self._servers.index(server))
+            with contextlib.suppress(ReplyError):
+                self._call(server, "FLUSHALL")
+
     # Copies of a directory --------------------------------------------------------------------------------------------
 
     def _copy_directory(self, servers: Sequence[Server]) -> None:
@@ -285,4 +313,11 @@ DEPLOYMENT_STEPS: Final[Mapping[str, Callable[[DeployedSet, Sequence[Server]], N
     "use-copy": DeployedSet._use_copy,
     "start-copy": DeployedSet._start_copy,
     "kill-copy": DeployedSet._kill_copy,
+    "launch": DeployedSet._launch,
+    "kill-at-once": DeployedSet._kill_at_once,
+    "suspend": partial(DeployedSet._send_signal, number=signal.SIGSTOP),
+    "resume": partial(DeployedSet._send_signal, number=signal.SIGCONT),
+    "fill-links": DeployedSet._fill_links,
+    "lose-data-files": DeployedSet._lose_data_files,
+    "try-to-flush": DeployedSet._try_to_flush,
 }

@@ -4,7 +4,8 @@ The servers of a shard can differ in persistence, share a directory, or have a f
 them with a timeout, machines start late, and operators copy directories. Only the first shard has replicas, and the
 tasks concern that shard, so that a routine needs few processes.
 
-CHECKS.md cites seeds, so a change to the order or the weights of the draws means measuring its tables again.
+CHECKS.md cites seeds, so a change to the order or the weights of the draws means measuring its tables again. From
+FIRST_RUNBOOK_SEED on, every second seed draws a runbook, which can also use plain replication.
 """
 
 from __future__ import annotations
@@ -13,11 +14,12 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
+from checks.routines.runbooks import draw_runbook
 from checks.routines.steps import FAILOVER_BEHAVIORS, PERSISTENCE, Routine, Scenario, Shape, Step, step, wait
 
 DURABLE: Final = "deployment-durable"
 DEPLOYMENTS: Final = ("deployment", DURABLE)
-"""The names of the scenarios. Durable shards have their own, because they accept only the default behaviour."""
+"""The names of the scenarios. Durable shards have their own, because they have only one failover behaviour."""
 TIMEOUTS_MS: Final = (5000, 5000, 15_000)
 GAPS_MS: Final = (0, 500, 2500, 4000)
 """The times between the stops or starts of two machines."""
@@ -29,11 +31,15 @@ machine adds a quarter."""
 STOP_TIMEOUT_MS: Final = 10_000
 """The time between SIGTERM and SIGKILL, as in Docker."""
 MASTER: Final = 0
+FIRST_RUNBOOK_SEED: Final = 150
 
 
 def draw_deployment(name: str, seed: int) -> Routine:
     """Return the routine of a seed in one of the DEPLOYMENTS."""
-    return _Author(Random(f"{name} {seed}"), is_durable=name == DURABLE).routine()
+    rng = Random(f"{name} {seed}")
+    if name != DURABLE and seed >= FIRST_RUNBOOK_SEED and seed % 2:
+        return draw_runbook(rng)
+    return _Author(rng, is_durable=name == DURABLE).routine()
 
 
 def stops_race(routine: Routine, number: int) -> bool:

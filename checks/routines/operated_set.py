@@ -34,7 +34,7 @@ OPERATOR: Final = ("operator", "secret")
 PEER: Final = ("peer", "secret")
 """The named user for replicas and Sentinels, which begin as the default user."""
 HEALTHY_SECONDS: Final = 3.0
-"""After a task, a set must stay healthy for this long, because a failback or a yield can follow the first sync."""
+"""After a task, a set must stay healthy for this long, because a role change can follow the first sync."""
 ELECTION_SECONDS: Final = 45.0
 """An operator waits this much longer than the timeout for a promotion, and then continues without it."""
 CRASH_SECONDS: Final = 0.3
@@ -345,8 +345,7 @@ class OperatedSet:
                 self._call(master, "CONFIG", "SET", "hz", 500)
             for replica in stalled:
                 replica.pause()
-            for _ in range(megabytes):
-                self._call(master, "SET", b"{%d}filler" % hash_tag(self._routine, shard), bytes(1 << 20))
+            self._fill_links(servers, megabytes)
         self._clients.are_hurried = True
         self._clients.finish_round()
         time.sleep(CRASH_SECONDS)
@@ -354,6 +353,11 @@ class OperatedSet:
         self._clients.are_hurried = False
         for replica in stalled:
             replica.resume()
+
+    def _fill_links(self, masters: Sequence[Server], megabytes: int = LINK_MEGABYTES) -> None:
+        (master,) = masters
+        for _ in range(megabytes):
+            self._call(master, "SET", b"{%d}filler" % hash_tag(self._routine, self._routine.shard), bytes(1 << 20))
 
     # Logins and settings ----------------------------------------------------------------------------------------------
 

@@ -1,11 +1,11 @@
 """Checks a routine of deployments.py against the promises of docs/how-it-works/consistency.md, and counts the results.
 
-A durable shard loses nothing and recovers. With ``failover-behavior redis``, a set loses nothing that Redis keeps, and
-changes its master no more often. The other behaviours may be worse than Redis in single routines, but they recover if
-Redis does, and what a server with persistence discards of Redis's writes is in a file that is reported.
+A durable shard loses nothing and recovers. Any other set recovers if Redis does. By default it loses nothing that Redis
+keeps, and with ``failover-behavior redis`` it also changes its master no more often. With ``hashslot`` it may be worse
+than Redis in single routines, but what a server with persistence discards of Redis's writes is in a reported file.
 
 Chance decides whether a master that is away for about the timeout is replaced, and which of two equal replicas wins. So
-a difference with ``redis`` fails only if it is consistent: every run of Hashslot has one, and no run of Redis.
+a difference fails only if it is consistent: every run of Hashslot has one, and no run of Redis.
 """
 
 from __future__ import annotations
@@ -56,13 +56,12 @@ class Comparison:
 
     @property
     def difference(self) -> str:
-        """The way in which the first run with ``failover-behavior redis`` is worse than all of Redis, or nothing."""
-        if self.routine.failover_behavior != "redis":
-            return ""
-        if self.lost_only_here:
+        """The way in which the first run is worse than all of Redis, although its behaviour must not be, or nothing."""
+        behavior = self.routine.failover_behavior
+        if behavior != "hashslot" and self.lost_only_here:
             return "writes are lost that Redis keeps"
         changes_more = all(master_changes(self.ours) > master_changes(run) for run in self.runs)
-        return "the master has changed more often than on Redis" if changes_more else ""
+        return "the master has changed more often than on Redis" if behavior == "redis" and changes_more else ""
 
     @property
     def is_by_chance(self) -> bool:
@@ -76,8 +75,8 @@ class Comparison:
         promises = {
             "a durable shard has lost writes": routine.is_durable and ours.lost,
             "the set has not recovered": ours.problem if routine.is_durable else self.is_down_only_here,
+            "writes were discarded without a reported file": self.silent and routine.failover_behavior != "redis",
             self.difference: self.difference and not self.is_by_chance,
-            "writes were discarded without a reported file": self.silent and not self.difference,
         }
         return next((text for text, is_broken in promises.items() if is_broken), "")
 

@@ -1,7 +1,8 @@
 """Compares one outcome of a routine on Hashslot with its outcomes on Redis.
 
-Hashslot never gets a second attempt. Each of its losses needs a documented trade-off, or a run in which Redis has a
-loss of that size in the same shard and steps. The sets run at their own pace, so sizes are compared with a tolerance.
+Hashslot never gets a second attempt. Each of its losses needs a rule of accepted_losses.py, or a run in which Redis
+has a loss of that size in the same shard and steps. The sets run at their own pace, so sizes are compared with a
+tolerance.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ from typing import Final
 
 import attrs
 
+from checks.routines.accepted_losses import Loss, accepted_loss_of
 from checks.routines.outcome import Outcome, Write
 from checks.routines.steps import CRASH_KINDS, Routine
-from checks.routines.trade_offs import Loss, trade_off_of
 
 REDIS_RUNS: Final = 4
 """Chance decides some losses, so Redis gets this many runs to show one."""
@@ -62,7 +63,7 @@ def judge(routine: Routine, ours: Outcome, *runs: Outcome) -> Verdict:
         no_better = (run for run in runs if run.problem and len(run.durations) <= len(ours.durations))
         undecided = next((f"on Redis, {run.problem}" for run in no_better), "")
         return Verdict(len(ours.writes), failure="" if undecided else ours.problem, undecided=undecided)
-    names = {write: trade_off_of(Loss(write, routine, ours, runs[0])) or ONLY_HERE for write in ours.lost}
+    names = {write: accepted_loss_of(Loss(write, routine, ours, runs[0])) or ONLY_HERE for write in ours.lost}
     undocumented = [write for write in ours.lost if names[write] == ONLY_HERE]
     for lost in (ours.lost, undocumented):
         names |= dict.fromkeys(lost_by_both(routine, lost, runs), BOTH)

@@ -17,13 +17,13 @@ COUNTED = [draw_deployment("deployment", seed) for seed in range(150)]
 
 @pytest.mark.parametrize("scenario", DEPLOYMENTS)
 def test_a_deployment_starts_what_it_stops_and_resumes_its_clients(scenario: str) -> None:
-    for seed in range(150):
+    for seed in range(300):
         down, exiting, is_paused = set(), False, False
         for each in draw_deployment(scenario, seed).steps:
-            if each.kind in ("kill", "stop-with-timeout"):
+            if each.kind in ("kill", "kill-at-once", "shutdown-nosave", "stop-with-timeout"):
                 assert down.isdisjoint(each.nodes)
                 down |= set(each.nodes)
-            elif each.kind == "start":
+            elif each.kind in ("start", "launch"):
                 assert down >= set(each.nodes) and not exiting
                 down -= set(each.nodes)
             exiting = {"stop-with-timeout": True, "await-exit": False}.get(each.kind, exiting)
@@ -32,7 +32,7 @@ def test_a_deployment_starts_what_it_stops_and_resumes_its_clients(scenario: str
 
 
 def test_the_counted_deployments_draw_every_step_and_setup() -> None:
-    drawn = {each.kind for routine in COUNTED for each in routine.steps}
+    drawn = {each.kind for seed in range(300) for each in draw_deployment("deployment", seed).steps}
     assert drawn - STEPS.keys() == {"wait", "slow-down-saves", *(DEPLOYMENT_STEPS.keys() - STEPS.keys())}
     assert any(routine.has_fixed_replicaof and routine.has("sentinel-failover") for routine in COUNTED)
     assert {routine.scenario.is_cluster for routine in COUNTED if routine.shares_directory} == {True, False}

@@ -18,6 +18,7 @@ FIRST, SECOND = Write(b"first", 0, 0, 0, 0), Write(b"second", 0, 2, 0, 2)
 KEYS = frozenset([FIRST.key])
 DOWN = Outcome([FIRST], [], problem="down")
 CHANGED = Outcome([FIRST, SECOND._replace(server=1)], [])
+DEFAULT = ROUTINE._replace(failover_behavior="no-handover")
 LIKE_REDIS = ROUTINE._replace(failover_behavior="redis")
 
 
@@ -34,9 +35,10 @@ def test_a_loss_that_redis_has_too_passes(behavior) -> None:
     assert comparison(losing(FIRST, discarded=KEYS), losing(FIRST), behavior).result == "passed"
 
 
+@pytest.mark.parametrize("behavior", ["redis", "no-handover"])
 @pytest.mark.parametrize("redis", [losing(), losing(SECOND), DOWN])
-def test_failover_behavior_redis_fails_for_a_write_that_redis_keeps_even_if_it_is_reported(redis) -> None:
-    assert comparison(losing(FIRST, discarded=KEYS, reported=KEYS), redis, "redis").result == "FAILED"
+def test_a_lost_write_that_redis_keeps_fails_by_default_even_if_it_is_reported(redis, behavior) -> None:
+    assert comparison(losing(FIRST, discarded=KEYS, reported=KEYS), redis, behavior).result == "FAILED"
 
 
 @pytest.mark.parametrize("behavior", FAILOVER_BEHAVIORS)
@@ -45,13 +47,12 @@ def test_an_additional_change_of_master_fails_only_with_failover_behavior_redis(
     assert comparison(CHANGED, CHANGED, behavior).result == "passed"
 
 
-@pytest.mark.parametrize("behavior", ["hashslot", "no-handover"])
 @pytest.mark.parametrize(
     ("fields", "result"),
     [({"discarded": KEYS}, "FAILED"), ({"discarded": KEYS, "reported": KEYS}, "own loss"), ({}, "own loss")],
 )
-def test_a_discarded_write_that_redis_keeps_needs_a_reported_file(behavior, fields, result) -> None:
-    assert comparison(losing(FIRST, **fields), losing(), behavior).result == result
+def test_failover_behavior_hashslot_needs_a_reported_file_for_a_discarded_write(fields, result) -> None:
+    assert comparison(losing(FIRST, **fields), losing()).result == result
 
 
 @pytest.mark.parametrize(("redis", "result"), [(losing(), "FAILED"), (DOWN, "not compared")])
@@ -87,7 +88,9 @@ def test_a_repeat_that_is_worse_in_another_way_excuses_nothing(repeat) -> None:
     assert compare(LIKE_REDIS, losing(FIRST), losing(), losing, lambda: repeat).result == "FAILED"
 
 
-@pytest.mark.parametrize(("routine", "ours"), [(LIKE_REDIS, DOWN), (ROUTINE, losing(FIRST, discarded=KEYS))])
+@pytest.mark.parametrize(
+    ("routine", "ours"), [(LIKE_REDIS, DOWN), *((each, losing(FIRST, discarded=KEYS)) for each in (ROUTINE, DEFAULT))]
+)
 def test_a_set_that_stays_down_or_discards_silently_gets_no_second_attempt(routine, ours) -> None:
     assert compare(routine, ours, losing(), losing, pytest.fail).result == "FAILED"
 

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from checks.routines.outcome import MasterStop, Outcome, Start, Write
+from checks.routines.outcome import MasterStop, Outcome, Write
 from checks.routines.steps import CRASHES, FAILOVER_BEHAVIORS, SCENARIOS, Routine, Shape, draw_routine, step
 from checks.routines.verdict import BOTH, ONLY_HERE, REDIS_RUNS, compare, judge
 
@@ -94,49 +94,19 @@ def test_a_crash_excuses_no_confirmed_write_other_shard_or_other_task(lost) -> N
 @pytest.mark.parametrize(
     ("name", "kinds", "persistence", "behaviors"),
     [
-        ("directory-restore", "wait back-up wait flush put-directory-back", "rdb", 2),
-        ("restore-after-a-restart", "wait back-up wait flush swap-snapshot", "rdb", 1),
-        ("restore-of-the-last-save", "wait back-up wait flush put-snapshot-back", "none", 2),
-        ("restore-of-the-last-save", "wait back-up wait flush put-snapshot-back", "rdb", 0),
-        ("undone-flush", "wait flush wait", "none", 2),
-        ("undone-flush", "persistence-off flush wait", "rdb", 2),
-        ("undone-flush", "wait flush wait", "rdb", 0),
+        ("restore-of-the-last-save", "wait back-up wait flush sigterm sigterm put-snapshot-back", "none", 2),
+        ("", "wait back-up wait flush sigterm sigterm put-snapshot-back", "rdb", 0),
+        ("undeclared-restore", "wait back-up wait flush wait sigterm put-snapshot-back", "rdb", 1),
+        ("", "wait back-up wait flush sigterm sigterm put-directory-back", "none", 0),
+        ("", "wait flush wait wait wait sigterm", "none", 0),
     ],
 )
-def test_an_undone_restore_or_flush_excuses_only_its_own_keys(name, kinds, persistence, behaviors) -> None:
+def test_an_undone_restore_excuses_only_its_own_keys(name, kinds, persistence, behaviors) -> None:
+    stops = [MasterStop(5, 0, 0)]
     for number, behavior in enumerate(FAILOVER_BEHAVIORS):
         routine = routine_of(kinds, persistence=persistence, failover_behavior=behavior)
-        assert reasons(routine, outcome(writes(0))) == {name if number < behaviors else ONLY_HERE}
-        assert reasons(routine, outcome(writes(0, shard=1) + writes(2))) == {ONLY_HERE}
-        assert reasons(routine._replace(scenario=SCENARIOS["operator-standalone"]), outcome(writes(0))) == {ONLY_HERE}
-
-
-@pytest.mark.parametrize(
-    ("lost", "reason"),
-    [
-        (writes(10, server=3), "failback"),
-        (writes(10), ONLY_HERE),
-        (writes(10, shard=1, server=1), ONLY_HERE),
-        (writes(4, server=3), ONLY_HERE),
-        (writes(26, server=3), ONLY_HERE),
-        (writes(10, server=3) + writes(0), ONLY_HERE),
-    ],
-)
-def test_a_failback_excuses_the_successors_writes_within_the_timeout(lost, reason) -> None:
-    routine = routine_of("wait back-up flush put-snapshot-back" + " wait" * 30)
-    assert reasons(routine, outcome(lost, starts=[Start(20, 0, 20.0, 20.5)])) == {reason}
-
-
-@pytest.mark.parametrize(
-    ("scenario", "lost", "reason"),
-    [
-        ("operator-sentinels", writes(2), "writes-before-a-yield"),
-        ("operator-sentinels", writes(0) + writes(5) + writes(2, server=1), ONLY_HERE),
-        ("operator", writes(2), ONLY_HERE),
-    ],
-)
-def test_a_yield_under_sentinel_excuses_the_first_writes_after_a_start(scenario, lost, reason) -> None:
-    assert reasons(routine_of("wait " * 6, scenario), outcome(lost, starts=[Start(1, 0, 1.0, 1.5)])) == {reason}
+        assert reasons(routine, outcome(writes(0), master_stops=stops)) == {name if number < behaviors else ONLY_HERE}
+        assert reasons(routine, outcome(writes(0, shard=1) + writes(2), master_stops=stops)) == {ONLY_HERE}
 
 
 @pytest.mark.parametrize("behavior", FAILOVER_BEHAVIORS)
