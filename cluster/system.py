@@ -29,6 +29,7 @@ UNIX_PATH_BYTES: Final = 108 if IS_LINUX else 104
 """The space for a Unix socket's path, including the final NUL byte; see unix(7)."""
 KEEPALIVE_IDLE: Final = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
 """The name of the socket option for the silence after which TCP probes a peer."""
+_CLOSE_WAIT: Final = b"\x08"
 USER_TIMEOUT: Final = "TCP_USER_TIMEOUT"
 """The name of the socket option that limits how long data may stay unacknowledged. Only Linux has it."""
 _SIOCOUTQ: Final = 0x5411
@@ -79,6 +80,14 @@ def is_retransmitting(sock: socket.socket) -> bool:
         with contextlib.suppress(OSError, ValueError):
             _state, _congestion, retransmissions = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)
     return retransmissions >= _STALLED_RETRANSMISSIONS
+
+
+def is_in_close_wait(sock: socket.socket) -> bool:
+    """Return whether the peer's FIN has arrived, and no reset. False where the system does not tell."""
+    if sys.platform == "linux" and IS_LINUX:
+        with contextlib.suppress(OSError):
+            return sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) == _CLOSE_WAIT
+    return False
 
 
 def has_hung_up(sock: socket.socket) -> bool:

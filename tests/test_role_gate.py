@@ -17,7 +17,7 @@ EXPECTED = {
     # The change: its behaviours, the facts that it always needs, and those that an operator's request replaces.
     Change.HANDOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}", ""),
     Change.STEP_DOWN: ("hashslot no-handover", f"can_complete is_candidate {SUCCESSOR}", ""),
-    Change.EARLY_FAILOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}", "master_lacks_aof"),
+    Change.EARLY_FAILOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}", ""),
     Change.YIELD: ("hashslot no-handover", f"can_complete {SUCCESSOR}", ""),
     Change.YIELD_AFTER_LOSS: ("hashslot no-handover", "can_complete", ""),
     Change.LATE_FAILOVER: ("hashslot", "can_complete", ""),

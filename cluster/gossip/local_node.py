@@ -36,6 +36,9 @@ class LocalNode(Protocol):
     def replicas_heard_since(self, since_ms: int) -> int:
         """Return the number of replicas that receive the stream and have acknowledged it since this time."""
 
+    def whole_stream_run_id(self) -> int | None:
+        """Return the run id of the master's ended process, if this replica has proof that it has all its writes."""
+
     def is_in_sync(self) -> bool:
         """Return whether the link to the current master is up and its first synchronisation is done.
 

@@ -17,6 +17,8 @@ class Network:
 
     tells_confirmations = system.IS_LINUX
     """True if :meth:`has_unconfirmed_bytes` works."""
+    tells_tcp_state = system.IS_LINUX
+    """True if :meth:`is_in_close_wait` works."""
 
     # The reactor calls these for every request, so no Python stands between it and the kernel.
     receive = staticmethod(kernel.receive)
@@ -62,6 +64,9 @@ class Network:
     def peek(self, sock: Socket) -> bytes:
         """Return the next byte that has arrived, below TLS, and leave it there."""
         return socket.socket.recv(sock, 1, socket.MSG_PEEK)
+
+    def is_in_close_wait(self, sock: Socket) -> bool:
+        return system.is_in_close_wait(sock)
 
     def has_hung_up(self, sock: Socket) -> bool:
         return system.has_hung_up(sock)

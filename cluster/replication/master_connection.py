@@ -20,6 +20,7 @@ from cluster.replication.link import Action, ContinueStream, ExpectSnapshot, Giv
 from cluster.replication.manager import Replication
 from cluster.replication.replica import NODE_ID_PREFIX, RUN_ID_PREFIX
 from cluster.replication.state import NO_OFFSET, FailoverState, LinkState
+from cluster.replication.whole_stream import SOURCE_PORT_PREFIX
 
 
 class MasterConnection:
@@ -39,13 +40,17 @@ class MasterConnection:
 
     # --- the handshake -----------------------------------------------------------------------------------------------
 
-    def opened(self, login: tuple[bytes, bytes], *, loads_directly: bool) -> list[Action]:
-        """Begin the handshake with a user and a password. ``loads_directly``: a snapshot is parsed without a file."""
+    def opened(self, login: tuple[bytes, bytes], *, loads_directly: bool, source_port: int = 0) -> list[Action]:
+        """Begin the handshake with a user and a password. ``loads_directly``: a snapshot is parsed without a file.
+
+        A ``source_port`` asks the master for the promise of whole_stream.py.
+        """
         settings, state = self._replication.settings, self._replication.state
         cached = state.cached_master
         node_id = self._replication.state.node_id
         names = [NODE_ID_PREFIX + node_id.encode()] if node_id else []
         names += [RUN_ID_PREFIX + b"%d" % state.run_id] if state.run_id else []
+        names += [SOURCE_PORT_PREFIX + b"%d" % source_port] if source_port else []
         self.handshake = MasterHandshake(
             HandshakeOptions(
                 listening_port=settings.replica_announce_port
@@ -142,12 +147,13 @@ class MasterConnection:
         self._replication.role.handshake_failed()
         return self._replication.take()
 
-    def lost(self, reason: str, now_ms: int) -> list[Effect]:
-        """Handle the end of the connection."""
+    def lost(self, reason: str, now_ms: int, *, in_order: bool = False) -> list[Effect]:
+        """Handle the end of the connection. ``in_order``: a FIN has ended it, and all bytes before that were read."""
         if self.is_closed:
             return []
         replication = self._replication
         if self.has_stream:
+            self._judge_end(in_order)
             replication.role.link_lost(now_ms)
         elif replication.state.link is LinkState.TRANSFER:
             doing = "trying to sync with" if self.handshake.in_transfer else "reading bulk count from"
@@ -163,6 +169,16 @@ class MasterConnection:
             if replication.state.is_replica:
                 replication.role.handshake_failed()
         return replication.take()
+
+    def _judge_end(self, in_order: bool) -> None:
+        """Note whether the end of the stream proves that this replica has every write (whole_stream.py)."""
+        state, run_id = self._replication.state, self.handshake.promising_run_id
+        if run_id is None or state.master is None:
+            return
+        is_applied = state.master.applied_offset == state.master.read_offset and not state.failed_command
+        state.whole_stream_run_id = run_id if in_order and is_applied else None
+        text = f"The master's stream has ended. It is whole: {state.has_whole_stream}"
+        self._replication.effects.append(Log("notice", text))
 
     def _log(self, text: str) -> None:
         self._replication.effects.append(Log("warning", text))

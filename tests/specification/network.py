@@ -143,8 +143,11 @@ class Network:
         data.is_link_up = data.is_link_up and master.is_running
         if data.is_link_up:
             data.master_seen_ms, data.link_lost_ms, data.is_synchronised = self.now_ms, 0, True
+            data.whole_stream_of = None
         elif was_up:
             data.link_lost_ms = self.now_ms
+            has_crashed = master is not None and not master.is_running and self._passes(member, master)
+            data.whole_stream_of = master.engine.state.myself.run_id if has_crashed else None
 
     # -- the bus --------------------------------------------------------------------------------------
 

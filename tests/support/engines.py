@@ -42,6 +42,7 @@ class FakeLocalNode:
     master_address: tuple[str, int] | None = None
     master_seen_ms: int = 0
     link_lost_ms: int = 0
+    whole_stream_of: int | None = None
     full_sync_ended_ms: int = 0
     acknowledgements_ms: tuple[int, ...] = ()
     is_flushed: bool = False
@@ -84,6 +85,9 @@ class FakeLocalNode:
 
     def was_flushed(self) -> bool:
         return self.is_flushed
+
+    def whole_stream_run_id(self) -> int | None:
+        return self.whole_stream_of
 
     def is_in_sync(self) -> bool:
         return self.is_link_up

@@ -43,11 +43,6 @@ def my_persistence_level(settings: Settings) -> int:
     return persistence_level
 
 
-def may_have_aof(persistence_level: int) -> bool:
-    """Return whether a node has an append-only file, or does not tell."""
-    return persistence_level < _SAVE_POINTS
-
-
 def persists_as_well(replica_level: int, master_level: int) -> bool:
     """Return whether a replica keeps data at least as well as its master. An unknown master demands nothing."""
     return master_level == UNKNOWN or replica_level <= master_level

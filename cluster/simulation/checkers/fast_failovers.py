@@ -1,9 +1,9 @@
 """Checks that a failover before the node timeout is no less safe than waiting, as Redis does.
 
 In Redis, a master that returns within the node timeout keeps its role and the data that it has persisted. A replica
-that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash. A
-master with an append-only file is replaced earlier only under an explicit timeout. With ``failover-behavior redis``,
-no master hands over, steps down or yields.
+that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash. If
+the master has any persistence, the replica must have its whole stream, unless a silence timeout accepts the loss. With
+``failover-behavior redis``, no master hands over or steps down.
 """
 
 from __future__ import annotations
@@ -35,10 +35,14 @@ class FastFailovers(Rule):
         """The time since which each server has had no link to a master."""
         self._snapshots_ms: dict[Node, int] = {}
         """The time at which each replica's full sync has begun. Its data is that recent afterwards."""
+        self._offsets: dict[Node, int] = {}
+        """The offset up to which each server may have acknowledged writes."""
         self._timeouts_ms: dict[Node, int] = {}
         """The time from which on the node timeout may have passed for each ended process."""
 
     def after_iteration(self, node: Node) -> None:
+        if not node.replication.feed.has_news_for_replicas():
+            self._offsets[node] = node.replication.state.master_repl_offset
         if node.replication.state.link_up:
             self._unlinked.pop(node, None)
         else:
@@ -66,9 +70,9 @@ class FastFailovers(Rule):
             self._check_files(node)
         elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
             self._check_files(node)
-            is_explicit = max(node.settings.cluster_crash_timeout, node.settings.cluster_silence_timeout) > 0
-            if node.master.settings.appendonly and not is_explicit:
-                self.world.fail(f"{node} replaces {node.master} before the node timeout, although that has an AOF")
+            needs_proof = persistence_rank(node.master) and node.settings.cluster_silence_timeout <= 0
+            if needs_proof and node.replication.state.master_repl_offset < self._offsets.get(node.master, 0):
+                self.world.fail(f"{node} replaces {node.master} before the node timeout, although it lacks writes")
             if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, although its link was down")
 

@@ -158,6 +158,10 @@ class ThinNode:
     def is_replicating(self) -> bool:
         return self.state.myself.is_replica
 
+    def whole_stream_run_id(self) -> int | None:
+        master = self.state.myself.master
+        return master.run_id if master is not None and self._world.by_ip[master.ip].ended_ms else None
+
     def is_in_sync(self) -> bool:
         return not self.master_link_lost_ms()
 

@@ -23,11 +23,6 @@ _STALE_REPLICA: Final = f"""
     # After the crash timeout or at a stop, the role passes only to a replica that is in sync.
     {_PAIR}; lock-out node3; burst 300; wait 1000; {{end}} node0; {_RETURN}; let-in node3; expect-no-loss
 """
-_BUSY_REPLICA: Final = f"""
-    # By default, a master with an append-only file is not replaced early, because its replica may lag.
-    set cluster-crash-timeout -1; set appendfsync always; {_PAIR}
-    freeze node3; burst 200; wait 200; kill node0; thaw node3; {_RETURN}; expect-no-loss; expect node0 master
-"""
 _STALE_SIBLING: Final = f"""
     # Only the replica that was in sync is elected early.
     cluster 3 1 1; {_WRITES}; lock-out node3; burst 300; wait 1000
@@ -140,7 +135,6 @@ SCENARIOS: Final = {
     "restart-stale-sibling": _fixed(
         "the same with a second replica, which reports that it was in sync and then hangs", _STALE_SIBLING
     ),
-    "restart-busy-replica": _fixed("a master with an AOF is killed while its replica is busy", _BUSY_REPLICA),
     "restart-killed-pair": _fixed(
         "a master is killed, and then its replica, which has weaker persistence", _CARELESS_REPLICA.format(end="kill")
     ),

@@ -52,6 +52,12 @@ class Endpoint(Descriptor):
         """The connections that wait to be accepted; None unless the socket listens."""
         self.received = bytearray()
         self.has_input_ended = self.has_output_ended = self.is_broken = self.is_gone = False
+        self.has_fin = False
+        """True if the peer's FIN has arrived."""
+        self.resets_at_close = False
+        """True while SO_LINGER is zero."""
+        self.is_proxied = False
+        """True if the connection passes a proxy, which has its own source port and turns a reset into a FIN."""
         self.error = 0
         self.queue: list[tuple[int, bytes | Control]] = []
         """The packets on their way to the peer, each with the earliest time of its arrival."""
@@ -73,8 +79,10 @@ class Endpoint(Descriptor):
     def peer_address(self) -> tuple[str, int]:
         """The address of the other end, as this end sees it."""
         assert self.peer is not None
-        is_hidden = not self.is_outbound and self.peer.host is not self.host
-        return (is_hidden and self.host.network.shown_source) or self.peer.address[0], self.peer.address[1]
+        ip, port = self.peer.address
+        if self.is_outbound or self.peer.host is self.host:
+            return ip, port
+        return self.host.network.shown_source or ip, port - len(LOCAL_PORTS) if self.is_proxied else port
 
     def _room(self) -> int:
         assert self.peer is not None
@@ -151,7 +159,7 @@ class Endpoint(Descriptor):
         self.stop_listening()
         self.is_gone, self.is_connecting = True, False
         self.host.endpoints.pop(self, None)
-        self.end_output(Control.RESET if self.received else Control.FIN)
+        self.end_output(Control.RESET if self.received or self.resets_at_close else Control.FIN)
         self.received.clear()
 
     def fail(self, error: int) -> None:
@@ -196,8 +204,10 @@ class Network:
         """The address that the resolver gives for each name."""
         self.shown_source = ""
         """The address from which all calls of other machines seem to come, as behind a proxy; empty: their own."""
+        self.proxied: set[str] = set()
+        """The machines whose new connections pass a proxy."""
         self.lookup_ms = 0
-        """The time that it takes for that."""
+        """The time that the resolver takes."""
         self.cut: set[tuple[str, str]] = set()
         self.rejected: dict[tuple[str, str], bool] = {}
         """The pairs whose packets a firewall rejects. Connections are refused. True: it also resets existing ones;
@@ -260,6 +270,7 @@ class Network:
             other.address, other.peer, end.is_connecting = (ip, port), end, False
             if target is not source:
                 source.endpoints[end] = target.endpoints[other] = None
+                end.is_proxied = other.is_proxied = not self.proxied.isdisjoint((source.ip, ip))
             listener.backlog.append(other)
             listener.notify()
             end.notify()
@@ -321,6 +332,8 @@ class Network:
     def _arrive(self, end: Endpoint, packet: bytes | Control) -> None:
         peer = end.peer
         assert peer is not None
+        if packet is Control.RESET and end.is_proxied and not peer.is_broken:
+            packet = Control.FIN
         if packet is Control.RESET:
             peer.fail(errno.ECONNRESET)
         elif peer.is_gone or peer.is_broken:
@@ -328,7 +341,7 @@ class Network:
                 end.fail(errno.ECONNRESET)
         else:
             if packet is Control.FIN:
-                peer.has_input_ended = True
+                peer.has_input_ended = peer.has_fin = True
             else:
                 peer.received += packet
                 if self.tap is not None:

@@ -11,7 +11,7 @@ from cluster import system
 from cluster.machine import MACHINE
 from cluster.machine.network import Network
 from cluster.simulation.system.descriptors import READ, WRITE, Epoll, os_error
-from cluster.simulation.system.network import LOCAL_PORTS, LOOPBACK, Control, Endpoint
+from cluster.simulation.system.network import LOCAL_PORTS, LOOPBACK, Endpoint
 from cluster.simulation.system.threads import NEVER_MS
 
 if TYPE_CHECKING:
@@ -31,7 +31,6 @@ class SimulatedSocket:
         self._end = end
         self._fd = process.add(end)
         self._timeout_ms = NEVER_MS
-        self._resets_at_close = False
 
     @property
     def _process(self) -> SimulatedProcess:
@@ -57,7 +56,8 @@ class SimulatedSocket:
         return None if self._timeout_ms == NEVER_MS else self._timeout_ms / 1000
 
     def setsockopt(self, level: int, option: int, value: Any) -> None:
-        self._resets_at_close |= (level, option) == (socket.SOL_SOCKET, socket.SO_LINGER)
+        if (level, option) == (socket.SOL_SOCKET, socket.SO_LINGER):
+            self.end.resets_at_close = any(value)
         if (level, option) == (socket.IPPROTO_TCP, getattr(socket, system.KEEPALIVE_IDLE, None)):
             self.end.keepalive_ms = 2000 * value  # A node's probes take about as long as the idle time before them.
 
@@ -119,8 +119,6 @@ class SimulatedSocket:
 
     def close(self) -> None:
         if self._fd >= 0 and self._owner.is_alive:
-            if self._resets_at_close:
-                self.end.end_output(Control.RESET)
             self._owner.close(self._fd)
         self._fd = -1
 
@@ -134,7 +132,7 @@ class SimulatedSocket:
 class SimulatedNetwork(Network):
     """The network of one process."""
 
-    tells_confirmations = True
+    tells_confirmations = tells_tcp_state = True
 
     def __init__(self, process: SimulatedProcess) -> None:
         self._process = process
@@ -199,6 +197,10 @@ class SimulatedNetwork(Network):
         if not _end_of(sock).events() & READ:
             raise os_error(errno.EAGAIN)
         return bytes(_end_of(sock).received[:1])
+
+    def is_in_close_wait(self, sock: Socket) -> bool:
+        end = _end_of(sock)
+        return end.has_fin and not (end.is_broken or end.has_output_ended)
 
     def has_hung_up(self, sock: Socket) -> bool:
         return _end_of(sock).has_input_ended or _end_of(sock).is_broken

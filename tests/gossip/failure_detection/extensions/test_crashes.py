@@ -39,7 +39,12 @@ class Cluster:
         return [self.a, self.b, *self.replicas]
 
     def crash(
-        self, *nodes: Node, hangs_up: bool = True, drops_link: bool = True, is_in_sync: bool = True
+        self,
+        *nodes: Node,
+        hangs_up: bool = True,
+        drops_link: bool = True,
+        is_in_sync: bool = True,
+        in_order: bool = True,
     ) -> list[Effect]:
         """End processes. Their kernels close the connections, and refuse new ones from now on."""
         effects: list[Effect] = []
@@ -50,7 +55,7 @@ class Cluster:
                 self.bench.hear(replica, MessageType.PONG, condition=Condition.WAS_IN_SYNC)
             if hangs_up:
                 effects += self.bench.do(
-                    self.bench.engine.link_closed(node.inbound_link, self.bench.now_ms, in_order=True)
+                    self.bench.engine.link_closed(node.inbound_link, self.bench.now_ms, in_order=in_order)
                 )
             if drops_link:
                 effects += self.bench.do(self.bench.engine.link_closed(node.link, self.bench.now_ms))
@@ -103,30 +108,39 @@ def test_master_that_refuses_connections_is_reported_as_pfail_after_the_crash_ti
     assert NodeFlags.PFAIL in flags
 
 
-@pytest.mark.parametrize(
-    ("fsync", "timeout_ms", "is_durable", "is_early"),
-    [
-        ("always", -1, False, False),
-        ("no", -1, False, False),
-        ("unknown", -1, False, False),
-        ("always", 500, False, True),
-        ("always", -1, True, True),
-    ],
-)
-def test_crash_timeout_applies_to_a_master_with_an_aof_only_if_set_explicitly_or_the_shard_is_durable(
-    fsync: str, timeout_ms: int, is_durable: bool, is_early: bool
-) -> None:
-    cluster = Cluster(cluster_crash_timeout=timeout_ms)
-    level = 0 if fsync == "unknown" else persistence_levels.persistence_level_of(True, fsync, ())
-    condition = Condition.IS_DURABLE if is_durable else Condition(0)
-    cluster.bench.hear(cluster.a, MessageType.PING, persistence_level=level, condition=condition)
-    for replica in () if is_durable else cluster.a.replicas:
-        replica.persistence_level = 1
+def test_crash_timeout_applies_to_a_master_with_an_aof() -> None:
+    cluster = Cluster()
+    level = persistence_levels.persistence_level_of(True, "always", ())
+    cluster.crash(cluster.a)
+    cluster.a.persistence_level = cluster.replicas[1].persistence_level = level
 
-    cluster.crash(cluster.a)  # Its replica reports that it was in sync, as one of 0.6 does.
+    assert cluster.until(lambda: cluster.a.is_suspected, 1000) == CRASH_TIMEOUT_MS
+
+
+@pytest.mark.parametrize("timeout_ms", [-1, 500])
+def test_master_that_keeps_its_role_is_suspected_early_only_under_an_explicit_crash_timeout(timeout_ms: int) -> None:
+    cluster = Cluster(cluster_crash_timeout=timeout_ms)
+    cluster.bench.hear(cluster.a, MessageType.PING, condition=Condition.KEEPS_ROLE)
+
+    cluster.crash(cluster.a)
     cluster.run(700)
 
-    assert cluster.a.is_suspected is is_early
+    assert cluster.a.is_suspected is (timeout_ms > 0)
+
+
+@pytest.mark.parametrize(
+    ("behavior", "timeout_ms", "keeps_role"), [("no-handover", -1, True), ("hashslot", 0, True), ("redis", 700, False)]
+)
+def test_master_announces_when_its_settings_stop_asking_for_an_early_failover(
+    behavior: str, timeout_ms: int, keeps_role: bool
+) -> None:
+    cluster = Cluster()
+    settings = cluster.bench.engine.context.settings
+    settings.failover_behavior, settings.cluster_crash_timeout = behavior, timeout_ms
+
+    pongs = sent(cluster.run(100), MessageType.PONG)
+
+    assert any(Condition.KEEPS_ROLE in pong.header.condition for pong in pongs) is keeps_role
 
 
 def test_pfail_of_a_crashed_master_becomes_fail_when_a_majority_reports_it() -> None:
@@ -159,27 +173,34 @@ def test_fail_before_the_node_timeout_is_not_sent_to_redis_nodes() -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "loading", "behind", "saves less", "stop"])
-def test_replica_of_a_crashed_master_requests_votes_before_the_node_timeout_only_if_it_was_in_sync(flaw: str) -> None:
+@pytest.mark.parametrize(
+    ("is_cache", "flaw"),
+    [(False, flaw) for flaw in ("", "no proof", "earlier process", "saves less", "stop", "keeps role")]
+    + [(True, flaw) for flaw in ("", "link was down", "link hangs", "loading", "behind", "reset")],
+)
+def test_replica_of_a_crashed_master_requests_votes_before_the_node_timeout_only_if_it_was_in_sync(
+    is_cache: bool, flaw: str
+) -> None:
+    """It needs the whole stream, unless the master has no persistence."""
     cluster = Cluster()
     bench, master = cluster.bench, cluster.a
     bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
     bench.replicate(master)  # Its sibling has not reported that it was in sync, so it delays nothing.
-    bench.hear(
-        master,
-        MessageType.PING,
-        repl_offset=100,
-        persistence_level=1 if flaw == "saves less" else master.persistence_level,
-    )
+    level = persistence_levels.SAVES_NOTHING if is_cache else 1 if flaw == "saves less" else master.persistence_level
+    condition = Condition.KEEPS_ROLE if flaw == "keeps role" else Condition(0)
+    bench.hear(master, MessageType.PING, repl_offset=100, persistence_level=level)
     cluster.run(300)
     mflags = MessageFlags.STOPPING if flaw == "stop" else MessageFlags(0)
-    bench.hear(master, MessageType.PING, repl_offset=200, mflags=mflags)  # The stream can arrive after this message.
+    # The stream can arrive after this message.
+    bench.hear(master, MessageType.PING, repl_offset=200, mflags=mflags, persistence_level=level, condition=condition)
+    if not is_cache and flaw != "no proof":
+        bench.data.whole_stream_of = master.run_id + (flaw == "earlier process")
     bench.data.offset = 99 if flaw == "behind" else 100
     bench.data.link_lost_ms = {"link was down": bench.now_ms - 300, "link hangs": 0}.get(flaw, bench.now_ms)
     bench.data.full_sync_ended_ms = bench.now_ms - (0 if flaw == "loading" else 300)
     bench.data.is_link_up, bench.data.is_synchronised = False, True
 
-    effects = cluster.crash(master, is_in_sync=False) + cluster.run(500)
+    effects = cluster.crash(master, is_in_sync=False, in_order=flaw != "reset") + cluster.run(500)
     reports = [message for message in sent(effects, MessageType.PONG) if message.header.condition]
     bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
     waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
@@ -195,6 +216,7 @@ def test_replica_waits_about_a_node_timeout_to_request_votes_if_its_master_shut_
     bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
     bench.replicate(master)
     bench.data.link_lost_ms, bench.data.is_link_up, bench.data.is_synchronised = bench.now_ms, False, True
+    bench.data.whole_stream_of = master.run_id
     effects = cluster.crash(master, hangs_up=False, is_in_sync=False) + cluster.run(100)
     assert Condition.WAS_IN_SYNC in sent(effects, MessageType.PONG)[-1].header.condition
 
@@ -233,7 +255,7 @@ def test_cluster_crash_timeout_sets_the_time_to_pfail_and_0_means_the_node_timeo
 def test_refused_connections_cause_no_early_pfail_unless_the_master_has_closed_both_links(
     signs: dict[str, bool],
 ) -> None:
-    """A firewall closes no connection in order, and the master closes only a silent one."""
+    """A live master closes an idle connection, but keeps using the other."""
     cluster = Cluster()
 
     cluster.crash(cluster.a, **signs)

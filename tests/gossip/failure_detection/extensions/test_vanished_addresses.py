@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.extensions import persistence_levels
 from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import MessageType
 from tests.gossip.failure_detection.extensions.test_crashes import FAIL, NODE_TIMEOUT_MS, Cluster
@@ -52,19 +51,12 @@ def test_vanished_ip_causes_no_early_pfail_unless_both_links_closed_and_a_replic
     cluster.assert_waits_for_the_node_timeout()
 
 
-def test_closed_links_followed_by_a_partition_cause_no_early_pfail_without_a_refused_connection() -> None:
+@pytest.mark.parametrize("in_order", [True, False])
+def test_crashed_master_is_suspected_early_without_a_refusal_and_without_a_clean_end(in_order: bool) -> None:
     cluster = Containers()
     cluster.refuses = False
-    cluster.kill(cluster.a)
-    cluster.assert_waits_for_the_node_timeout()
-
-
-def test_vanished_ip_causes_no_early_pfail_for_a_master_with_an_aof() -> None:
-    cluster = Containers()
-    level = persistence_levels.persistence_level_of(True, "always", ())
-    cluster.bench.hear(cluster.a, MessageType.PING, persistence_level=level)
-    cluster.kill(cluster.a)
-    cluster.assert_waits_for_the_node_timeout()
+    cluster.kill(cluster.a, in_order=in_order)
+    assert cluster.until(lambda: cluster.a.is_suspected, NODE_TIMEOUT_MS) <= DETECTION_MS
 
 
 def test_vanished_ip_causes_no_early_pfail_for_a_master_that_announced_its_shutdown() -> None:
@@ -97,9 +89,7 @@ def test_vanished_ip_causes_no_early_pfail_for_time_in_which_the_local_node_was_
 
 
 @pytest.mark.parametrize(("has_refused", "is_accepted"), [(True, False), (True, True), (False, False)])
-def test_no_route_to_host_causes_early_pfail_only_after_a_refusal_and_with_no_connection_accepted(
-    has_refused, is_accepted
-) -> None:
+def test_no_route_to_host_causes_early_pfail_only_with_no_connection_accepted(has_refused, is_accepted) -> None:
     cluster = Containers()
     cluster.refuses = has_refused
     cluster.kill(cluster.a)
@@ -108,7 +98,7 @@ def test_no_route_to_host_causes_early_pfail_only_after_a_refusal_and_with_no_co
         if (link := cluster.a.link) is not None:
             link.is_accepted = is_accepted
             cluster.bench.do(cluster.bench.engine.link_failed(link, "No route to host", cluster.bench.now_ms))
-    assert cluster.a.is_suspected is (has_refused and not is_accepted)
+    assert cluster.a.is_suspected is not is_accepted
 
 
 def test_master_keeps_serving_after_losing_all_links_if_its_new_tcp_connections_are_accepted() -> None:

@@ -1,0 +1,31 @@
+"""The proof that a replica has every write that its crashed master has acknowledged: the *whole stream*.
+
+Master A keeps ``SO_LINGER`` at zero on the socket of replica B while its kernel lacks any byte of the stream, and sets
+the option before replies leave (node/clients/output.py). It also resets every replica that it disconnects. So B
+receives a FIN only if A's process has ended and A's kernel had every acknowledged write, and the FIN arrives behind
+those writes. B has the proof if it has applied all that it has received, and its socket is in CLOSE_WAIT
+(node/replication/master_link.py). An empty read is not enough, because it also follows a reset whose error a failed
+send has consumed.
+
+The FIN of Redis or of Hashslot 0.8 proves nothing, and neither does that of a proxy, which may turn a reset into a FIN.
+B therefore names its source port in the handshake, and A promises the above only if it sees the same port.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+SOURCE_PORT_PREFIX: Final = b"source-port="
+"""The beginning of the value of REPLCONF capa that asks for the promise."""
+_PROMISE: Final = b"+OK whole-stream "
+
+
+def promise(run_id: int) -> bytes:
+    """Return the master's reply to that REPLCONF. ``run_id`` names its process on the cluster bus, or is 0."""
+    return b"%b%d\r\n" % (_PROMISE, run_id)
+
+
+def promising_run_id(line: bytes) -> int | None:
+    """Return the run id in a promise, or None for another reply."""
+    digits = line.removeprefix(_PROMISE)
+    return int(digits) if line.startswith(_PROMISE) and digits.isdigit() and len(digits) <= 5 else None
