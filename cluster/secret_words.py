@@ -14,6 +14,7 @@ _EXACT_NAME: Final = r"requirepass|(master|primary)auth|-pass\b|cluster-token(-f
 _BEFORE_SECRET: Final = re.compile(
     rf"(^\W{{0,8}}(sentinel\s+)?|[\s'\"]--?)[\w.-]{{0,40}}?({_ANY_NAME})|{_EXACT_NAME}|://(?=\S*@)", re.IGNORECASE
 )
+COMMANDS_WITH_SECRETS: Final = (b"acl", b"auth", b"config", b"hello", b"migrate", b"sentinel")
 _PASSWORD_RULE: Final = re.compile(r"(?<![^\s'\"(])[<>#!]")
 
 

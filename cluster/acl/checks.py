@@ -159,6 +159,8 @@ class Checker:
         worst: tuple[Reason, int] | None = None
         for selector in user.selectors:
             refusal = self._refusal(selector, row, argv, database)
+            if refusal is None and row.name == b"publish" and _poses_as_sentinel(user, argv[1]):
+                refusal = Reason.CHANNEL, 1
             if refusal is None:
                 return None
             if worst is None or refusal > worst:
@@ -208,6 +210,16 @@ class Checker:
                 if not selector.allows_channel(argv[position], is_pattern=channels.are_patterns):
                     return Reason.CHANNEL, position
         return None
+
+
+def _poses_as_sentinel(user: User, channel: bytes) -> bool:
+    """Return whether a user publishes on the Sentinels' channel, although it lacks a Sentinel's permissions.
+
+    Sentinels send their password to every address that a message there names, and no rule can deny a single channel.
+    """
+    if channel != b"__sentinel__:hello" or b"slaveof" not in user.root.catalog.by_name:  # A Sentinel checks by itself.
+        return False
+    return not (user.may_run(b"slaveof") or user.may_run(b"replicaof"))
 
 
 def _has_full_access(selector: Selector, row: Command, argv: list[bytes]) -> bool:

@@ -35,6 +35,11 @@ def salted(stored: bytes, new_salt: Callable[[], bytes]) -> bytes:
     return stored if is_salted(stored) else _derive(_MARK + new_salt().hex().encode(), stored)
 
 
+def concealed(user_name: bytes, stored: bytes) -> bytes:
+    """Return a salted form that is the same on all nodes, so that tools can compare them."""
+    return salted(stored, lambda: sha256(user_name).digest()[:SALT_BYTES])
+
+
 def matches(stored: bytes, hashed: bytes) -> bool:
     """Return whether a stored password is ``hashed`` or its salted form, using a constant-time comparison."""
     if compare_digest(stored, hashed):

@@ -62,6 +62,10 @@ class User:
         """True when a connection can be this user without logging in; asked for the default user only."""
         return self.nopass and self.enabled
 
+    def may_run(self, name: bytes) -> bool:
+        """Return whether the rules allow a command without keys, such as ``config|set``, with any arguments."""
+        return name in self.root.catalog.by_name and any(each.allows_command(name, []) for each in self.selectors)
+
     def copy(self) -> User:
         """Return a separate user with the same name and rules, to try changes on."""
         twin = User(self.name, [])

@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster import system
-from cluster.secret_words import password_rule_start, secret_start
+from cluster.secret_words import COMMANDS_WITH_SECRETS, password_rule_start, secret_start
 
 HIDDEN: Final = "*"
 _WITH_PASSWORDS: Final = re.compile(
-    r"^(ACL|AUTH|CONFIG|HELLO|MIGRATE|SENTINEL)(\s|$)|SETUSER|requirepass|masterauth|cluster-token", re.IGNORECASE
+    rf"^({b'|'.join(COMMANDS_WITH_SECRETS).decode()})(\s|$)|SETUSER|requirepass|masterauth|cluster-token", re.IGNORECASE
 )
 _REPEATED_MIN: Final = 16
 """The characters by which an argument is found in an error, which may cut it."""

@@ -151,9 +151,8 @@ def hello(client: Session, argv: list[bytes]) -> bytes | None:
     try:
         return _hello(client, argv)
     except CommandError:
-        for position, word in enumerate(argv):  # The handler may not have reached AUTH.
-            if word.lower() == b"auth":
-                client.redact(argv, *range(position + 1, min(position + 3, len(argv))))
+        known = (b"auth", b"setname")  # The handler may not have reached AUTH, or that word may be mistyped.
+        client.redact(argv, *(position for position in range(2, len(argv)) if argv[position].lower() not in known))
         raise
 
 

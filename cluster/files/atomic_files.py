@@ -28,6 +28,9 @@ from cluster.machine import MACHINE
 _DIRECTORY_NOT_OPENED: Final = frozenset({errno.EISDIR, errno.EACCES, errno.EPERM})
 _DIRECTORY_NOT_SYNCED: Final = frozenset({errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS})
 
+DATA_FILE_MODE: Final = 0o660
+DATA_DIRECTORY_MODE: Final = 0o770
+"""Other local users could otherwise read the data without a password. The umask decides what the group may do."""
 _PRIVATE: Final = 0o600
 
 Step = Literal["open", "write", "flush", "fsync", "close", "rename", "fsync folder"]
@@ -123,7 +126,7 @@ class Replacement:
     If "fsync directory" fails, the new version is already in place.
     """
 
-    def __init__(self, path: str, temporary: str, *, mode: int = 0o644, has_secrets: bool = False) -> None:
+    def __init__(self, path: str, temporary: str, *, mode: int = DATA_FILE_MODE, has_secrets: bool = False) -> None:
         """Prepare a replacement. The umask applies to ``mode``.
 
         With ``has_secrets``, the file gets mode 0600. If the old file has a mode that keeps others from reading it, it

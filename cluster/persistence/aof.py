@@ -29,6 +29,7 @@ from typing import Final, final
 
 from cluster import clock
 from cluster.errors import ConfigError
+from cluster.files.atomic_files import DATA_FILE_MODE
 from cluster.keyspace.effects import ReplicasOnly
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
@@ -464,7 +465,7 @@ class AppendOnlyFile:
             manifest = manifest.with_incr(filename)
         name = manifest.incrs[-1].name
         try:
-            self.descriptor = MACHINE.files.open(directory.path(name), _OPEN_FLAGS, 0o644)
+            self.descriptor = MACHINE.files.open(directory.path(name), _OPEN_FLAGS, DATA_FILE_MODE)
         except OSError as failure:
             raise ConfigError(f"Can't open the append-only file {name}: {failure.strerror}") from None
         if not directory.save(manifest):

@@ -260,7 +260,7 @@ def rewrite_file(
 ) -> bool:
     """Write a base to ``path`` through a temporary file in ``directory``; on an error, log it and return False."""
     temporary = os.path.join(directory, temporary_names(MACHINE.process.pid())[0])
-    replacement = Replacement(path, temporary, mode=0o666)
+    replacement = Replacement(path, temporary)
     try:
         with replacement as file:
             write = SyncingFile(file).write if options.incremental_fsync else file.write

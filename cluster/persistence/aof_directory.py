@@ -16,7 +16,7 @@ import os
 from collections.abc import Callable
 
 from cluster.errors import ConfigError
-from cluster.files.atomic_files import Replacement, sync_directory
+from cluster.files.atomic_files import DATA_DIRECTORY_MODE, Replacement, sync_directory
 from cluster.machine import MACHINE
 from cluster.persistence.aof_manifest import (
     Manifest,
@@ -66,7 +66,7 @@ class AofDirectory:
         """Create the directory if it does not exist. Raises OSError."""
         path = self.path("")
         if not MACHINE.files.isdir(path):
-            MACHINE.files.mkdir(path, 0o755)
+            MACHINE.files.mkdir(path, DATA_DIRECTORY_MODE)
             sync_directory(self.parent)
 
     def sync(self) -> None:

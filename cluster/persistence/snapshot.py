@@ -278,7 +278,7 @@ def save_file(
     temp_name = temp_file_name(MACHINE.process.pid())
     temp_path = os.path.join(directory, temp_name)
     final_path = os.path.join(directory, filename)
-    replacement = Replacement(final_path, temp_path, mode=0o666)
+    replacement = Replacement(final_path, temp_path)
     try:
         with replacement as file:
             write = SyncingFile(file).write if options.incremental_fsync else file.write

@@ -172,13 +172,13 @@ class SentinelEngine:
                 case [b"message", bytes(), hello_message.ROLLBACK_NOTICE]:
                     links.close(self.ctx, connection)  # Its end must not count as the sign of a crash.
                 case [b"message", bytes(), bytes(payload)]:
-                    hello.receive(self.ctx, decode_text(payload), is_direct=False)
+                    hello.receive(self.ctx, decode_text(payload), hello.Origin.CHANNEL)
         return self.ctx.take()
 
-    def hello_received(self, payload: str, now_ms: int) -> list[Effect]:
+    def hello_received(self, payload: str, now_ms: int, *, is_trusted: bool = True) -> list[Effect]:
         """Handle a hello message that another Sentinel sent with PUBLISH to this one."""
         self.ctx.now_ms = now_ms
-        hello.receive(self.ctx, payload, is_direct=True)
+        hello.receive(self.ctx, payload, hello.Origin.ADMINISTRATOR if is_trusted else hello.Origin.CLIENT)
         return self.ctx.take()
 
     def resolved(self, hostname: str, ip: str, now_ms: int) -> list[Effect]:

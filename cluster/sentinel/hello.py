@@ -8,6 +8,8 @@ See sentinelProcessHelloMessage() in sentinel.c.
 
 from __future__ import annotations
 
+import enum
+
 from cluster.sentinel import identities, instances, links
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.effects import Level
@@ -15,14 +17,21 @@ from cluster.sentinel.hello_message import Hello, parse
 from cluster.sentinel.state import Master, OtherSentinel
 
 
-def receive(ctx: Context, payload: str, *, is_direct: bool) -> None:
-    """Handle another Sentinel's message: monitor the sender, adopt a higher epoch and a newer master address.
+class Origin(enum.Enum):
+    """The way by which a message has come."""
 
-    ``is_direct``: the message came to this Sentinel's own port, and not through the channel of a server.
-    """
+    CHANNEL = "the channel of a server, on which Redis lets any of its users publish"
+    CLIENT = "this Sentinel's port, from a client that has not logged in or may not change its settings"
+    ADMINISTRATOR = "this Sentinel's port, from a client that has logged in and could set its passwords"
+
+
+def receive(ctx: Context, payload: str, origin: Origin) -> None:
+    """Handle another Sentinel's message: monitor the sender, adopt a higher epoch and a newer master address."""
     message = parse(payload)
     master = None if message is None else ctx.state.masters.get(message.master_name)
     if message is None or master is None or message.run_id == ctx.state.my_id:
+        return
+    if origin is Origin.CLIENT and _could_disclose_own_password(ctx, master, message):
         return
     sentinel = _sender(ctx, master, message)
     if message.current_epoch > ctx.state.current_epoch:
@@ -33,21 +42,38 @@ def receive(ctx: Context, payload: str, *, is_direct: bool) -> None:
         return
     if message.config_epoch == master.config_epoch:
         _resolve_collision(ctx, master, message)
-    elif message.config_epoch > master.config_epoch and (
-        is_direct or not _could_disclose_password(ctx, master, message)
-    ):
-        _take_over_configuration(ctx, master, sentinel, message)
+    elif message.config_epoch > master.config_epoch:
+        if origin is Origin.ADMINISTRATOR or not _could_disclose_auth_pass(ctx, master, message):
+            _take_over_configuration(ctx, master, sentinel, message)
+        elif not master.has_unconfirmed_address:
+            master.has_unconfirmed_address = True
+            advice = f" {message.master_host} {message.master_port}: waiting until a known server names this address"
+            ctx.event_about(Level.WARNING, "+unconfirmed-master", master, advice)
     sentinel.last_hello_ms = ctx.now_ms
 
 
-def _could_disclose_password(ctx: Context, master: Master, message: Hello) -> bool:
+def _could_disclose_own_password(ctx: Context, master: Master, message: Hello) -> bool:
+    """Return whether a message introduces a Sentinel, to which this one would then log in.
+
+    A real Sentinel also publishes its message on the servers, so it is still discovered.
+    """
+    known = master.sentinels.get(message.run_id)
+    is_known = known is not None and ctx.is_at(known.address, message.ip, message.port)
+    return not is_known and bool(ctx.state.auth_pass or ctx.my_password)
+
+
+def _could_disclose_auth_pass(ctx: Context, master: Master, message: Hello) -> bool:
     """Return whether a message names an unknown server as the master, which would then get ``auth-pass``.
 
-    Any client of a server may be able to publish on its channel (CVE-2026-125944 in Valkey). A real Sentinel also sends
-    its message to this Sentinel's own port, so ignoring the copy on the channel delays nothing by more than discovery.
+    A server is known once a known one lists it in INFO, as its replica or as its master. Messages are repeated, so a
+    real failover is adopted then. See CVE-2026-125944 in Valkey.
     """
-    known = [master.address, *(replica.address for replica in master.replicas.values())]
-    return bool(master.auth_pass) and not any(ctx.is_at(one, message.master_host, message.master_port) for one in known)
+    host, port = message.master_host, message.master_port
+    return bool(master.auth_pass) and not any(
+        ctx.is_at(server.address, host, port)
+        or ((server.source_host or "").lower(), server.source_port) == (host.lower(), port)
+        for server in (master, *master.replicas.values())
+    )
 
 
 def _sender(ctx: Context, master: Master, message: Hello) -> OtherSentinel | None:
@@ -103,7 +129,7 @@ def _resolve_collision(ctx: Context, master: Master, message: Hello) -> None:
 
 def _take_over_configuration(ctx: Context, master: Master, sender: OtherSentinel, message: Hello) -> None:
     """Adopt the master's address and config epoch from a Sentinel with a newer configuration."""
-    master.config_epoch = message.config_epoch
+    master.config_epoch, master.has_unconfirmed_address = message.config_epoch, False
     ctx.needs_save = True
     if ctx.is_at(master.address, message.master_host, message.master_port):
         return

@@ -209,6 +209,8 @@ class Master(DataInstance):
     parallel_syncs: int = 1
     auth_user: str | None = None
     auth_pass: str | None = None
+    has_unconfirmed_address: bool = False
+    """True once the log has told of a hello message that names an unknown server as the master."""
     notification_script: str | None = None
     client_reconfig_script: str | None = None
     renamed_commands: dict[str, tuple[str, str]] = attrs.field(factory=dict)

@@ -344,12 +344,12 @@ class Session:
             self.redacted[position] = b"(redacted)"
 
     def redact_after(self, argv: list[bytes], *names: bytes) -> None:
-        """Redact all arguments after the first of these names, which are in lower case.
+        """Redact all arguments after the first of these names, which are in lower case, behind the command's own.
 
         A refused command may hold a password that its handler did not reach.
         """
         for position, word in enumerate(argv):
-            if word.lower() in names:
+            if position and word.lower() in names:
                 self.redact(argv, *range(position + 1, len(argv)))
                 break
 

@@ -124,8 +124,10 @@ def test_only_root_gives_files_away_and_others_choose_among_their_groups(
     assert _may_give(*owner) is is_allowed
 
 
-@pytest.mark.parametrize(("umask", "mode"), [(0o002, 0o664), (0o022, 0o644), (0o077, 0o600)])
-def test_the_umask_decides_who_reads_and_writes_a_snapshot(umask: int, mode: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("umask", "mode"), [(0o000, 0o660), (0o022, 0o640), (0o077, 0o600)])
+def test_snapshot_is_closed_to_other_users_and_the_umask_decides_for_the_group(
+    umask: int, mode: int, tmp_path: Path
+) -> None:
     before = os.umask(umask)
     try:
         assert save_file(Keyspace(1), str(tmp_path), "dump.rdb", SnapshotOptions(), 0, lambda _level, _text: None)

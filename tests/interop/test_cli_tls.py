@@ -18,6 +18,7 @@ from cluster.admin.watch.live_poller import Poller
 from tests.support import processes
 from tests.support.certificates import Certificates, shared_certificates
 from tests.support.clusters import ClusterFixture, key_slot
+from tests.support.live_view import printed_url
 from tests.support.ports import lease_port
 from tests.support.servers import REPOSITORY, RealRedis
 from tests.support.waiting import PATIENCE, eventually
@@ -75,7 +76,7 @@ def test_the_live_view_in_a_browser(server: RealRedis, certificates: Certificate
 
     async def read_page() -> None:
         """Read what the page draws until it has the number of slots, which only the node can tell."""
-        url = f"http://127.0.0.1:{lease.port}/ws?width=100&height=30"
+        url = f"{printed_url(tmp_path / 'log')}ws?width=100&height=30"
         drawn = b""
         async with aiohttp.ClientSession() as session, session.ws_connect(url) as page:
             while b"16384" not in drawn:

@@ -18,6 +18,7 @@ from cluster.admin.watch.live_sentinels import SentinelModel
 from cluster.admin.watch.live_text import verdict
 from tests.support import processes
 from tests.support.clusters import ClusterFixture
+from tests.support.live_view import printed_url
 from tests.support.ports import lease_port
 from tests.support.sentinels import LONG_DOWN_AFTER, NAME, SentinelGroup
 from tests.support.servers import REPOSITORY, Kind, RealRedis
@@ -98,7 +99,6 @@ def test_a_new_page_knows_all_nodes_and_earlier_events_without_the_contact(tmp_p
     import aiohttp
 
     lease = lease_port()
-    url = f"http://127.0.0.1:{lease.port}"
 
     async def read_index() -> str:
         async with aiohttp.ClientSession() as session, session.get(url) as response:
@@ -106,7 +106,7 @@ def test_a_new_page_knows_all_nodes_and_earlier_events_without_the_contact(tmp_p
 
     async def read_page(*expected: str) -> None:
         drawn = b""
-        async with aiohttp.ClientSession() as session, session.ws_connect(f"{url}/ws?width=200&height=60") as page:
+        async with aiohttp.ClientSession() as session, session.ws_connect(f"{url}ws?width=200&height=60") as page:
             while not all(text.encode() in drawn for text in expected):
                 drawn += await page.receive_bytes(timeout=PATIENCE)
 
@@ -118,6 +118,7 @@ def test_a_new_page_knows_all_nodes_and_earlier_events_without_the_contact(tmp_p
             [sys.executable, *words, "--port", str(lease.port)], cwd=tmp_path, log=tmp_path / "log"
         )
         try:
+            url = printed_url(tmp_path / "log")
             index = eventually(lambda: asyncio.run(read_index()), ignore=(OSError,))
             assert f"<title>Hashslot: {contact.address}</title>" in index
             asyncio.run(read_page("serving"))

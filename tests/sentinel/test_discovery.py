@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sentinel import directives, hello
+from cluster.sentinel import directives, hello, info
 from cluster.sentinel.effects import Close, Event, Request, RequestKind, SaveConfig
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import Connection
@@ -58,13 +58,38 @@ def test_a_message_on_a_servers_channel_does_not_send_the_password_to_an_unknown
     master.auth_pass = password
 
     def publish(port: int, epoch: int) -> int:
-        hello.receive(sentinel.ctx, f"{HOST},1,{'a' * 40},{epoch},{MASTER},{HOST},{port},{epoch}", is_direct=False)
+        hello.receive(sentinel.ctx, f"{HOST},1,{'a' * 40},{epoch},{MASTER},{HOST},{port},{epoch}", hello.Origin.CHANNEL)
         return master.address.port
 
     assert publish(7001, 5) == (PORT if password else 7001)
     tell(sentinel, "a" * 40, 1, epoch=5, master="7001,5")
     assert master.address.port == 7001
     assert publish(PORT, 6) == PORT, "the former master is a known replica"
+
+
+def test_hello_without_a_login_switches_to_an_unknown_master_only_once_a_known_server_names_it() -> None:
+    sentinel = alone()
+    master = sentinel.state.masters[MASTER]
+    master.auth_pass = "secret"
+
+    def publish() -> list[str]:
+        effects = sentinel.hello_received(f"{HOST},1,{'a' * 40},5,{MASTER},{HOST},7001,5", NOW_MS, is_trusted=False)
+        return [effect.name for effect in effects if isinstance(effect, Event)]
+
+    assert publish() == ["+sentinel", "+new-epoch", "+unconfirmed-master"]
+    assert (publish(), master.address.port) == ([], PORT)
+    info.receive(sentinel.ctx, master, f"role:slave\r\nmaster_host:{HOST}\r\nmaster_port:7001\r\n".encode())
+    assert "+switch-master" in publish()
+    assert master.address.port == 7001
+
+
+def test_hello_without_a_login_introduces_no_sentinel_that_would_get_sentinel_pass() -> None:
+    sentinel = alone()
+    sentinel.state.auth_pass = "secret"
+    tell(sentinel, "a" * 40, 1)
+    for run_id in ("a" * 40, "b" * 40):
+        sentinel.hello_received(f"{HOST},2,{run_id},0,{MASTER},{HOST},{PORT},0", NOW_MS, is_trusted=False)
+    assert [each.address.port for each in sentinel.state.masters[MASTER].sentinels.values()] == [1]
 
 
 def test_sentinels_that_share_two_masters_share_one_link() -> None:

@@ -105,5 +105,5 @@ def _require_copies(target: Link, codes: Mapping[str, str], users: set[str]) -> 
 def _chosen(source: Address, kind: str, names: Sequence[str], values: Mapping[str, str]) -> list[tuple[str, str]]:
     for name in names:
         if name not in values:
-            raise Refused(f"[ERR] {source} has no {kind} {name}.")
+            raise Refused(f"[ERR] {source} has no {kind} {name} that this user may read.")
     return [(name, values[name]) for name in names]

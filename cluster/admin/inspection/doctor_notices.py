@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from hashlib import sha256
 from typing import Final
 
+from cluster.acl.passwords import hash_password, matches
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
 from cluster.admin.nodes.indexes import build_percent
 from cluster.admin.nodes.node_config import redis_cli
@@ -94,10 +94,11 @@ def ignored_passwords(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             continue
         text = f"{report.node.address} ignores requirepass"
         remedy = "set the default user's password in its aclfile" if report.settings.get("aclfile") else advice
-        hashed = sha256(password.encode("utf-8", "surrogateescape")).hexdigest()
+        hashed = hash_password(password.encode("utf-8", "surrogateescape"))
+        has_it = any(matches(rule[1:].encode(), hashed) for rule in rules if rule.startswith("#"))
         if "nopass" in rules:
             yield Finding(Severity.ERROR, f"{text}: clients need no password", remedy)
-        elif f"#{hashed}" not in rules and not report.shares_users:  # A shared password is changed on one node only.
+        elif not has_it and not report.shares_users:  # A shared password is changed on one node only.
             yield Finding(Severity.WARNING, f"{text}: its default user has another password", remedy)
 
 

@@ -18,7 +18,8 @@ from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_users, save_changes, users_of
 from cluster.admin.nodes.user_export import why_inexact
-from cluster.admin.nodes.user_rules import meaning, portable_rules
+from cluster.admin.nodes.user_rules import differ, has_salted_password, portable_rules
+from cluster.admin.nodes.versions import is_hashslot
 from cluster.admin.passwords import without_hashes
 from cluster.admin.printable import printable_name
 
@@ -59,7 +60,7 @@ def plan_users(loader: KeyLoader, manifest: Manifest, lines: Sequence[bytes], *,
             continue
         shared = plan.rules.keys() & present.keys()
         shares_users |= bool(shared - {b"default"})
-        plan.differing |= {name for name in shared if meaning(present[name], {}) != meaning(plan.rules[name], {})}
+        plan.differing |= {name for name in shared if differ(name, present[name], plan.rules[name], {})}
         if names := [name for name in plan.rules if name not in present]:
             plan.lacking[address] = names
     if not is_forced and _was_in_use(loader, manifest, shares_users):
@@ -71,6 +72,10 @@ def plan_users(loader: KeyLoader, manifest: Manifest, lines: Sequence[bytes], *,
     for user in sorted(plan.created) if not manifest.has_exact_users else ():
         if reason := why_inexact("", plan.rules[user], None):
             console.left_out("user", printable_name(user), reason)
+            plan.leave_out({user})
+    for user in sorted(plan.created) if not all(map(is_hashslot, loader.all_infos.values())) else ():
+        if has_salted_password(plan.rules[user]):
+            console.left_out("user", printable_name(user), "Its password is salted, and works only on Hashslot.")
             plan.leave_out({user})
     return plan
 

@@ -122,9 +122,13 @@ def redis_cli(address: Address, *command: object) -> str:
 
 
 def _text_pairs(reply: Reply) -> dict[str, str]:
-    """Return the names and the texts of a flat list of pairs. Any other reply has none."""
+    """Return the names and the texts of a flat list of pairs. Any other reply has none.
+
+    A password that the node hides from this user is left out, so that no command compares or copies the placeholder.
+    """
     pairs = zip(reply[::2], reply[1::2], strict=False) if isinstance(reply, list) else ()
-    return {_text(name): _text(value) for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
+    texts = {_text(name): _text(value) for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
+    return {name: text for name, text in texts.items() if text != "(redacted)"}
 
 
 def _text(word: bytes) -> str:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Hashable, Mapping
 from typing import Final
 
+from cluster.acl.passwords import concealed, is_salted
 from cluster.resp.quoting import quote
 
 _DEFAULTS: Final = frozenset({"sanitize-payload", "resetchannels", "alldbs"})  # Only some servers list them.
+_PASSWORD: Final = re.compile(r"(?<= #)[0-9a-f]{64}")
 
 
 def _selectors(text: str) -> list[list[str]]:
@@ -45,6 +48,20 @@ def meaning(text: str, categories: Mapping[str, frozenset[str]]) -> dict[str, Ha
     """
     root, *others = (_meaning_of(rules, categories) for rules in _selectors(text))
     return root | {"selectors": frozenset(frozenset(other.items()) for other in others)} if others else root
+
+
+def has_salted_password(text: str) -> bool:
+    """Return whether rules have a password in the salted form, which only Hashslot understands."""
+    return any(is_salted(stored.encode()) for stored in _PASSWORD.findall(text))
+
+
+def differ(name: bytes, first: str, second: str, categories: Mapping[str, frozenset[str]]) -> bool:
+    """Return whether two descriptions of a user differ in meaning. One may have its passwords in the salted form."""
+    if has_salted_password(f"{first} {second}"):
+        first, second = (
+            _PASSWORD.sub(lambda stored: concealed(name, stored[0].encode()).decode(), text) for text in (first, second)
+        )
+    return meaning(first, categories) != meaning(second, categories)
 
 
 def _meaning_of(rules: list[str], categories: Mapping[str, frozenset[str]]) -> dict[str, Hashable]:

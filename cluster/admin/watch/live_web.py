@@ -3,6 +3,8 @@
 This process asks the nodes, also while no page is open. So a new page has all nodes and all earlier events, and the
 nodes' load does not grow with the number of pages.
 
+Only those who know the random token in the printed URL can open the view, so other local users cannot.
+
 Pages of other web sites cannot open the view. Browsers send the origin of a request, and only the page of this server
 is accepted. A site can also point its own name at this machine (DNS rebinding), so ``Host`` is checked too. The page
 loads nothing from other servers.
@@ -32,6 +34,7 @@ from cluster.admin.address import Address
 from cluster.admin.console import Console
 from cluster.admin.printable import printable_name
 from cluster.admin.watch.live_model import Report
+from cluster.machine import MACHINE
 from cluster.shell_commands import shell_command
 
 _FOREIGN_STYLESHEET = re.compile(r'<link\s[^>]*href="https?://[^>]*>')
@@ -60,7 +63,8 @@ def serve(console: Console, contact: Address, reports: AsyncIterator[Report], ho
         page = page.replace("</head>", _HEAD).replace("</body>", _SMALL_FONT)
         (Path(directory) / _TEMPLATE).write_text(_FOREIGN_STYLESHEET.sub("", page))
         server.templates_path = Path(directory)
-        console.line(f"Open http://{f'[{host}]' if ':' in host else host}:{port} in a browser. Press Ctrl-C to stop.")
+        url = f"http://{f'[{host}]' if ':' in host else host}:{port}/{server.token}/"
+        console.line(f"Open {url} in a browser. Press Ctrl-C to stop.")
         console.flush()
         server.serve()
 
@@ -104,6 +108,13 @@ class LiveServer(Server):
         words = ["exec", sys.executable, "-P", "-m", "cluster.admin.watch.live_screen", feed.path, str(os.getpid())]
         super().__init__(shell_command(*words), host=host, port=port, title=title)
         self._feed = feed
+        self.token = MACHINE.process.random_bytes(16).hex()
+
+    async def _make_app(self) -> web.Application:
+        """Serve everything below the token. A cookie would also go to other users' servers on this host."""
+        app = web.Application()
+        app.add_subapp(f"/{self.token}", await super()._make_app())
+        return app
 
     def initialize_logging(self) -> None:
         """Print nothing for each request."""

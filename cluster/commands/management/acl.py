@@ -14,10 +14,13 @@ from cluster.acl.describe import describe_channels, describe_commands, describe_
 from cluster.acl.errors import DefinitionError
 from cluster.acl.file import user_line
 from cluster.acl.log import LogEntry
+from cluster.acl.passwords import concealed
 from cluster.acl.selectors import Selector, has_blanks
+from cluster.acl.users import User
 from cluster.errors import CommandError
 from cluster.machine import MACHINE
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer
+from cluster.secret_words import COMMANDS_WITH_SECRETS
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import command
@@ -43,6 +46,19 @@ def _refuse_more_than(count: int, argv: list[bytes]) -> None:
 def _hide_names(client: Session, argv: list[bytes]) -> None:
     if client.server.settings.compat_mode.acl_hides_names:
         client.redact(argv, *range(2, len(argv)))
+
+
+def _shown_to(client: Session, user: User) -> User:
+    """Return a user as a client may see it.
+
+    An administrator's password hash admits a node to the cluster bus, so a client that could not set it gets only the
+    salted form. That still restores the user from a backup.
+    """
+    if client.user.may_run(b"acl|setuser") or not user.may_run(b"cluster|meet"):
+        return user
+    shown = user.copy()
+    shown.passwords = dict.fromkeys(concealed(user.name, stored) for stored in user.passwords)
+    return shown
 
 
 @command("acl|setuser")
@@ -77,7 +93,7 @@ def getuser(client: Session, argv: list[bytes]) -> bytes:
     return client.encoder.map(
         [
             *(bulk(b"flags"), client.encoder.set([bulk(flag) for flag in user_flags(user)])),
-            *(bulk(b"passwords"), bulk_array(user.passwords)),
+            *(bulk(b"passwords"), bulk_array(_shown_to(client, user).passwords)),
             *_selector_fields(user.root),
             bulk(b"selectors"),
             array([client.encoder.map(_selector_fields(selector)) for selector in user.selectors[1:]]),
@@ -97,7 +113,7 @@ def _selector_fields(selector: Selector) -> list[bytes]:
 
 @command("acl|list")
 def list_(client: Session, argv: list[bytes]) -> bytes:
-    return bulk_array([user_line(user) for user in client.server.acl.users()])
+    return bulk_array([user_line(_shown_to(client, user)) for user in client.server.acl.users()])
 
 
 @command("acl|users")
@@ -147,6 +163,7 @@ def cat(client: Session, argv: list[bytes]) -> bytes:
 @command("acl|dryrun")
 def dryrun(client: Session, argv: list[bytes]) -> bytes:
     server = client.server
+    client.redact_after(argv, *COMMANDS_WITH_SECRETS)
     user = server.acl.find(argv[2])
     if user is None:
         raise CommandError(b"ERR User '%b' not found" % errors.quoted(argv[2]))

@@ -13,6 +13,7 @@ from cluster.compat.table import COMPAT_MODES
 from cluster.errors import CommandError
 from cluster.keyspace.glob import matches
 from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple
+from cluster.secret_words import COMMANDS_WITH_SECRETS
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.help import help_reply
 from cluster.sessions.key_positions import InvalidKeys, key_positions
@@ -155,6 +156,7 @@ def _doc_of(row: Command, subrows: tuple[Command, ...], docs: dict[str, Any]) ->
 
 def _positions(client: Session, argv: list[bytes]) -> list[tuple[int, list[str]]]:
     """Return the key positions of the request ``argv[2:]``. Raises CommandError with the texts of COMMAND GETKEYS."""
+    client.redact_after(argv, *COMMANDS_WITH_SECRETS)
     request = argv[2:]
     row = client.server.commands.resolve(request)
     if row is None:

@@ -150,7 +150,7 @@ def _parse(client: Session, argv: list[bytes]) -> Migration:
             keys = argv[position + 1 :]
             break
         else:
-            client.redact_after(argv, b"auth", b"auth2")
+            client.redact(argv, *range(position + 1, len(argv)))  # The word may be a mistyped AUTH, or precede one.
             raise CommandError(errors.SYNTAX)
         position += 1
     timeout_ms = parse_integer(argv[5])

@@ -37,7 +37,7 @@ def time(client: Session, argv: list[bytes]) -> bytes:
 
 @command("config|get")
 def config_get(client: Session, argv: list[bytes]) -> bytes:
-    pairs = client.server.config.get(argv[2:])
+    pairs = client.server.config.get(argv[2:], hides_passwords=not client.user.may_run(b"config|set"))
     if client.is_plain and client.server.plain is not None:
         pairs = client.server.plain.directives(client, pairs)
     return client.encoder.map([bulk(word) for pair in pairs for word in pair])
@@ -46,15 +46,10 @@ def config_get(client: Session, argv: list[bytes]) -> bytes:
 @command("config|set")
 def config_set(client: Session, argv: list[bytes]) -> bytes | None:
     server = client.server
+    client.redact(argv, *(2 + position for position in server.config.secret_positions(argv[2:])))
     if len(argv) % 2:
-        client.redact_after(argv, *(word.lower() for word in argv[2:] if server.config.is_sensitive(word)))
         raise CommandError(errors.SYNTAX)
-    pairs: list[tuple[bytes, bytes]] = []
-    for index in range(2, len(argv), 2):
-        pairs.append((argv[index], argv[index + 1]))
-        if server.config.is_sensitive(argv[index]):
-            client.redact(argv, index + 1)
-    client.redact_after(argv, b"cluster-token")  # Further unquoted tokens are parsed as directive names.
+    pairs = list(zip(argv[2::2], argv[3::2], strict=True))
     loading = server.loader.progress is not None  # True also while the old data set is served.
     old_password = server.settings.requirepass
     if server.config.set(pairs, is_local_client=client.is_local(), loading=loading):

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
 from cluster.acl.errors import DefinitionError
 from cluster.acl.file import check_saveable, parse_users, users_text
@@ -196,9 +197,15 @@ class AclAdapter:
                 self._acl.replace_all(self._read_file())
             except DefinitionError as refusal:
                 raise ConfigError(f"Aborting Redis startup because of ACL errors: {_text(refusal.message)}") from None
+        self._apply_requirepass(self._acl.default)
         if warning := ignored_password_warning(self._acl.default, settings):
             log.warning(warning)
         self._saved = self._lines()
+
+    def _apply_requirepass(self, default: User) -> None:
+        """Let ``requirepass`` win against ``nopass``, and against an ACL file that does not define the default user."""
+        if default.nopass and (password := self._server.settings.requirepass):
+            default.apply(b">" + encode_text(password))
 
     def has_unsaved_changes(self) -> bool:
         """Return whether the next start creates other users than the present ones."""
@@ -228,9 +235,13 @@ class AclAdapter:
             users = self._read_file()
         except DefinitionError as refusal:
             raise CommandError(b"ERR " + refusal.message) from None
+        default = next((user for user in users if user.name == DEFAULT_NAME), None)
+        if default is None and not self.are_shared:  # Such a file must not take the password from all nodes.
+            users.append(default := self._acl.unrestricted_user(DEFAULT_NAME))
+        if default is not None:
+            self._apply_requirepass(default)
         if self.are_shared:
-            # A file without ``default`` must not take the password from all nodes.
-            kept = {self._acl.default.name, *[user.name for user in users]}
+            kept = {DEFAULT_NAME, *[user.name for user in users]}
             return self.change(client, users, [user.name for user in self._acl.users() if user.name not in kept], OK)
         self._acl.replace_all(users)
         self._saved = self._lines()
@@ -285,6 +296,8 @@ class AclAdapter:
     def _rewrite(self, conf: ConfText) -> None:
         """Write the ``user`` lines (CONFIG REWRITE), unless the users are in an ACL file."""
         conf.mark(b"user")
+        if self._acl.default.nopass:  # A command has removed the password, which the next start must not bring back.
+            conf.drop(b"requirepass")
         if not self._server.settings.aclfile:
             for line in lines_to_save(self._acl, self._server.config):
                 conf.put(b"user", line, force=True)

@@ -84,6 +84,10 @@ class ConfText:
                 self.signed = True
             self.lines.append(line)
 
+    def drop(self, option: bytes) -> None:
+        """Remove the lines that :meth:`put` has written for ``option``."""
+        self.lines = [b"" if line.startswith(option + b" ") else line for line in self.lines]
+
     @property
     def has_includes(self) -> bool:
         return b"include" in self._reusable

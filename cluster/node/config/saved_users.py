@@ -1,8 +1,8 @@
 """Converts between ACL users and the ``user`` lines of redis.conf.
 
 CONFIG REWRITE writes no line for a user that the next start creates anyway, from ``requirepass`` or an included file.
-Such a line would override later edits: with Redis's ``user default on nopass ...``, a server stays open after the
-operator has added ``requirepass``.
+Such a line would override later edits: with Redis's ``user default on #...``, a server keeps its password after the
+operator has changed ``requirepass``.
 """
 
 from __future__ import annotations
@@ -74,11 +74,10 @@ def _is_same(first: User, second: User) -> bool:
 
 def ignored_password_warning(default: User, settings: Settings) -> str:
     """Return the log line for a ``requirepass`` that the definition of the default user overrides, or nothing."""
-    if not settings.requirepass or (not default.nopass and default.accepts_password(encode_text(settings.requirepass))):
+    if not settings.requirepass or default.accepts_password(encode_text(settings.requirepass)):
         return ""
     source = "the ACL file" if settings.aclfile else "the line 'user default' of the configuration"
-    effect = " Clients need NO PASSWORD." if default.needs_no_password else ""
     advice = (
         "Set the default user's password there" if settings.aclfile else "Delete that line or set the password in it"
     )
-    return f"WARNING: requirepass is ignored, because {source} overrides it.{effect} {advice}."
+    return f"WARNING: requirepass is ignored, because {source} overrides it. {advice}."

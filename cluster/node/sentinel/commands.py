@@ -121,7 +121,10 @@ class SentinelCommands:
         """Handle the hello message of another Sentinel. Other messages are refused."""
         if argv[1] != hello_message.CHANNEL.encode():
             raise CommandError(b"ERR Only HELLO messages are accepted by Sentinel instances.")
-        self._adapter.perform(self._adapter.engine.hello_received(decode_text(argv[2]), clock.monotonic_ms()))
+        user, engine = client.user, self._adapter.engine
+        has_logged_in = not user.nopass or user.name in client.certificate_names
+        is_trusted = has_logged_in and user.may_run(b"sentinel|set")
+        self._adapter.perform(engine.hello_received(decode_text(argv[2]), clock.monotonic_ms(), is_trusted=is_trusted))
         return integer(1)
 
     def shutdown(self, client: Session, argv: list[bytes]) -> bytes | None:

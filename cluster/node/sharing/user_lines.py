@@ -6,8 +6,8 @@ announces its lines on the bus, and the record is updated when all nodes report 
 Only the record's witness, a node that once had the line, makes that update. So if nodes A and B are replaced by C and
 D, which never had the line, the user is not deleted. Records from version 0.2 have no witness and are kept too.
 
-Edits never affect ``default`` or a record that a command has changed. A record that comes from a line keeps the version
-counter ADOPTED, so any command overrides it.
+``requirepass`` counts as the line of ``default``. Edits never affect a record that a command has changed. A record that
+comes from a line keeps the version counter ADOPTED, so any command overrides it.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def followed(name: bytes, record: SharedRecord, configured: ConfiguredLines) -> 
     """Return the record with which this node replaces ``record``, if any."""
     generation, counter, origin, _ = record.version
     line, witness = configured.own.get(name), _witness(record)
-    if name == DEFAULT_NAME or counter == PROPOSED:
+    if counter == PROPOSED:
         return None
     if record.value is None:  # A deletion by a command has a greater counter, or the generation 0.
         is_back = line is not None and counter == ADOPTED and generation > 0
@@ -64,11 +64,13 @@ def is_unconfigured(name: bytes, record: SharedRecord, configured: ConfiguredLin
     verdicts = configured.verdicts(name)
     if record.value is None or verdicts is None or record.version.counter == PROPOSED:
         return False
+    if name == DEFAULT_NAME and not verdicts:  # It needs no line, and no command can delete it.
+        return False
     if record.version.counter > ADOPTED:
         return bool(_witness(record)) and not verdicts
     of_witness = configured.reports.get(_witness(record))
     is_followed = of_witness is not None and (not verdicts or name in of_witness)
-    return not any(verdicts) and not is_followed and (bool(verdicts) or name != DEFAULT_NAME)
+    return not any(verdicts) and not is_followed
 
 
 def _witness(record: SharedRecord) -> str:

@@ -23,6 +23,7 @@ from cluster.admin.watch.live_poller import Poller, watch
 from hashslot.ports import lease_ports
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import person_at
+from tests.support.live_view import printed_url
 from tests.support.ports import ALL_ADDRESSES, lease_port
 from tests.support.processes import kill, lives, spawn
 from tests.support.servers import REPOSITORY
@@ -123,6 +124,24 @@ def test_watch_web_refuses_the_host_of_a_dns_rebinding(handler: str) -> None:
     assert all(is_own_host(host, "Watch.lan") for host in ("localhost:80", "10.1.1.1", "[::1]:80", "watch.lan:80"))
 
 
+def test_watch_web_serves_nothing_without_the_token_of_its_url() -> None:
+    pytest.importorskip("textual_serve")
+    from aiohttp.test_utils import make_mocked_request
+
+    from cluster.admin.watch.live_web import Feed, LiveServer
+
+    server, other = (LiveServer(Feed(None, "unused"), "127.0.0.1", 8000, "") for _ in range(2))
+
+    async def is_served(path: str) -> bool:
+        app = await server._make_app()
+        return (await app.router.resolve(make_mocked_request("GET", path))).http_exception is None
+
+    for path in ("/", "/ws"):
+        assert asyncio.run(is_served(f"/{server.token}{path}"))
+        assert not asyncio.run(is_served(path))
+        assert not asyncio.run(is_served(f"/{other.token}{path}"))
+
+
 @pytest.mark.slow
 @pytest.mark.linux
 def test_the_view_of_a_page_ends_when_the_server_is_killed(tmp_path: Path) -> None:
@@ -136,7 +155,7 @@ def test_the_view_of_a_page_ends_when_the_server_is_killed(tmp_path: Path) -> No
 
     async def open_page_and_kill_server() -> list[int]:
         """Return the processes that the server had started for the page."""
-        url = f"http://127.0.0.1:{web_port}/ws?width=80&height=24"
+        url = f"{printed_url(tmp_path / 'log')}ws?width=80&height=24"
         async with aiohttp.ClientSession() as session, session.ws_connect(url) as page:
             await page.receive_bytes(timeout=60)  # The view has drawn something.
             views = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split()

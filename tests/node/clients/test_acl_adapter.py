@@ -38,15 +38,15 @@ def test_users_of_the_configuration() -> None:
         assert bench.connect().ask("AUTH", "bob", "x") == OK
 
 
-def test_a_default_user_of_the_configuration_knows_no_requirepass() -> None:
-    with ServerHarness(requirepass="secret", user=words("default on nopass +@all")) as bench:
+def test_requirepass_gives_a_default_user_of_the_configuration_its_password_and_leaves_its_rules() -> None:
+    with ServerHarness(requirepass="secret", user=words("default on nopass +ping")) as bench:
         before = bench.server.acl.default
         bench.server.acl_adapter.load_at_start()
-        assert listed(bench) == [b"user default on nopass sanitize-payload resetchannels +@all"]
         assert bench.server.acl.default is before
         client = bench.connect()
-        assert client.ask("PING") == b"+PONG\r\n"
-        assert client.ask("GET", "k").startswith(b"-NOPERM")
+        assert client.ask("PING").startswith(b"-NOAUTH")
+        assert (client.ask("AUTH", "secret"), client.ask("PING")) == (OK, b"+PONG\r\n")
+        assert client.ask("TIME").startswith(b"-NOPERM")
 
 
 def test_channels_of_configured_users_are_as_the_setting_has_them() -> None:

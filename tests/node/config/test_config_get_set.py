@@ -106,12 +106,19 @@ def test_some_directives_are_denied_while_loading() -> None:
     )
 
 
-def test_sensitive_values_are_known() -> None:
-    config = quiet_config()
-
-    assert config.is_sensitive(b"RequirePass")
-    assert not config.is_sensitive(b"port")
-    assert not config.is_sensitive(b"no-such")
+@pytest.mark.parametrize(
+    ("request_text", "hidden"),
+    [
+        ("RequirePass x port 1", "x"),
+        ("port 1", ""),
+        ("masterauht x port 1", "x port 1"),
+        ("requirepass two words", "two words"),
+        ("maxmemory requirepass x", "x"),
+    ],
+)
+def test_config_set_hides_every_word_that_can_be_a_password(request_text: str, hidden: str) -> None:
+    words = request_text.encode().split()
+    assert [words[position] for position in quiet_config().secret_positions(words)] == hidden.encode().split()
 
 
 def test_dir_is_entered_and_left_again_when_the_rest_fails(in_directory: Path) -> None:

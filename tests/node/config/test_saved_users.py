@@ -70,13 +70,9 @@ def test_users_from_elsewhere_stay_changed_or_deleted(is_included: bool) -> None
         assert "overrides the user 'amy'" in LOG.read_text()
 
 
-@pytest.mark.parametrize(
-    ("line", "is_open"),
-    [(OPEN, True), ("aclfile users.acl", True), ("user default on >old", False), ("requirepass old", False)],
-)
-def test_an_overridden_requirepass_is_logged(line: str, is_open: bool) -> None:
-    Path("users.acl").touch()
+@pytest.mark.parametrize("line", ["user default on >old", "requirepass old"])
+def test_an_overridden_requirepass_is_logged(line: str) -> None:
     MAIN.write_text(f"requirepass sesame\n{line}")
     run()
     log = LOG.read_text()
-    assert "WARNING: requirepass" in log and "sesame" not in log and ("NO PASSWORD" in log) is is_open
+    assert "WARNING: requirepass" in log and "sesame" not in log

@@ -98,6 +98,34 @@ def test_a_user_follows_its_line_through_a_change_a_removal_and_a_rollback() -> 
     assert logins("former", "one") == {b"OK"}
 
 
+@pytest.mark.ci
+def test_requirepass_follows_an_edit_of_all_files_with_shared_users() -> None:
+    world = start(replicas=1)
+
+    def edit(nodes: list[Node], password: str) -> None:
+        for node in nodes:
+            text = re.sub(rb"(?m)^requirepass .*", b"", node.disk.read(CONFIG_PATH) or b"")
+            node.disk.write(CONFIG_PATH, text + f'\nrequirepass "{password}"\n'.encode())
+            node.kill()
+            until_started(node)
+            assert not password or not node.server.acl.default.nopass
+            world.run(2200)
+
+    def accepted() -> list[list[bytes]]:
+        users = [node.server.acl.default for node in world.nodes]
+        return [[word for word in (b"old", b"new") if user.accepts_password(word)] for user in users]
+
+    edit(world.nodes, "old")
+    edit(world.nodes[:1], "new")
+    assert accepted() == [[b"old"]] * 2
+    edit(world.nodes[1:], "new")
+    assert accepted() == [[b"new"]] * 2
+    edit(world.nodes, "")
+    assert all(node.server.acl.default.nopass for node in world.nodes)
+    edit(world.nodes[:1], "old")
+    assert accepted() == [[b"old"]] * 2
+
+
 @pytest.mark.slow
 def test_the_log_and_doctor_name_a_changed_user_whose_line_is_gone_until_a_command_keeps_it() -> None:
     world = start(replicas=1)
