@@ -29,7 +29,9 @@ class Context:
     my_password: str = ""
     """``requirepass``. Without ``sentinel-pass``, this Sentinel logs in to other Sentinels with it."""
     fails_over_like_redis: bool = False
-    """``failover-behavior redis``: detect a failure and replace a master no sooner than redis-sentinel."""
+    """``failover-behavior redis``: take the steps of a failover when and as redis-sentinel does."""
+    fails_over_early: bool = False
+    """``failover-behavior hashslot``: a master can count as down sooner than for redis-sentinel."""
     scripts: ScriptQueue = attrs.field(factory=ScriptQueue)
     needs_save: bool = False
     _effects: list[Effect] = attrs.field(factory=list)

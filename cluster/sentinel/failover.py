@@ -1,7 +1,8 @@
 """A failover in its steps: election, choice of a replica, its promotion, reconfiguration of the other replicas.
 
-SENTINEL FAILOVER … COORDINATED sends FAILOVER to the master, which must be up. The master holds back writes until the
-replica has all data, so no write is lost. The steps after the promotion are the same.
+SENTINEL FAILOVER is *coordinated*: the Sentinel sends FAILOVER to the master, which holds back writes until the replica
+has all data, so no write is lost. If the master does not answer, or cannot run that command, the replica is promoted as
+in Redis, unless the request says COORDINATED. The steps after the promotion are the same.
 
 See the section "FAILOVER" of sentinel.c.
 """
@@ -24,23 +25,29 @@ HANDOVER_INFO_MS: Final = 40
 """The shortest time between two INFO to the replica that becomes the master in a coordinated failover."""
 NEWS_PERIODS: Final = 5
 """The age in ping periods up to which a replica's last answers still allow its promotion while the master is down."""
+ANSWER_PERIODS: Final = 2
+"""The number of ping periods for which a manual failover waits for the master's answers. A new connection takes one."""
 HANDOVER_MS: Final = 10_000
 """The longest time for which the master holds back writes in a coordinated failover."""
+ACK_MS: Final = 2000
+"""The shortest such limit. A replica acknowledges its offset once a second."""
 HANDOVER_GRACE_MS: Final = 3000
 """The additional time for the promoted replica to report that it is a master."""
 
 # Start and end --------------------------------------------------------------------------------------------------
 
 
-def start(ctx: Context, master: Master, *, is_forced: bool = False, is_coordinated: bool = False) -> None:
-    """Begin a failover in a new epoch."""
+def start(ctx: Context, master: Master, *, is_forced: bool = False, must_coordinate: bool = False) -> None:
+    """Begin a failover in a new epoch. ``is_forced``: an operator requests it."""
     ctx.state.current_epoch += 1
     ctx.needs_save = True  # Votes are requested in this epoch. It becomes the config epoch of the new master.
     master.failover_epoch = ctx.state.current_epoch
     master.flags |= Flag.FAILOVER_IN_PROGRESS
     if is_forced:
         master.flags |= Flag.FORCE_FAILOVER
-    master.is_coordinated = is_coordinated
+    tries_to_coordinate = is_forced and not must_coordinate and not ctx.fails_over_like_redis
+    master.is_coordinated = must_coordinate or tries_to_coordinate
+    master.plain_request_ms = ctx.now_ms if tries_to_coordinate else None
     ctx.event(Level.WARNING, "+new-epoch", str(ctx.state.current_epoch), master)
     ctx.event_about(Level.WARNING, "+try-failover", master)
     master.failover_start_ms = ctx.now_ms + ctx.rng.randrange(election.DESYNC_MS)
@@ -73,7 +80,9 @@ def _abort(ctx: Context, master: Master, reason: str) -> None:
     """End a failover before a replica has become the master."""
     ctx.event_about(Level.WARNING, f"-failover-abort-{reason}", master)
     master.flags &= ~(Flag.FAILOVER_IN_PROGRESS | Flag.FORCE_FAILOVER)
-    master.is_coordinated = False
+    if master.is_coordinated:
+        master.failover_start_ms = None  # No election has failed, so a crash of the master needs no delay.
+    master.is_coordinated, master.plain_request_ms = False, None
     _enter(ctx, master, FailoverState.NONE)
     if master.promoted is not None:
         master.promoted.flags &= ~Flag.PROMOTED
@@ -153,22 +162,30 @@ def _stand_again_after_split_votes(ctx: Context, master: Master) -> None:
         health.ask_others(ctx, master, at_once=True)
 
 
-def select_replica(ctx: Context, master: Master, *, is_manual: bool) -> Replica | None:
+def select_replica(ctx: Context, master: Master, *, is_manual: bool, needs_link: bool = False) -> Replica | None:
     """Return the replica to promote: by lowest priority number, most data, safest persistence, smallest run id.
 
     Replicas without data are left out as long as data may come back. ``is_manual``: an operator requests the failover.
-    A replica that missed a command comes last, and replaces only a master that is down.
+    A replica that missed a command comes last, and replaces only a master that is down. ``needs_link``: the master
+    serves, so a replica without a link to it would lack acknowledged writes. Only a declared restore may undo those.
     """
     good = [replica for replica in master.replicas.values() if _is_good(ctx, master, replica)]
+    if needs_link:
+        good = [replica for replica in good if _has_link(replica) or replica.holds_backup]
     if not master.flags & Flag.S_DOWN:
         good = [replica for replica in good if not replica.has_missed_command]
     if master.is_yielding:
         good = _successors_among(good)
     if not is_manual:
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
-    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):
+    if not (_is_data_lost(master) and _may_give_up_data(ctx, master, is_manual=is_manual)):
         good = [replica for replica in good if not replica.is_without_data]
     return _best_of(good) if good else None
+
+
+def _has_link(replica: Replica) -> bool:
+    """Return whether a replica gets its master's stream. Behind NAT, the master lists it under another address."""
+    return replica.source_link_is_up and (bool(replica.online_host) or not replica.is_listed)
 
 
 def _successors_among(replicas: list[Replica]) -> list[Replica]:
@@ -201,10 +218,18 @@ def _is_data_lost(master: Master) -> bool:
     return all(replica.is_down or replica.is_without_data for replica in master.replicas.values())
 
 
-def _is_master_gone(ctx: Context, master: Master, *, is_manual: bool) -> bool:
-    """Return whether to give up the master's data: at once in a manual failover, else after ``failover-timeout``."""
+def _may_give_up_data(ctx: Context, master: Master, *, is_manual: bool) -> bool:
+    """Return whether an empty replica may replace a master that is down.
+
+    An operator decides that at once. A Sentinel decides it only for a master that it knows to have no files, because
+    any other would lose them to the empty replica when it returns, however late.
+    """
     if is_manual:
         return bool(master.flags & Flag.S_DOWN) or master.link.lost_ms is not None
+    return master.saves_nothing and _is_master_gone(ctx, master)
+
+
+def _is_master_gone(ctx: Context, master: Master) -> bool:
     return bool(master.flags & Flag.S_DOWN) and ctx.age_ms(master.s_down_since_ms) >= master.failover_timeout_ms
 
 
@@ -276,6 +301,34 @@ def _follows_itself(ctx: Context, master: Master) -> bool:
     return False
 
 
+def _has_answered(master: Master) -> bool:
+    """Return whether the master has answered PING and INFO since a plain SENTINEL FAILOVER."""
+    since_ms = master.plain_request_ms
+    return since_ms is not None and min(master.link.last_pong_ms, master.info_refresh_ms or 0) >= since_ms
+
+
+def _is_away(master: Master) -> bool:
+    return bool(master.flags & Flag.S_DOWN) or master.link.refused_since_ms is not None
+
+
+def _serves(master: Master) -> bool:
+    """Return whether these answers show a master that accepts writes."""
+    is_available = master.link.last_available_ms >= (master.plain_request_ms or 0)
+    return _has_answered(master) and is_available and master.reports_master and not master.is_loading
+
+
+def _awaits_master(ctx: Context, master: Master) -> bool:
+    """Ask the master whether it serves, and which replicas. Return True while its first answers may still come."""
+    if master.plain_request_ms is None or _is_away(master):
+        return False
+    if not master.info_is_pending and (not _has_answered(master) or ctx.age_ms(master.info_refresh_ms) > NEWS_WAIT_MS):
+        if ctx.age_ms(master.link.last_ping_ms) > 0:
+            links.ping(ctx, master)
+            links.ask_info(ctx, master)
+    patience_ms = ANSWER_PERIODS * ctx.state.timings.ping_period
+    return not _has_answered(master) and ctx.age_ms(master.plain_request_ms) < patience_ms
+
+
 def _select(ctx: Context, master: Master) -> None:
     is_manual = bool(master.flags & Flag.FORCE_FAILOVER)
     if not is_manual and not master.flags & Flag.S_DOWN:
@@ -284,7 +337,9 @@ def _select(ctx: Context, master: Master) -> None:
     is_news_on_its_way = any(each.info_is_pending and not each.is_down for each in master.replicas.values())
     if is_news_on_its_way and ctx.age_ms(master.failover_state_ms) < NEWS_WAIT_MS:
         return
-    replica = select_replica(ctx, master, is_manual=is_manual)
+    if _awaits_master(ctx, master):
+        return
+    replica = select_replica(ctx, master, is_manual=is_manual, needs_link=_serves(master))
     can_wait = ctx.age_ms(master.failover_state_ms) < NEWS_PERIODS * ctx.state.timings.ping_period
     if replica is None:
         # The last INFO of a replica that is up may be too old, because the period was ten seconds. It is a second now.
@@ -293,8 +348,11 @@ def _select(ctx: Context, master: Master) -> None:
             if _follows_itself(ctx, master):
                 ctx.log(Level.WARNING, "The master is a replica of its own replica. Turning it into a master again.")
                 links.send_replicaof(ctx, master, None)
+            elif not master.saves_nothing and _is_data_lost(master) and master.flags & Flag.S_DOWN:
+                text = f"No replica of {master.name} is up with data, and the master may return with its files."
+                ctx.log(Level.WARNING, f"{text} SENTINEL FAILOVER promotes an empty replica, which erases them.")
             _abort(ctx, master, "no-good-slave")
-            if not gives_up and master.flags & Flag.S_DOWN and not _is_master_gone(ctx, master, is_manual=False):
+            if not gives_up and master.flags & Flag.S_DOWN and not _is_master_gone(ctx, master):
                 # Try again as soon as the master counts as gone.
                 master.failover_start_ms = (master.s_down_since_ms or 0) - master.failover_timeout_ms
         return
@@ -302,6 +360,10 @@ def _select(ctx: Context, master: Master) -> None:
         return  # The master is back for this replica. It will soon answer to this Sentinel too.
     if replica.is_without_data:
         ctx.log(Level.WARNING, f"The master is gone, and no replica has data. Promoting {replica.name} without data")
+    if replica.has_missed_command:
+        ctx.log(Level.WARNING, f"No complete replica can be promoted. {replica.name} lacks a write of its master")
+    if master.plain_request_ms is not None:
+        master.is_coordinated = _has_answered(master) and master.reports_master and bool(replica.online_host)
     ctx.event_about(Level.WARNING, "+selected-slave", replica)
     replica.flags |= Flag.PROMOTED
     master.promoted = replica
@@ -319,13 +381,15 @@ def _promote(ctx: Context, master: Master) -> None:
     """
     replica = master.promoted
     assert replica is not None
+    if master.plain_request_ms is not None and _is_away(master):
+        master.is_coordinated = False
     if replica.link.is_disconnected or (master.is_coordinated and master.link.is_disconnected):
         if ctx.age_ms(master.failover_state_ms) > master.failover_timeout_ms:
             _abort(ctx, master, "slave-timeout")
         return
     if master.is_coordinated:
-        host, port = ctx.state.shown(replica.address), str(replica.address.port)
-        timeout_ms = str(min(HANDOVER_MS, master.failover_timeout_ms))
+        host, port = replica.online_host or ctx.state.shown(replica.address), str(replica.address.port)
+        timeout_ms = str(_handover_ms(master))
         links.send(ctx, master, RequestKind.FAILOVER, "FAILOVER", "TO", host, port, "TIMEOUT", timeout_ms)
     else:
         links.send_replicaof(ctx, replica, None)
@@ -334,20 +398,44 @@ def _promote(ctx: Context, master: Master) -> None:
     _enter(ctx, master, FailoverState.WAIT_PROMOTION)
 
 
+def _handover_ms(master: Master) -> int:
+    """Return for how long the master may hold back writes.
+
+    It holds back hello messages too, and the PINGs behind them. After ``down-after-milliseconds``, the other Sentinels
+    would therefore promote the replica that has not caught up.
+    """
+    return min(HANDOVER_MS, master.failover_timeout_ms, max(master.down_after_ms // 2, ACK_MS))
+
+
 def handover_answered(ctx: Context, master: Master, reply: object) -> None:
-    """Handle the master's answer to FAILOVER. An error ends the failover; the replica may lag, for example."""
+    """Handle the master's answer to FAILOVER.
+
+    The command's own errors end the failover. After any other, the master lacks the command or this Sentinel the
+    permission, and a plain request continues without the master.
+    """
     if isinstance(reply, Exception) and master.is_coordinated:
         if master.failover_state is FailoverState.WAIT_PROMOTION:
             ctx.log(Level.WARNING, f"The master refuses to hand over: {reply}")
-            _abort(ctx, master, "master-refused")
+            if master.plain_request_ms is None or str(reply).startswith("ERR FAILOVER"):
+                _abort(ctx, master, "master-refused")
+            else:
+                _promote_without_master(ctx, master)
+
+
+def _promote_without_master(ctx: Context, master: Master) -> None:
+    master.is_coordinated = False
+    _enter(ctx, master, FailoverState.SEND_SLAVEOF_NOONE)
+    _promote(ctx, master)
 
 
 def _wait_for_promotion(ctx: Context, master: Master) -> None:
     """End the failover if the replica's INFO does not report the role master in time. See :func:`promotion_seen`."""
     patience_ms = master.failover_timeout_ms
     if master.is_coordinated:
-        patience_ms = min(HANDOVER_MS, patience_ms) + HANDOVER_GRACE_MS
-    if ctx.age_ms(master.failover_state_ms) > patience_ms:
+        patience_ms = _handover_ms(master) + HANDOVER_GRACE_MS
+    if master.is_coordinated and master.plain_request_ms is not None and master.link.refused_since_ms is not None:
+        _promote_without_master(ctx, master)
+    elif ctx.age_ms(master.failover_state_ms) > patience_ms:
         if master.is_coordinated:
             links.send(ctx, master, RequestKind.IGNORED, "FAILOVER", "ABORT")
         _abort(ctx, master, "slave-timeout")
@@ -371,7 +459,7 @@ def promotion_seen(ctx: Context, master: Master, replica: Replica) -> None:
         # Both servers have changed roles already. These commands also make them rewrite their configuration files and
         # disconnect their clients, who then ask a Sentinel for the master.
         links.send_replicaof(ctx, replica, None)
-    if master.is_coordinated or master.is_yielding:  # A master that yields would soon accept writes again.
+    if master.is_coordinated or master.is_yielding or _has_answered(master):  # Redis lets it accept writes for 10 s.
         links.send_replicaof(ctx, master, replica.address)
     links.send_hello_to_all(ctx, master)
 

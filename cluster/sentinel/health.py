@@ -117,13 +117,13 @@ def check_subjectively_down(ctx: Context, instance: Instance) -> None:
 def _is_unresponsive(ctx: Context, instance: Instance) -> bool:
     """Return whether no acceptable answer to PING has come for ``down-after-milliseconds``.
 
-    While the connection is up, the time counts from the first PING without an answer. After the connection is lost, it
-    counts from the last answer, which is up to a second earlier. But the connection must also have been lost for nine
-    tenths of the time. Redis counts from the PING of its first attempt to reconnect.
+    As in Redis, the time counts from the first PING without an answer, which after a lost connection is that of the
+    first attempt to reconnect. With ``failover-behavior hashslot``, it then counts from the last answer, which is up to
+    a second earlier. But the connection must also have been lost for nine tenths of the time.
     """
     link = instance.link
     if link.lost_ms is not None and ctx.age_ms(link.lost_ms) > LOST_SHARE * instance.down_after_ms:
-        if ctx.age_ms(link.last_available_ms) > instance.down_after_ms and not ctx.fails_over_like_redis:
+        if ctx.age_ms(link.last_available_ms) > instance.down_after_ms and ctx.fails_over_early:
             return True
     return link.active_ping_ms is not None and ctx.age_ms(link.active_ping_ms) > instance.down_after_ms
 

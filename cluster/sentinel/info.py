@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.gossip.extensions.persistence_levels import SAVES_NOTHING
 from cluster.replication.history import parse_history
 from cluster.resp.info_text import parse_info
 from cluster.sentinel import failover, identities, instances, links
@@ -83,7 +84,7 @@ def _note_run_id(ctx: Context, instance: DataInstance, run_id: str) -> None:
 def _find_replicas(ctx: Context, master: Master, fields: dict[str, str]) -> None:
     """Monitor the replicas that a master lists: ``slave0:ip=…,port=…``, or ``ip,port,state`` in old versions."""
     for replica in master.replicas.values():
-        replica.is_listed = False
+        replica.is_listed, replica.online_host = False, ""
     for name, value in fields.items():
         if not name.startswith("slave") or not name[5:].isdecimal():
             continue
@@ -96,15 +97,16 @@ def _find_replicas(ctx: Context, master: Master, fields: dict[str, str]) -> None
             continue
         if not address.ip and not ctx.state.announces_hostnames:
             continue  # The look-up of its name is running. INFO is sent again right after it.
+        online_host = host if named.get("state") == "online" else ""
         known = next((each for each in master.replicas.values() if each.address.is_same(address)), None)
         if known is not None:
-            known.is_listed = True
+            known.is_listed, known.online_host = True, online_host
             continue
         try:
             replica = instances.add_replica(ctx, master, address)
         except instances.Duplicate:
             continue
-        replica.is_listed = True
+        replica.is_listed, replica.online_host = True, online_host
         ctx.event_about(Level.NOTICE, "+slave", replica)
         ctx.needs_save = True
 
@@ -112,6 +114,7 @@ def _find_replicas(ctx: Context, master: Master, fields: dict[str, str]) -> None
 def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -> None:
     """Store the server's master, the state of its link to that master, and a replica's priority and offset."""
     instance.persistence_level = leading_integer(fields.get("persistence_level", "0"))
+    instance.is_hashslot = "hashslot_version" in fields
     instance.maxmemory = leading_integer(fields.get("maxmemory", "0"))
     if isinstance(instance, Replica):
         down_s = leading_integer(fields.get("master_link_down_since_seconds", "0"))
@@ -131,8 +134,10 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
             lost_ms, known_ms = ctx.now_ms - instance.source_down_ms, instance.source_lost_ms
             if known_ms is None or not known_ms <= lost_ms < known_ms + 1000:
                 instance.source_lost_ms = lost_ms
-    else:
+    elif isinstance(instance, Master):
         instance.offset = leading_integer(fields.get("master_repl_offset", "0"))
+        instance.is_loading = fields.get("loading") == "1"
+        instance.saves_nothing = _saves_nothing(instance, fields)
     if fields.get("role") != "slave":
         return
     host = fields.get("master_host", instance.source_host or "")
@@ -148,9 +153,17 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         instance.priority = leading_integer(fields.get("slave_priority", str(instance.priority)))
         instance.offset = leading_integer(fields.get("slave_repl_offset", str(instance.offset)))
         instance.has_missed_command = "replica_failed_command" in fields
+        instance.holds_backup = "replica_holds_backup" in fields
         instance.is_successor = "replica_is_successor" in fields
         instance.exceeds_maxmemory = 0 < instance.maxmemory < leading_integer(fields.get("used_memory", "0"))
         instance.is_announced = leading_integer(fields.get("replica_announced", "1")) != 0
+
+
+def _saves_nothing(master: Master, fields: dict[str, str]) -> bool:
+    """Return whether a master has no persistence. Redis does not report its save points, but whether it has a file."""
+    if master.is_hashslot:
+        return master.persistence_level == SAVES_NOTHING
+    return all(fields.get(name, "0") == "0" for name in ("aof_enabled", "rdb_saves", "rdb_last_load_keys_loaded"))
 
 
 # Correcting the server ------------------------------------------------------------------------------------------

@@ -129,6 +129,7 @@ def reset_master(ctx: Context, master: Master, *, keeps_sentinels: bool = False)
     master.failover_state = FailoverState.NONE
     master.failover_start_ms = None
     master.is_coordinated = master.is_yielding = False
+    master.plain_request_ms = None
     master.run_id = None
     master.source_host = None
     master.reports_master = True
@@ -148,6 +149,7 @@ def move_master(ctx: Context, master: Master, address: Address) -> None:
         sentinel.flags &= ~Flag.MASTER_DOWN  # That report was about the old address.
     master.s_down_since_ms = master.o_down_since_ms = None
     master.offset = 0
+    master.saves_nothing = False
     master.info = None
     master.info_refresh_ms = None
     for each in replicas:

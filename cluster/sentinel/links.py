@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip.extensions.causes import EARLY_SUFFIX, NOTICED_SUFFIX
+from cluster.gossip.extensions.persistence_levels import UNKNOWN
 from cluster.sentinel import hello_message
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Close, Open, Request, RequestKind, Send
@@ -253,6 +254,8 @@ def _info_period_ms(ctx: Context, instance: DataInstance) -> int:
     if isinstance(instance, Replica):
         if instance.master.flags & (Flag.O_DOWN | Flag.FAILOVER_IN_PROGRESS) or instance.source_down_ms:
             return WATCHFUL_INFO_MS
+    if instance.persistence_level == UNKNOWN and instance.is_hashslot:  # It reports that only after SUBSCRIBE.
+        return min(WATCHFUL_INFO_MS, ctx.state.timings.info_period)
     return ctx.state.timings.info_period
 
 

@@ -97,7 +97,7 @@ class Operations:
         if is_coordinated and (master.is_down or master.link.is_disconnected):
             raise CommandError(b"NOGOODMASTER The master cannot be reached, so it cannot hand over")
         ctx.log(Level.WARNING, f"Executing user requested FAILOVER of '{master.name}'")
-        failover.start(ctx, master, is_forced=True, is_coordinated=is_coordinated)
+        failover.start(ctx, master, is_forced=True, must_coordinate=is_coordinated)
 
     # Votes --------------------------------------------------------------------------------------------------
 

@@ -186,6 +186,7 @@ class DataInstance(Instance):
     """The server's position in the replication stream."""
     persistence_level: int = UNKNOWN
     """See persistence_levels.py. Redis and Hashslot 0.7 report none."""
+    is_hashslot: bool = False
     maxmemory: int = 0
     source_host: str | None = None
     """The master that the server reports in INFO."""
@@ -221,6 +222,9 @@ class Master(DataInstance):
     o_down_since_ms: int | None = None
     reboot_down_after_ms: int = 0
     reboot_since_ms: int = 0
+    is_loading: bool = False
+    saves_nothing: bool = False
+    """True if the master's INFO has shown that it would restart without data."""
     is_yielding: bool = False
     """The master's last answer to PING says that it has restarted without data, and that a replica has the data."""
     last_crash: tuple[Address, int] | None = None
@@ -242,7 +246,9 @@ class Master(DataInstance):
     """When this Sentinel asks for votes again, because the votes were split."""
     promoted: Replica | None = None
     is_coordinated: bool = False
-    """The failover was requested with SENTINEL FAILOVER … COORDINATED. The old master sends its last writes first."""
+    """The old master sends its last writes before the promotion."""
+    plain_request_ms: int | None = None
+    """The time of a SENTINEL FAILOVER that is coordinated only if the master can take part."""
 
     def current_address(self) -> Address:
         """Return the master's address for clients: after the promotion, that of the promoted replica."""
@@ -271,6 +277,10 @@ class Replica(DataInstance):
     is_announced: bool = True
     is_listed: bool = False
     """True if the master's last INFO names this address."""
+    online_host: str = ""
+    """The host by which it does so, if the replica is online. FAILOVER needs the same spelling."""
+    holds_backup: bool = False
+    """True if the replica has started with a declared restore, and waits for its promotion."""
     source_down_ms: int = 0
     """The time for which the replica has had no link to its master."""
     source_lost_ms: int | None = None

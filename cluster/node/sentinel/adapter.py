@@ -172,6 +172,7 @@ class SentinelAdapter:
         ctx.my_port = (settings.tls_replication and settings.tls_port) or settings.port
         ctx.my_password = settings.requirepass
         ctx.fails_over_like_redis = settings.fails_over_like_redis
+        ctx.fails_over_early = settings.failover_behavior_in_effect == "hashslot"
         self.perform(self.engine.started(clock.monotonic_ms()))
         self.before_sleep()
         nursery.start_soon(self._tick)

@@ -21,7 +21,7 @@ SENTINEL_HELP: Final = (
     b"FAILOVER <master-name> [COORDINATED]",
     b"    Manually failover a master node without asking for agreement from other",
     b"    Sentinels",
-    b"    With COORDINATED the running master hands over, and no write is lost.",
+    b"    A running master hands over first. With COORDINATED, the failover fails otherwise.",
     b"FLUSHCONFIG",
     b"    Force Sentinel to rewrite its configuration on disk, including the current",
     b"    Sentinel state.",

@@ -53,7 +53,7 @@ _FORGOTTEN_VOTE: Final = f"""
 """
 
 _LOST_CACHE: Final = f"""
-    # After failover-timeout, the Sentinels promote a replica without data.
+    # After failover-timeout, a replica without data replaces a master without persistence.
     {_CACHE}; servers 2|3; watch 1 failover-timeout=2000; {_WRITES}
     kill nodes; wait 100..2000; start replicas0; expect-service slot0 9000
 """
@@ -99,7 +99,7 @@ _STALE_SIBLING: Final = f"""
 """
 
 _EMPTY_REPLICA: Final = f"""
-    # A replica without data does not replace a master that returns within failover-timeout.
+    # A replica without data does not replace a master that has files.
     set appendonly no; set repl-diskless-load swapdb; load-time 0|300; servers 2; watch 1; {_WRITES}
     kill node1; stop node0; start node1; wait 2000..3000; start node0
     expect-no-loss; expect node0 master

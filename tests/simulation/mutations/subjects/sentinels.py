@@ -113,7 +113,7 @@ MUTATIONS = [
     Mutation(
         "sentinel-leaves-a-cache-alone",
         "cluster/sentinel/failover.py",
-        "    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):",
+        "    if not (_is_data_lost(master) and _may_give_up_data(ctx, master, is_manual=is_manual)):",
         "    if True:",
         "a cache stays without a master after its replicas have come back empty",
         "sentinel-lost-cache",
@@ -121,7 +121,7 @@ MUTATIONS = [
     Mutation(
         "sentinel-promotes-an-empty-replica",
         "cluster/sentinel/failover.py",
-        "    if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_manual=is_manual)):",
+        "    if not (_is_data_lost(master) and _may_give_up_data(ctx, master, is_manual=is_manual)):",
         "    if False:",
         "an empty replica replaces a master that returns with its data",
         "sentinel-empty-replicas",
