@@ -222,11 +222,12 @@ def _may_give_up_data(ctx: Context, master: Master, *, is_manual: bool) -> bool:
     """Return whether an empty replica may replace a master that is down.
 
     An operator decides that at once. A Sentinel decides it only for a master that it knows to have no files, because
-    any other would lose them to the empty replica when it returns, however late.
+    any other would lose them to the empty replica when it returns, however late. A master that has become a replica
+    has no data of its own to lose.
     """
     if is_manual:
         return bool(master.flags & Flag.S_DOWN) or master.link.lost_ms is not None
-    return master.saves_nothing and _is_master_gone(ctx, master)
+    return (master.saves_nothing or not master.reports_master) and _is_master_gone(ctx, master)
 
 
 def _is_master_gone(ctx: Context, master: Master) -> bool:

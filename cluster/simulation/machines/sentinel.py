@@ -60,8 +60,8 @@ class Sentinel(Node):
     def start(self) -> None:
         if self.disk.read(CONFIG_PATH) is None:
             common = config_text({"port": SENTINEL_PORT, "protected_mode": False, "loglevel": "warning"})
-            if self.world.settings.get("failover_behavior") == "redis":
-                common += "failover-behavior redis\n"
+            if (behavior := self.world.settings.get("failover_behavior", "default")) != "default":
+                common += f"failover-behavior {behavior}\n"
             self.disk.write(CONFIG_PATH, (common + "".join(f"sentinel {line}\n" for line in self.lines)).encode())
         super().start()
         self.is_starting, self.has_started = False, True
