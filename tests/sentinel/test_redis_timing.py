@@ -18,7 +18,7 @@ def time_of(world: World, event: str) -> int:
     return min(int(line.split()[0]) for each in world.sentinels for line in each.log if line.split()[1] == event)
 
 
-def test_a_closed_connection_shortens_down_after_milliseconds_only_with_failover_behavior_hashslot(behavior: str) -> None:
+def test_a_closed_connection_shortens_down_after_milliseconds_only_with_hashslot(behavior: str) -> None:
     world = started(nodes=1, sentinels=1, down_after_milliseconds=3000, failover_behavior=behavior)
     sentinel = world.sentinels[0]
     world.run(1000)  # A Sentinel connects at most once a second.
