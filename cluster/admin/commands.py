@@ -216,9 +216,7 @@ def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
 
     if arguments.replicas is not None and arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")
-    request = ShrinkRequest(
-        arguments.words[1:], arguments.replicas, arguments.simulate, arguments.yes, arguments.ignore_maxmemory
-    )
+    request = ShrinkRequest(arguments.words[1:], arguments.replicas, arguments.simulate, arguments.yes)
     return shrink(context, _address(arguments.words[0]), request, _move_options(arguments))
 
 
@@ -465,4 +463,10 @@ def _move_options(arguments: argparse.Namespace) -> MigrationOptions:
     if arguments.pipeline < 1:
         raise UsageError("[ERR] The pipeline must be at least 1 key.")
     key_by_key = getattr(arguments, "key_by_key", False)
-    return MigrationOptions(arguments.timeout, arguments.pipeline, arguments.replace, key_by_key)
+    return MigrationOptions(
+        arguments.timeout,
+        arguments.pipeline,
+        arguments.replace,
+        key_by_key,
+        getattr(arguments, "ignore_maxmemory", False),
+    )

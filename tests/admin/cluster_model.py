@@ -156,6 +156,9 @@ class ModelNode:
     def do_dump(self, command: Sequence[bytes]) -> Reply:
         return self.database.get(command[1])
 
+    def do_memory(self, command: Sequence[bytes]) -> Reply:
+        return len(self.database[command[2]])
+
     def do_unlink(self, command: Sequence[bytes]) -> Reply:
         return int(self.database.pop(command[1], None) is not None)
 

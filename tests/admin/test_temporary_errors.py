@@ -247,7 +247,7 @@ def test_a_reshard_does_not_go_key_by_key_because_a_master_was_busy(answer: Answ
     answer(scene.nodes[1], "CLUSTER GETSLOTMIGRATIONS", BUSY, times=1)
 
     with pytest.raises(ReplyError, match="BUSY"):
-        transfers.route(scene.nodes[0].node_id, scene.nodes[1].node_id, [0])
+        transfers.routes({(scene.nodes[0].node_id, scene.nodes[1].node_id): [0]})
 
 
 @pytest.mark.slow
@@ -293,7 +293,7 @@ CHECKS: list[tuple[str, Callable[[ClusterView, ClusterNode], object]]] = [
     ("CLUSTER INFO", lambda _, node: durable_shards.rules_of(node)),
     ("CLUSTER INFO", lambda _, node: durable_shards.require_eligible(node, node)),
     ("CLUSTER INFO", lambda _, node: durable_shards.wait_for_change(None, node, set(), set())),
-    ("CLUSTER INFO", lambda _, node: durable_shards.check_key_by_key(None, node, "", "", has_atomic_migrations=True)),
+    ("CLUSTER INFO", lambda _, node: durable_shards.check_key_by_key(node, "", "")),
     ("CLUSTER INFO", lambda _, node: router_of(node).stale_check._has_stepped_down(node.address)),
     ("PUBSUB", lambda _, node: router_of(node).stale_check._require_sentinel_confirmation()),
     *((start, find_expiring_field) for start in ("SCAN", "HSCAN", "HPTTL")),

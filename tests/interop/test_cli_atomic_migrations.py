@@ -45,7 +45,7 @@ def test_data_and_functions_go_only_where_they_can_be_read(cluster: ClusterFixtu
     def assert_moves(source: Server, target: Server) -> None:
         done = move(source, target)
         assert done.returncode == 0, done.stdout + done.stderr
-        assert ["MSETEX" in line for line in done.stderr.splitlines()] == [True] * (source is valkey), done.stderr
+        assert not done.stderr
         assert (target.call("HGET", KEY, "field"), target.call("FCALL", "f", 1, KEY)) == (b"value", 1)
         source.call("FUNCTION", "FLUSH")
         cluster.wait_agreement()

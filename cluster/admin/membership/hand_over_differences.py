@@ -11,8 +11,8 @@ from cluster.admin.connection import Link, read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
-from cluster.admin.membership.successors import memory_shortage
 from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
+from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_libraries_if_any, read_settings, read_users
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.versions import release

@@ -26,12 +26,12 @@ from cluster.admin.membership.data_checks import require_fit, require_no_sole_wr
 from cluster.admin.membership.hand_over import HandOver
 from cluster.admin.membership.hand_over_differences import require_same_persistence
 from cluster.admin.membership.removal import delete_node
-from cluster.admin.membership.shrink_capacity import require_capacity
 from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list
 from cluster.admin.membership.shrink_plan import NodeAssignment, ShrinkPlan, plan_shrink
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.failure_domains import read_hosts
+from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_replica_priority, read_setting
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
 from cluster.admin.passwords import without_logins
@@ -53,7 +53,6 @@ class ShrinkRequest:
     replicas: int | None = None  # None: the value of cluster-replicas.
     simulate: bool = False
     accept: bool = False
-    ignores_maxmemory: bool = False
 
 
 def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: MigrationOptions) -> bool:
@@ -73,15 +72,13 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
     if leaving:
         view = attrs.evolve(view, nodes=[node for node in view.nodes if node not in halfway])
         plan = _checked_plan(context, view, leaving, request.replicas, moving)
-        if not request.ignores_maxmemory:
-            require_capacity(view, plan)
         _show(context, plan, names, leaving)
         if request.simulate:
             return True
         if not request.accept and not console.confirm("Can I remove these nodes?"):
             raise Aborted("*** Not accepted. Nothing was changed.")
         try:
-            _Shrinking(context, view, plan, leaving, may_evict=request.ignores_maxmemory).execute(halfway, moving)
+            _Shrinking(context, view, plan, leaving, may_evict=moving.may_evict).execute(halfway, moving)
         except AdminError as error:
             error.hint = error.hint if "again" in error.hint else f"{error.hint}\n{_AGAIN}".lstrip()
             raise
@@ -149,9 +146,12 @@ def _checked_plan(
     for shard_id, master_id in plan.masters.items():
         if master_id != shard_id:
             require_same_persistence(context, nodes[shard_id], nodes[master_id])
-    transfers = Transfers(context, view, moving)
-    for (source_id, target_id), slots in _slots_to_move(view, plan).items():
-        transfers.route(source_id, target_id, slots)
+            # The successor may still hold the data of another shard, so only its limit counts.
+            limit = {"maxmemory": read_info(nodes[master_id].link, "memory").get("maxmemory", "0")}
+            if not moving.may_evict and (shortage := memory_shortage(read_info(nodes[shard_id].link, "memory"), limit)):
+                raise Refused(f"[ERR] {nodes[master_id].address} {shortage}. Nothing was changed.", "Raise its limit.")
+    keepers = {shard_id: [nodes[node_id] for node_id in node_ids] for shard_id, node_ids in plan.shards.items()}
+    Transfers(context, view, moving).routes(_slots_to_move(view, plan), keepers)
     return plan
 
 
@@ -199,7 +199,8 @@ class _Shrinking:
         for node in halfway:
             self._forget(node)
         if plan.transfers:
-            execute(self._context, self._view, _slots_to_move(self._view, plan), moving)
+            # The plan has checked the memory of the nodes that stay. That of the leaving replicas does not matter.
+            execute(self._context, self._view, _slots_to_move(self._view, plan), attrs.evolve(moving, may_evict=True))
         # The replicas of a dissolved shard go first, or they would lose their master when it joins another shard.
         for node in [node for node in self._leaving if node.is_replica and node.master_id not in plan.shards]:
             self._remove(node)

@@ -8,32 +8,13 @@ from typing import Final
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, read_info
 from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import ClusterNode
 
-_FULL_PERCENT: Final = 95
 _SAVE_TIMEOUT_MS: Final = 3600 * 1000
 _POLL_MS: Final = 100
 _CHILDREN: Final = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress")
-
-
-def memory_shortage(old_info: Mapping[str, str], new_info: Mapping[str, str]) -> str:
-    """Return the end of a sentence about a node whose ``maxmemory`` is too low to replace another, or nothing.
-
-    The new node's own usage counts too, because another server can need more for the same keys. A full cache, which
-    evicts anyway, may be replaced by a node with the same limit.
-    """
-    old_limit, new_limit = (int(info.get("maxmemory", 0)) for info in (old_info, new_info))
-    is_full = 0 < old_limit * _FULL_PERCENT <= used_bytes(old_info) * 100
-    need = max(used_bytes(old_info), used_bytes(new_info))
-    if not 0 < new_limit < need or (is_full and new_limit >= old_limit):
-        return ""
-    return f"would need about {need} bytes, and its maxmemory is {new_limit}"
-
-
-def used_bytes(info: Mapping[str, str]) -> int:
-    """Return the memory that counts towards ``maxmemory``."""
-    return int(info.get("used_memory", 0)) - int(info.get("mem_not_counted_for_evict", 0))
 
 
 def require_memory(master: ClusterNode, successor: ClusterNode) -> None:

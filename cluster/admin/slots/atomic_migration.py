@@ -255,7 +255,7 @@ class AtomicMigration:
             raise Refused(
                 f"[ERR] The migration {pair} has failed: {job.message}",
                 hint=f"Raise maxmemory of {target}, or move fewer slots at a time. "
-                "If it is a cache, --key-by-key lets it evict the keys that it gets too.",
+                "If both nodes are full caches, add --key-by-key.",
             )
         # A source of Hashslot, which counts keys, has tried again by itself.
         if job.keys_total >= 0 or not MigrationError.LOST_PEER.matches(job.message) or self._starts >= _STARTS_MAX:

@@ -24,7 +24,8 @@ from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
 from cluster.admin.slots.reshard import maybe_open
 from cluster.admin.slots.slot_costs import MEASURES
-from cluster.admin.slots.transfers import Route, Transfers, describe_job
+from cluster.admin.slots.transfer_checks import Route
+from cluster.admin.slots.transfers import Transfers, describe_job
 from cluster.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import compress
@@ -231,7 +232,7 @@ def execute(
     """Check all transfers of a plan, and then make one after the other."""
     console = context.console
     transfers, mover = Transfers(context, view, options), KeyMigrator(context, view, options)
-    routes = [transfers.route(*ends, slots) for ends, slots in console.track("Checking the plan", plan.items())]
+    routes = transfers.routes(plan)
     with StopAtNextStep(console) as stop:
         for route in routes:
             count = len(route.slots)

@@ -28,7 +28,8 @@ from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown, Plan
 from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import Job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
-from cluster.admin.slots.transfers import Route, Transfers, describe_job
+from cluster.admin.slots.transfer_checks import Route
+from cluster.admin.slots.transfers import Transfers, describe_job
 from cluster.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRangeError, compress, expand, parse_range
@@ -105,8 +106,7 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     if has_problems and not continues:
         raise problems
     transfers = Transfers(context, view, options, adopts=continues or request.ranges is not None)
-    sources = console.track("Checking the plan", plan.by_source().items())
-    routes = [transfers.route(source_id, plan.target_id, slots) for source_id, slots in sources]
+    routes = transfers.routes({(source_id, plan.target_id): slots for source_id, slots in plan.by_source().items()})
     if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
         raise Aborted("*** Not accepted. Nothing was changed.")
     return execute(transfers, plan, routes)

@@ -44,14 +44,17 @@ def _keys(_context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
 
 
 def _memory(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
-    costs: dict[int, int] = {}
-    with context.console.progress("Measuring slots", SLOT_COUNT) as bar:
-        for node in masters:
-            costs |= _statistic(node, b"memory-bytes") or {}
-            slots = sorted(node.slots - costs.keys())
-            for start in range(0, len(slots), _SLOTS_AT_ONCE):
-                bar.show(len(costs))
-                costs |= _sample_memory(node, slots[start : start + _SLOTS_AT_ONCE])
+    tracked = context.console.track("Measuring slots", masters)
+    return {slot: size for node in tracked for slot, size in memory_by_slot(node, node.slots).items()}
+
+
+def memory_by_slot(node: ClusterNode, slots: Iterable[int]) -> dict[int, int]:
+    """Return the bytes of each of these slots: from the node's statistics, or else from a sample of the keys."""
+    known, wanted = _statistic(node, b"memory-bytes") or {}, sorted(slots)
+    costs = {slot: known[slot] for slot in wanted if slot in known}
+    rest = [slot for slot in wanted if slot not in known]
+    for start in range(0, len(rest), _SLOTS_AT_ONCE):
+        costs |= _sample_memory(node, rest[start : start + _SLOTS_AT_ONCE])
     return costs
 
 

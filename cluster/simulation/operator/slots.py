@@ -77,6 +77,7 @@ def reshard(world: World, nodes: list[Node], *options: int | str) -> None:
         for slot in world.slots
         for target in nodes or masters
         if owner_of(world, slot) in masters and owner_of(world, slot) is not target
+        if target.is_durable or not owner_of(world, slot).is_durable
     ]
     lacking = [node for absent in world.away for node in world.shard_of(absent)]
     near = [(slot, target) for slot, target in migrations if target in lacking or owner_of(world, slot) in lacking]
@@ -107,6 +108,12 @@ class Rebalance(Job):
         count = master.state.myself.slot_count
         is_wrong = master in nodes and master.is_master and abs(count - share) > 2 + share * _THRESHOLD_PERCENT / 100
         return f"{master} has {count} slots instead of {share:.0f}" if is_wrong else ""
+
+
+def rebalance(world: World, nodes: list[Node], percent: int) -> None:
+    """Run ``rebalance``, unless it would have to refuse durable slots for an ordinary shard."""
+    if len({node.is_durable for node in _masters(world)}) == 1:
+        Rebalance(world, nodes[0], percent).execute()
 
 
 class Fix(Job):
@@ -244,7 +251,7 @@ def fix(world: World, _nodes: list[Node], *options: int | str) -> None:
 STEPS: Final[Steps] = {
     "reshard": reshard,
     # Give a master this weight, in percent of the others' weight.
-    "rebalance": lambda world, nodes, percent: Rebalance(world, nodes[0], percent).execute(),
+    "rebalance": rebalance,
     "abandon-move": abandon_move,
     "leave-strays": leave_strays,
     "uncover": uncover,

@@ -498,15 +498,14 @@ def moves_away(name: str) -> State:
         ATOMIC,
         answers("A", "FUNCTION LIST", NOPERM),
         on("A", info={"number_of_libraries": 1}),
-        sends=STARTS,
-        says="Left out: library *",
+        says="A does not list its libraries",
     ),
     fails(
         "libraries are not listed for now",
         TWO,
         ATOMIC,
         answers("A", "FUNCTION LIST", BUSY),
-        says=["BUSY", "None is left open"],
+        says="Node A replied with error:\nBUSY",
     ),
 )
 def test_reshard_follows_the_migration(row: Row) -> None:

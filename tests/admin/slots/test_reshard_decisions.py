@@ -336,15 +336,7 @@ def fails_with(failure: str, **fields: object) -> State:
     succeeds("old source", ONE, SMALL, atomic("B"), has("A", K0), sends=BY_KEY, says="Moving slot 0 from A to B: .\n"),
     succeeds("old target", ONE, SMALL, atomic("A"), has("A", K0), sends=BY_KEY),
     succeeds("--key-by-key", f"{ONE} --key-by-key", SMALL, ATOMIC, has("A", K0), sends=BY_KEY),
-    succeeds(
-        "old durable source",
-        ONE,
-        SMALL,
-        durable("AD"),
-        has("A", K0),
-        sends=BY_KEY,
-        says=["durable shard of A does not support", "B is not durable"],
-    ),
+    fails("old durable source", ONE, SMALL, durable("AD"), says=f"A {NEEDS_ATOMIC}"),
     succeeds("stray keys on Valkey", ONE, stray, sends=BY_KEY, says=f"{FALLS_BACK}, because B has keys in these slots"),
     succeeds(
         "stray keys after an ended job",
@@ -402,14 +394,6 @@ def fails_with(failure: str, **fields: object) -> State:
     ),
     succeeds(
         "missing library", TWO, ATOMIC, on("A", libraries={b"lib": b"lib 1"}), sends=f"B FUNCTION LOAD lib 1; {STARTS}"
-    ),
-    fails(
-        "different library is named before the question",
-        ASKS,
-        on("A", libraries={b"lib": b"lib 1"}),
-        on("B", libraries={b"lib": b"lib 2"}),
-        types=["no"],
-        says=["different code in the library lib", "Not accepted"],
     ),
     succeeds("replica is loading", TWO, ATOMIC, answers("D", "CLUSTER GETSLOT", ErrorReply("LOADING")), sends=STARTS),
     succeeds(

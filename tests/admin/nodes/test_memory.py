@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.admin.membership.successors import memory_shortage
+from cluster.admin.nodes.memory import memory_shortage
 
 
 @pytest.mark.parametrize(
