@@ -23,6 +23,7 @@ from cluster.replication.effects import (
     UnblockClients,
 )
 from cluster.replication.feed import ReplicationFeed
+from cluster.replication.history import Span
 from cluster.replication.resume_points import ResumePoint
 from cluster.replication.server_view import ServerView
 from cluster.replication.state import LinkState, ReplicationState, Transfer
@@ -99,7 +100,7 @@ class Role:
                 self._log("warning", state.shift_replication_id())
             return
         state.master_host, state.master_port = None, 0
-        state.failed_command, state.holds_backup = b"", False
+        state.holds_backup = False
         self._cache_live_link(now_ms)
         self.cancel_link()
         self.feed.settle()
@@ -109,6 +110,7 @@ class Role:
         state.resume_points.restore(state.last_write, state.master_repl_offset, None)
         self._discard_cached_master()
         self._log("warning", state.shift_replication_id())
+        self._admit_gap()
         # The replicas can continue at once, but must get the new id.
         self.feed.disconnect_replicas()
         state.link = LinkState.NONE
@@ -121,6 +123,18 @@ class Role:
         state.down_since_ms, state.has_yielded = None, False
         self.feed.role_changed()
         self._effects.append(RoleChanged())
+
+    def _admit_gap(self) -> None:
+        """End the former master's history before a command that has failed here.
+
+        A server that has that write then saves its data with an alarm, before a full sync from this one erases it.
+        """
+        state = self.state
+        if name := state.failed_command[:64].decode("latin-1"):
+            self._log("warning", f"This new master lacks a write, because {name!a} has failed here.")
+            end = Span.exactly(state.replid2, state.complete_offset)
+            state.ancestors = tuple(end if span.replid == end.replid else span for span in state.ancestors)
+            state.failed_command = b""
 
     def follow_at_start(self, host: str, port: int) -> None:
         """Become a replica before the data is loaded, as the replicaof directive requires. The cron connects later."""

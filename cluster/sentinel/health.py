@@ -6,8 +6,9 @@ at least ``quorum`` Sentinels report it as down.
 With ``crash-timeout``, a master whose port refuses connections is down after that shorter time. A firewall also refuses
 connections, so more evidence is required. The master must first have closed the Pub/Sub connection cleanly, which its
 kernel does after a crash because that connection has no unread data. The replicas must have lost the master too, and
-one that can be promoted must have been in sync, because a failed failover delays the next attempt. The rule is off by
-default, because a restart looks like a crash, and a replaced master accepts writes when it returns.
+one that can be promoted must have proof that it has every acknowledged write (replication/whole_stream.py), because the
+master may return with its files. If the master has no persistence, the replica need only have been in sync. The rule is
+off by default, because a restart looks like a crash.
 
 A master that has restarted without its latest data yields to a replica that has it, and is down at once. See
 cluster/replication/empty_master_guard.py.
@@ -162,7 +163,13 @@ def may_succeed(replica: Replica, change: Change) -> bool:
 
 
 def _may_replace_early(replica: Replica) -> bool:
-    return _was_in_sync(replica) and may_succeed(replica, Change.EARLY_FAILOVER)
+    has_writes = _has_whole_stream(replica) or (replica.master.saves_nothing and _was_in_sync(replica))
+    return has_writes and may_succeed(replica, Change.EARLY_FAILOVER)
+
+
+def _has_whole_stream(replica: Replica) -> bool:
+    """Return whether a replica has proof of every write of the master's latest process, and not of an earlier one."""
+    return replica.has_whole_stream and replica.replid == replica.master.replid
 
 
 def _was_in_sync(replica: Replica) -> bool:

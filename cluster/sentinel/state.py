@@ -182,6 +182,7 @@ class DataInstance(Instance):
     """An INFO is unanswered. No second one is sent, because the same corrections would be made twice."""
     reports_master: bool = True
     role_reported_ms: int = 0
+    replid: str = ""
     offset: int = 0
     """The server's position in the replication stream."""
     persistence_level: int = UNKNOWN
@@ -269,6 +270,7 @@ class Replica(DataInstance):
     priority: int = DEFAULT_PRIORITY
     history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
     """The replication history in the last INFO. It is empty for Redis."""
+    has_whole_stream: bool = False
     has_missed_command: bool = False
     """True if the replica's INFO names a command of its master that failed."""
     is_successor: bool = False

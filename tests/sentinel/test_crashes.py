@@ -135,7 +135,7 @@ def test_a_master_whose_replicas_were_not_in_sync_has_the_usual_time_to_return(d
 
 def test_a_replica_that_was_loading_its_snapshot_was_not_in_sync() -> None:
     """Its link comes up after the load, and so seems to have lasted until the crash."""
-    world = given_sentinels()
+    world = given_sentinels(caches=[0])
     perform(world, "stop node1; erase node1 data; load-time node1 1000; start node1; until node1 received 9000")
     write(world.nodes[0])
     perform(world, "wait 300; kill node0")
@@ -147,13 +147,44 @@ def test_a_replica_that_was_loading_its_snapshot_was_not_in_sync() -> None:
 
 def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> None:
     """Its link seems to be up, but delivers nothing."""
-    world = given_sentinels()
+    world = given_sentinels(caches=[0])
     master, replica = world.nodes
     world.network.cut.add((master.ip, replica.ip))
     write(master)
     refresh(world)
     master.kill()
     break_link(world, 1)
+
+    world.run(WAIT_MS)
+
+    assert "+sdown" not in events(world)
+
+
+@pytest.mark.parametrize("master_saves", [True, False])
+def test_crash_timeout_needs_the_whole_stream_unless_the_master_saves_nothing(master_saves: bool) -> None:
+    """The link ends with a reset, just after a write that has not arrived."""
+    world = given_sentinels(caches=[] if master_saves else [0])
+    master, replica = world.nodes
+    refresh(world)
+    world.network.cut.add((master.ip, replica.ip))
+    write(master)
+    master.kill()
+    break_link(world, 1)
+
+    world.run(WAIT_MS)
+
+    assert has_new_master(world) is not master_saves
+
+
+def test_the_whole_stream_of_an_earlier_process_allows_no_early_failover() -> None:
+    world = given_sentinels()
+    master, replica = world.nodes
+    perform(world, "kill node0; wait 50")
+    world.network.rejected[replica.ip, master.ip] = True
+    perform(world, "start node0; wait 1500")
+    write(master)
+    assert replica.replication.state.has_whole_stream
+    master.kill()
 
     world.run(WAIT_MS)
 

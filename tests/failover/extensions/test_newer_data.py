@@ -64,3 +64,25 @@ def test_lagging_replica_that_delays_its_exit_after_sigterm_starts_no_election_i
     harness.tick()
 
     assert bool(harness.state.election.start_ms) is is_candidate
+
+
+@pytest.mark.parametrize(
+    ("has_missed", "condition", "offset", "rank"),
+    [
+        (True, NO_CONDITION, 40, 1),
+        (True, NO_CONDITION, 0, 0),
+        (False, Condition.LACKS_WRITE, 60, 0),
+        (True, Condition.LACKS_WRITE, 40, 0),
+        (True, Condition.LACKS_WRITE, 60, 1),
+    ],
+)
+def test_replica_that_missed_a_command_ranks_behind_any_complete_one(
+    has_missed: bool, condition: Condition, offset: int, rank: int
+) -> None:
+    harness = unlinked_replica()
+    harness.data.missed_command = has_missed
+    sibling = harness.peer("s", of=harness.find("a"))
+
+    harness.hear(sibling, MessageType.PONG, repl_offset=offset, condition=condition)
+
+    assert election_delay.my_rank(harness.engine.context) == rank

@@ -38,7 +38,7 @@ MUTATIONS = [
     Mutation(
         "sentinel-crash-without-witness",
         "cluster/sentinel/health.py",
-        "    return replica.source_lost_ms >= master.link.lost_ms - SAME_LOSS_MS and replica.offset >= master.offset",
+        "    return replica.has_whole_stream and replica.replid == replica.master.replid",
         "    return True",
         "after the crash timeout, Sentinels promote a replica whose link had been down",
         "sentinel-stale-replicas",
