@@ -80,6 +80,8 @@ SNAPSHOTS: Final = Sidecar(".snapshots", is_written_in_place=False)
 """The snapshot and the AOF that a start may ignore (node/provenance/ignored_files.py)."""
 ONE_START: Final = Sidecar(".one-start", is_written_in_place=False)
 """A snapshot that is valid only until the data changes (node/provenance/shutdown_snapshot.py)."""
+REPLICAS: Final = Sidecar(".replicas", is_written_in_place=True)
+"""The replicas that a master asks at its next start (node/provenance/known_replicas.py)."""
 
 
 def is_restore_declared(base: str) -> bool:

@@ -37,6 +37,9 @@ class DataFiles:
     """A snapshot that the node does not keep current, because it has no save points or has used an append-only file."""
     was_copied: bool = False
     """The files have another inode or modification time than the node has left. That never decides whose data wins."""
+    was_stopped: bool = False
+    """A shutdown has left files, and not a crash. They may be gone by now."""
+    is_empty: bool = False
     is_aof: bool = False
     history: ReplicationHistory | None = None
     """The replication history of the files, or None if it does not tell which writes they have."""

@@ -40,7 +40,9 @@ class MasterConnection:
 
     # --- the handshake -----------------------------------------------------------------------------------------------
 
-    def opened(self, login: tuple[bytes, bytes], *, loads_directly: bool, source_port: int = 0) -> list[Action]:
+    def opened(
+        self, login: tuple[bytes, bytes], *, loads_directly: bool, source_port: int = 0, offers_data: bool = False
+    ) -> list[Action]:
         """Begin the handshake with a user and a password. ``loads_directly``: a snapshot is parsed without a file.
 
         A ``source_port`` asks the master for the promise of whole_stream.py.
@@ -64,6 +66,7 @@ class MasterConnection:
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
                 capabilities=(*self._replication.guard.capabilities(state.link_last_io_ms), *names),
+                offers_data=offers_data,
                 follows_failing_disk=state.rules.is_durable,  # The shard may need this replica for an election.
             )
         )

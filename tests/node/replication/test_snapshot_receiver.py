@@ -42,7 +42,7 @@ def test_a_file_of_the_old_data_that_begins_while_the_snapshot_is_synced_is_give
             await receiver.write(EMPTY_SNAPSHOT)
             await receiver.finish()
 
-    monkeypatch.setattr(snapshot_receiver._TemporaryFile, "sync", sync)
+    monkeypatch.setattr(snapshot_receiver.TemporaryFile, "sync", sync)
     trio.run(receive)
 
     assert server.aof.state is AofState.OFF
