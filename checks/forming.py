@@ -71,10 +71,6 @@ class Trial:
         return self._empty([node for node in self.nodes if node not in masters])
 
     def new_addresses_and_empty_master(self) -> list[Container]:
-        """With less than ``appendfsync always``, a durable shard needs all its disks after a crash of all members."""
-        for node in self.nodes:
-            self.containers.call(node, "CONFIG", "SET", "appendfsync", "always")
-            node.command += ["--appendfsync", "always"]
         self.write_keys()
         master = self.rng.choice(self.containers.masters())
         self.containers.stop(*self.nodes, by=signal.SIGKILL)

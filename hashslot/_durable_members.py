@@ -25,9 +25,9 @@ def has_replicated(replica: Server) -> bool:
 def can_elect(voters: list[Server], members: int) -> bool:
     """Return whether these members of a durable shard are a majority, and every majority has one of their intact logs.
 
-    After a restart, a log is intact only if it was synced, or once the member has replicated again.
+    A member that has restarted without its files has no position, and no intact log until it has replicated again.
     """
-    intact = sum(has_replicated(node) or durable_field(node, "storage") == "synced" for node in voters)
+    intact = sum(has_replicated(node) or bool(durable_position(node)) for node in voters)
     return 2 * len(voters) > members and 2 * intact >= members
 
 

@@ -506,7 +506,7 @@ class Cluster(ServerSet):
         for shard in filter(has_lost_its_data, self._durable_shards):
             return (
                 f"the durable shard of {shard[0].name} cannot elect a master, because most of its members have "
-                "restarted without their data. With the directive appendonly yes, a killed server keeps them"
+                "restarted without their data"
             )
         return super()._obstacle_to_recovery()
 

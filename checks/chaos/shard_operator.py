@@ -1,4 +1,4 @@
-"""Operations and faults in one durable shard. They harm one member at a time, or all if their files allow it.
+"""Operations and faults in one durable shard. They harm one member at a time, or kill all.
 
 Units: seconds.
 """
@@ -19,11 +19,8 @@ from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import Argument, ReplyError
 
-FILES: Final[Mapping[str, Mapping[str, str]]] = {
-    "always": {"appendonly": "yes", "appendfsync": "always"},
-    "everysec": {"appendonly": "yes"},
-    "none": {},
-}
+FILES: Final[Mapping[str, Mapping[str, str]]] = {"everysec": {"appendonly": "yes"}, "none": {}}
+"""The configured persistence, which only a shard without durable writes or of an old release follows."""
 MEMBERS: Final = 3
 NODE_TIMEOUT: Final = 2.0
 HEAL_SECONDS: Final = 60.0
@@ -74,9 +71,6 @@ class ShardOperator:
         }
         if mode != "no":
             self.actions["change durable-writes"] = self._change_mode
-        if FILES[files]:
-            off, on = (("CONFIG", "SET", "appendonly", value) for value in ("no", "yes"))
-            self.actions["appendonly off and on"] = partial(self._interrupt, off, on)
             self.actions["kill -9 of all"] = self._kill_all
 
     def create(self, sources: Path | None) -> None:

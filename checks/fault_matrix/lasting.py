@@ -39,7 +39,6 @@ SETUPS: Final = [
     ("2 1 1", "everysec", ("master", "replica"), FAULTS),
     ("2 2 1", "everysec", ("other master",), FAULTS),
     ("3:yes", "always", ("master", "replica"), FAULTS),
-    ("3:yes", "everysec", ("master", "replica"), list(DISK_STEPS)),
     ("3:on-request", "always", ("master",), FAULTS),
     ("3:yes 1 1", "always", ("master",), FAULTS),
     ("3:yes 3:yes", "always", ("master", "replica", "other master"), FAULTS),

@@ -45,7 +45,7 @@ _TEST_GROUPS: Final = {
     **dict.fromkeys(("interop", "chaos"), f"{_ON_WHEEL} --tier test"),  # These have the stories of `make test`.
 }
 """The command for each directory of tests that has a step of its own."""
-_CHAOS_SETUPS: Final = "shard-always shard-everysec shard-none durable ordinary mixed"
+_CHAOS_SETUPS: Final = "shard-none durable ordinary mixed"
 _MUTATION_PARTS: Final = 3
 _SLOW_CLUSTER_FILES: Final = {
     "04": "'cluster/04*'",

@@ -17,7 +17,6 @@ class OwnShard:
     def __init__(self, durability: Durability) -> None:
         self._durability = durability
         self.shard = durability.shard
-        self._configured_mode = self.shard.ctx.settings.durable_writes
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -32,4 +31,4 @@ class OwnShard:
     def give_up(self) -> None:
         """Leave a durable shard that has promised nothing, and return to the mode of the configuration."""
         self.shard.ctx.state.durable_members = ()
-        self.shard.want_mode(self._configured_mode)
+        self.shard.want_mode(self._durability.configured_mode)

@@ -50,7 +50,7 @@ HEARTBEATS_PER_TIMEOUT: Final = 4
 OUTBID_MS: Final = 500
 """The minimum time between two config epochs with which a master defends its slots."""
 WARN_MS: Final = 5000
-"""How long a replica leaves its master to begin durable writes, before it warns that its value is ignored."""
+"""How long a master waits for a replica to begin durable writes, before it logs the remedy."""
 
 NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
@@ -60,9 +60,9 @@ NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_SYNC: Final = b"CLUSTERDOWN This replica is not in sync with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
 STOPPED: Final = b"CLUSTERDOWN This node no longer takes part in its durable shard. See durable_stopped in CLUSTER INFO"
-IGNORED: Final = (
-    "my shard is not durable, so my durable-writes {0} has no effect, and a failover can lose writes. Send "
-    "CONFIG SET durable-writes {0} to the master."
+AWAITS_REPLICA: Final = (
+    "I refuse queries until durable writes can begin, which needs a replica and all my replicas. Start them or add "
+    "one, remove those that are gone with redis-cluster-cli del-node, or send me CONFIG SET durable-writes no."
 )
 OPEN_SLOT: Final = "Slot {} is being migrated key by key. Finish that first, for example with redis-cluster-cli fix"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
@@ -96,10 +96,10 @@ class Durability:
         """The last reason in the log for which this master has not defended its slots."""
         self._reminded_ms = 0
         self._foreign_id = ""
-        self.dropped_mode = ""
-        """The value that this node had as a replica of an ordinary shard, from its promotion until it is set again."""
+        self.configured_mode = ctx.settings.durable_writes
+        """The value with which this process has started, whatever its shard has chosen."""
+        self._waits_since_ms = 0
         self._has_warned = False
-        self._ignored_since_ms = 0
         self.is_batching = False
         """True if this iteration's writes, and all replies that show data, wait for the next log marker."""
         if ctx.state.durable_record:
@@ -131,13 +131,6 @@ class Durability:
             return self.shard.is_active
         master = self._ctx.state.myself.master
         return master is None or master.rules.is_durable
-
-    @property
-    def ignored_mode(self) -> str:
-        """The value of ``durable-writes`` that this node was given, while its shard is ordinary; otherwise nothing."""
-        if self.is_wanted:
-            return ""
-        return self.dropped_mode if self.shard.wanted_mode == "no" else self.shard.wanted_mode
 
     # -- clients --------------------------------------------------------------------------------------
 
@@ -235,7 +228,7 @@ class Durability:
     def after_saving(self, now_ms: int, *, is_stored: bool) -> None:
         """Acknowledge the last log marker.
 
-        ``is_stored``: nodes.conf and the append-only file, if any, are up to date.
+        ``is_stored``: nodes.conf and the append-only file are up to date, and on disk.
         """
         is_stored = is_stored and not self.shard.shutdown_record
         if self.shard.leads:
@@ -266,17 +259,14 @@ class Durability:
             shard.join(with_past(shard, first))
             shard.is_new = shard.awaits_save = True
             self._election.lead()
-        self.dropped_mode = ""
-        self.storage.follow_settings()
         if not shard.leads or shard.shard_config.mode == "no":
             shard.want_mode(shard.shard_config.mode)
         elif shard.wanted_mode != shard.shard_config.mode:
             self._shard_configs.is_review_due = True
 
     def _on_promotion(self) -> None:
-        if not self.shard.is_active and self.shard.wanted_mode != "no":
-            self.dropped_mode = self.shard.wanted_mode
-            self.shard.log("my shard is not durable, so I discard my own durable-writes setting.")
+        """Drop a value that is left from a former shard. One from the configuration makes this shard durable."""
+        if not self.shard.is_active and self.configured_mode == "no":
             self.shard.want_mode("no")
 
     # -- steps of the cluster engine --------------------------------------------------------------------
@@ -287,7 +277,7 @@ class Durability:
             self.shard.notify(
                 [node for node in self._ctx.state.myself.replicas if node.rules.is_durable], MessageKind.OUTDATED
             )
-        self._warn_of_ignored_mode()
+        self._warn_of_wait()
         if not self.is_wanted and not self.mode_changes.are_waiting:
             return
         self._apply_admin_changes()
@@ -299,12 +289,15 @@ class Durability:
             self._leader_tick()
         self._ctx.emit(FinishIteration())
 
-    def _warn_of_ignored_mode(self) -> None:
-        is_ignored = self._replication.state.link_up and self.ignored_mode
-        self._ignored_since_ms = (self._ignored_since_ms or self._ctx.now_ms) if is_ignored else 0
-        if is_ignored and not self._has_warned and self._ctx.age_ms(self._ignored_since_ms) >= WARN_MS:
+    def _warn_of_wait(self) -> None:
+        myself = self._ctx.state.myself
+        if self.shard.is_active or not (self.is_wanted and myself.is_master and myself.slot_count):
+            self._waits_since_ms, self._has_warned = 0, False
+            return
+        self._waits_since_ms = self._waits_since_ms or self._ctx.now_ms
+        if not self._has_warned and self._ctx.age_ms(self._waits_since_ms) >= WARN_MS:
             self._has_warned = True
-            self.shard.log(IGNORED.format(self.ignored_mode))
+            self.shard.log(AWAITS_REPLICA)
 
     def _leader_tick(self) -> None:
         """Send heartbeats, send LEADER to replicas that do not answer, and defend the slots against other claims."""

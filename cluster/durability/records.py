@@ -34,7 +34,7 @@ class LogIntegrity(enum.IntEnum):
     LOST = 0
     """The node has restarted without a file that names its position."""
     WRITTEN = 1
-    """The position is from a file whose end a power failure may have cut off."""
+    """The position is from a snapshot of a shutdown, or from a file that may have lost its end."""
     INTACT = 2
 
 

@@ -68,7 +68,7 @@ class Shard:
         """True on the master of a new shard until nodes.conf has its members. See shard_configs.py."""
         self.voted_for = ""
         self.storage = LogIntegrity.LOST
-        """The log integrity that this node will have after a restart, given its append-only file settings."""
+        """The log integrity that this node will have after a restart (storage.py)."""
         self.shutdown_record = ""
         """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
         self.returned_ms = 0
@@ -193,6 +193,8 @@ class Shard:
         self.replication.state.resume_points.forget()
         if shard_config.shard_id != self.shard_config.shard_id:
             self.shard_config, self.term, self.voted_for = ShardConfig(), 0, ""
+        if not self.is_active:
+            self.storage = LogIntegrity.LOST  # The append-only file may have been off since.
         self.is_active = True
         self.replication.state.required_replid = ""
         self.adopt(shard_config)

@@ -468,7 +468,7 @@ class ModelCluster:
 
     def make_durable(self, members: Sequence[ModelNode]) -> None:
         """Let these nodes report that they are a durable shard with a majority."""
-        fields = {"writes": "yes", "state": "ok", "storage": "synced"}
+        fields = {"writes": "yes", "state": "ok"}
         fields["members"] = ",".join(node.node_id for node in members)
         for node in members:
             node.cluster_info |= {f"durable_{name}": value for name, value in fields.items()}

@@ -31,19 +31,21 @@ def restart_with(node: Server, tail: bytes) -> None:
 
 
 @pytest.mark.slow
+def test_durable_writes_survive_kill_of_all_members_with_default_settings() -> None:
+    with DurableCluster() as cluster:
+        assert cluster.nodes[0].call("SET", "order", "paid") == "OK"
+        for step in (Server.kill9, Server.start):
+            for node in cluster.nodes:
+                step(node)
+        cluster.wait_in_sync()
+        assert [node.call("DBSIZE") for node in cluster.nodes] == [1] * 3
+
+
+@pytest.mark.slow
 def test_files_and_commands_that_fail_cost_no_write() -> None:
-    with DurableCluster(appendonly="yes", appendfsync="always") as cluster:
+    with DurableCluster() as cluster:
         master, first, second = cluster.nodes
         master.call("MSET", "{k}text", "a", "{k}other", "b")
-        for node in cluster.nodes:
-            node.call("CONFIG", "SET", "appendonly", "no", "rdb-key-save-delay", "30000000")
-            node.call("CONFIG", "SET", "appendonly", "yes")
-        assert master.call("INCR", "{k}count") == 1
-        for node in cluster.nodes:
-            assert node.cluster_info()["durable_storage"] == "memory"
-            node.call("CONFIG", "SET", "appendonly", "no", "rdb-key-save-delay", "0")
-            node.call("CONFIG", "SET", "appendonly", "yes")
-            wait_for_field(node, "durable_storage", "synced")
 
         # The replicas never get the hidden write, so RENAME fails there: alone, and then inside MULTI.
         rename = "redis.call('RENAME', KEYS[1], KEYS[2])"

@@ -33,6 +33,7 @@ from cluster.node.cluster_mode import ClusterAdapter
 from cluster.node.durable.adapter import DurableMode
 from cluster.simulation.clients.connection import Word
 from cluster.simulation.machines.node import DIR, PORT, Node
+from cluster.simulation.steps.disks import erase
 from cluster.simulation.system.network import Endpoint
 from cluster.simulation.world import World
 from tests.support.simulated import entry, log_key, numbers_on
@@ -41,8 +42,8 @@ from tests.support.wire import encode
 TIMEOUT_MS = 1000
 SLOT = 0
 """The slot of all writes."""
-IN_MEMORY: dict[str, Any] = {"appendonly": False, "save": "", "rdb_del_sync_files": True}
-"""The settings with which a node starts empty."""
+WITHOUT_FILES: dict[str, Any] = {"appendonly": False, "appendfsync": "no", "save": ""}
+"""A configuration without persistence, which a durable shard overrides."""
 _ACK = re.compile(rb"DURABLE\r\n\$\d+\r\n[0-9a-f]{40} (\d+) (\d+) ")
 
 
@@ -142,6 +143,15 @@ def edit_log(node: Node, change: Callable[[bytes], bytes]) -> None:
     node.disk.write(path, change(files[path]))
 
 
+def restart_empty(*nodes: Node) -> None:
+    """Kill nodes, and start them with nothing but their nodes.conf."""
+    for node in nodes:
+        node.kill()
+        erase(node, "data")
+    for node in nodes:
+        node.start()
+
+
 def _arrive(end: Endpoint, data: bytes) -> None:
     end.received += data
     end.notify()
@@ -181,7 +191,7 @@ class ShardHarness:
     def settle(self) -> None:
         """Advance the clocks until the world converges, and all nodes know that all of their stream is committed."""
         self.world.converge(30 * TIMEOUT_MS)
-        commits = [node.durability.commits for node in self.nodes]
+        commits = [node.durability.commits for node in self.nodes if node.shard.is_active]
         self.until(lambda: all(one.committed == one.needed_index() for one in commits))
 
     def elected(self, among: Sequence[Node]) -> Node:

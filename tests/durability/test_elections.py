@@ -11,10 +11,10 @@ from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageTy
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World
 from tests.durability.harness import (
-    IN_MEMORY,
     TIMEOUT_MS,
     ShardHarness,
     deliver,
+    restart_empty,
     set_mode,
     stream_end,
 )
@@ -34,8 +34,8 @@ def take_epoch(node: Node, epoch: int) -> None:
     assert node.state.myself.config_epoch == epoch
 
 
-def in_memory(members: int = 3) -> ShardHarness:
-    shard = ShardHarness(members, **IN_MEMORY)
+def with_one_write(members: int = 3) -> ShardHarness:
+    shard = ShardHarness(members)
     shard.write(shard.nodes[0], 1)
     shard.settle()
     return shard
@@ -113,12 +113,12 @@ def test_a_master_whose_replicas_reach_only_its_bus_is_replaced_after_a_node_tim
 
 @pytest.mark.ci
 def test_a_master_that_has_resigned_goes_on_when_its_replicas_return_empty() -> None:
-    shard = in_memory()
+    shard = with_one_write()
     master, *replicas = shard.nodes
     for node in replicas:
         node.kill()
     shard.until(lambda: master.shard.is_stepping_down)
-    restart(*replicas)
+    restart_empty(*replicas)
     shard.settle()
     assert master.shard.term == 1 and [shard.values(node) for node in replicas] == [[1], [1]]
 
@@ -138,13 +138,13 @@ def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
 
 @pytest.mark.ci
 def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
-    shard = in_memory(2)
+    shard = with_one_write(2)
     master, replica = shard.nodes
     for number in range(5):  # The replica gives a sign of life between two keys.
         master.command("SET", f"key{number}", "value")
     shard.settle()
     shard.slow_down_loads(TIMEOUT_MS // 2)
-    restart(replica)
+    restart_empty(replica)
     shard.until(lambda: master.replication.feed.replicas)
     shard.run(2 * TIMEOUT_MS)
     assert not replica.shard.has_data and not master.shard.is_stepping_down
@@ -174,14 +174,13 @@ def test_a_master_outbids_the_config_epoch_of_its_predecessor() -> None:
 
 @pytest.mark.ci
 def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_change_of_slots() -> None:
-    shard = in_memory(2)
+    shard = with_one_write(2)
     master, replica = shard.nodes
     shard.cut(master)
     master.engine.context.unassign_slot(100)
     shard.until(lambda: master.shard.shard_config.position > replica.shard.shard_config.position)
     shard.world.network.reset(stream_end(master, replica))  # The stream's end never arrives.
-    master.cut_power()
-    master.start()
+    restart_empty(master)
     shard.repair()
     shard.elected([replica])
     assert shard.values(replica) == [1]
@@ -189,7 +188,7 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
 
 @pytest.mark.ci
 def test_a_replica_that_has_changed_its_replication_id_counts_again() -> None:
-    shard = in_memory(2)
+    shard = with_one_write(2)
     master, replica = shard.nodes
     replica.command("DEBUG", "CHANGE-REPL-ID")
     reply = shard.write(master, 2)
@@ -272,20 +271,10 @@ def _writes_within_a_second(harness: ShardHarness, node: Node | None = None) -> 
     harness.until(lambda: reply.has_left, 1000 - (harness.world.now_ms - began_ms))
 
 
-@pytest.mark.parametrize(
-    ("appendfsync", "order", "gap_ms"),
-    [
-        ("always", (2, 1, 0), 700),
-        ("always", (1, 0, 2), 0),
-        ("everysec", (0, 1, 2), 2500),
-        ("everysec", (2, 1, 0), 2500),
-    ],
-)
+@pytest.mark.parametrize(("order", "gap_ms"), [((2, 1, 0), 700), ((1, 0, 2), 0), ((0, 1, 2), 2500)])
 @pytest.mark.slow
-def test_the_master_is_elected_again_after_a_shutdown_of_the_shard(
-    appendfsync: str, order: tuple[int, ...], gap_ms: int
-) -> None:
-    harness = ShardHarness(appendonly=True, appendfsync=appendfsync, cluster_node_timeout=2 * TIMEOUT_MS)
+def test_the_master_is_elected_again_after_a_shutdown_of_the_shard(order: tuple[int, ...], gap_ms: int) -> None:
+    harness = ShardHarness(cluster_node_timeout=2 * TIMEOUT_MS)
     _shut_down_together(harness)
     for index in order:
         harness.run(gap_ms)

@@ -48,7 +48,7 @@ def repair(shard: ShardHarness, *nodes: Node) -> None:
     ("fail", "settings", "name"),
     [
         (fail_file, {"appendfsync": "always"}, "aof"),
-        (fail_file, {"appendfsync": "everysec"}, "aof"),
+        (fail_file, {"appendonly": False}, "aof"),
         (fail_snapshot, {"appendonly": False}, "rdb"),
         (fail_nodes_conf, {"appendonly": False}, "nodes.conf"),
     ],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.records import FenceReason, format_shard_config
+from cluster.durability.records import MODES, FenceReason, format_shard_config
 from cluster.errors import CommandError
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness, set_mode
@@ -39,13 +39,15 @@ def test_the_switch_is_refused_until_an_absent_node_is_removed(mode: str) -> Non
 
 
 @pytest.mark.ci
-def test_a_member_refuses_any_value_but_that_of_its_master() -> None:
+def test_a_replica_of_a_durable_shard_refuses_every_value_since_its_own_may_be_undecided() -> None:
     master, replica, _ = ShardHarness().nodes
-    for mode in ("no", "on-request"):
+    for mode in MODES:
         with pytest.raises(CommandError, match="Send this command to the master"):
             switch(replica, mode)
     assert replica.settings.durable_writes == "yes"
-    assert [switch(replica, "yes"), switch(master, "no"), switch(replica, "no")] == [b"OK"] * 3
+    assert switch(master, "no") == b"OK"
+    master.world.run(200)
+    assert switch(replica, "no") == b"OK"
 
 
 @pytest.mark.parametrize("mode", ["on-request", "yes"])
@@ -60,28 +62,38 @@ def test_a_replica_of_an_ordinary_shard_refuses_to_promise(mode: str, in_file: s
     assert switch(replica, "no") == b"OK"
 
 
-def ignored_by(node: Node) -> bytes:
-    return bytes(node.command("CLUSTER", "INFO")).partition(b"durable_ignored_setting:")[2].partition(b"\r")[0]
-
-
-@pytest.mark.parametrize("order", ["no", "yes"])
-@pytest.mark.slow
-def test_a_value_without_effect_is_shown_also_after_a_promotion_until_a_command_decides(order: str) -> None:
-    shard = ordinary_shard()
-    master, successor, _ = shard.nodes
-    set_mode(successor, "yes")
-    shard.until(lambda: successor.has_logged("durable-writes yes has no effect"))
-    assert (ignored_by(master), ignored_by(successor)) == (b"", b"yes")
-    fail_over(successor, "TAKEOVER")
-    shard.until(lambda: len(successor.replication.feed.replicas) == 2 and accepts_queries(successor))
-    assert (successor.settings.durable_writes, ignored_by(successor)) == ("no", b"yes")
-    assert switch(successor, order) == b"OK"
-    assert (successor.shard.is_active, ignored_by(successor)) == (order == "yes", b"")
+def shard_with_yes_in_the_files_of_its_replicas() -> ShardHarness:
+    shard = ShardHarness(durable_writes="no")
+    for node in shard.nodes[1:]:
+        node.directives["durable_writes"] = "yes"
+        node.kill()
+        node.start()
+    shard.run(TIMEOUT_MS)
+    shard.settle()
+    assert not any(node.shard.is_active for node in shard.nodes)
+    return shard
 
 
 @pytest.mark.ci
-def test_the_replicas_of_a_new_durable_shard_warn_of_no_ignored_value() -> None:
-    assert not [line for line in ShardHarness(shards=2).logs() if "has no effect" in line]
+def test_durable_writes_in_the_configuration_of_a_promoted_replica_makes_the_shard_durable() -> None:
+    shard = shard_with_yes_in_the_files_of_its_replicas()
+    fail_over(shard.nodes[1], "TAKEOVER")
+    shard.until(lambda: all(node.shard.is_bound and node.admits_clients() for node in shard.nodes))
+    assert shard.nodes[1].leads
+
+
+@pytest.mark.ci
+def test_a_promoted_replica_with_durable_writes_acknowledges_no_write_alone_and_logs_the_remedy() -> None:
+    shard = shard_with_yes_in_the_files_of_its_replicas()
+    master, successor, other = shard.nodes
+    master.kill()
+    other.kill()
+    fail_over(successor, "TAKEOVER")
+    shard.until(lambda: successor.has_logged("CONFIG SET durable-writes no"))
+    with pytest.raises(CommandError, match="CLUSTERDOWN"):
+        successor.command("SET", "key", "value")
+    assert switch(successor, "no") == b"OK"
+    shard.until(lambda: accepts_queries(successor))
 
 
 @pytest.mark.ci
@@ -133,16 +145,17 @@ def test_a_master_announces_only_those_steps_of_a_new_shard_that_it_has_saved(un
 
 
 @pytest.mark.ci
-def test_no_ends_a_new_shard_that_its_master_cannot_save() -> None:
-    shard = ordinary_shard()
+@pytest.mark.parametrize("has_aof", [False, True])
+def test_no_ends_a_new_shard_that_its_master_cannot_save(has_aof: bool) -> None:
+    shard = ShardHarness(durable_writes="no", appendonly=has_aof)
     master = shard.nodes[0]
-    master.command("CONFIG", "SET", "appendfsync", "everysec")  # With `always`, an ordinary master exits.
     master.disk.is_failing = True
     set_mode(master, "yes")
     shard.run(2 * TIMEOUT_MS)
     with pytest.raises(CommandError, match=r"cannot save nodes\.conf"):
         master.command("GET", "key")
     assert switch(master, "no") == b"OK"
+    shard.run(12_000)  # An ordinary node exits if it cannot begin its AOF within ten seconds.
     assert master.command("GET", "key") is None
 
 
@@ -244,8 +257,8 @@ def test_yes_replaces_the_record_of_an_end_also_on_a_master_without_replicas() -
 
 
 @pytest.mark.ci
-def test_a_replica_ignores_its_own_setting_also_after_its_promotion() -> None:
-    shard = ordinary_shard()
+def test_a_replica_drops_the_value_of_a_former_shard_at_its_promotion() -> None:
+    shard = ShardHarness(durable_writes="no")
     replica = shard.nodes[1]
     set_mode(replica, "yes")
     assert not replica.durability.is_wanted

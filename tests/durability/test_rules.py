@@ -11,7 +11,7 @@ from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.world import World
 from cluster.slots.ranges import SlotRange
-from tests.durability.harness import IN_MEMORY, SLOT, TIMEOUT_MS, ShardHarness
+from tests.durability.harness import SLOT, TIMEOUT_MS, WITHOUT_FILES, ShardHarness, restart_empty
 from tests.support.simulated import entry, fail_over, meet, replicate
 
 ALWAYS: dict[str, int | bool | str] = {"appendonly": True, "appendfsync": "always"}
@@ -390,12 +390,11 @@ def test_a_shard_config_is_one_word_of_nodes_conf() -> None:
 
 @pytest.mark.ci
 def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidate() -> None:
-    shard = ShardHarness(3, **IN_MEMORY)
+    shard = ShardHarness(3)
     master, empty, other = shard.nodes
     shard.cut(master)
     other.command("CONFIG", "SET", "cluster-replica-no-failover", "yes")
-    empty.kill()
-    empty.start()
+    restart_empty(empty)
     term, acks = empty.shard.term, shard.acks_of(empty)
     shard.until(lambda: MessageKind.PRE_VOTE in [note.kind for note in shard.notes_of(empty)[-1:]])
     for supporter in (master, other):
@@ -429,8 +428,8 @@ def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
 
 
 @pytest.mark.ci
-def test_with_appendfsync_always_a_member_acknowledges_only_what_is_on_its_disk() -> None:
-    shard = ShardHarness(2, **ALWAYS)
+def test_a_member_acknowledges_only_what_is_on_its_disk_whatever_its_configuration() -> None:
+    shard = ShardHarness(2, **WITHOUT_FILES)
     master, replica = shard.nodes
     replica.disk.sync_ms = 100
     reply = shard.write(master, 1)
@@ -447,20 +446,7 @@ def test_with_appendfsync_always_a_member_acknowledges_only_what_is_on_its_disk(
 
 @pytest.mark.ci
 @pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
-def test_a_member_counts_only_for_what_its_file_has(index: int) -> None:
-    shard = ShardHarness(2, appendfsync="everysec")
-    member = shard.nodes[index]
-    member.disk.is_failing = True
-    reply = shard.write(shard.nodes[0], 1)
-    shard.run(200)
-    assert member.is_running and shard.values(member) == [1] and not reply.has_left
-    member.disk.is_failing = False
-    shard.until(lambda: reply.has_left)
-
-
-@pytest.mark.ci
-@pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
-def test_with_appendfsync_always_a_member_whose_disk_fails_goes_on_and_does_not_count(index: int) -> None:
+def test_a_member_whose_disk_fails_goes_on_and_does_not_count(index: int) -> None:
     shard = ShardHarness(2, **ALWAYS)
     shard.nodes[index].disk.is_failing = True
     reply = shard.write(shard.nodes[0], 1)
@@ -468,15 +454,6 @@ def test_with_appendfsync_always_a_member_whose_disk_fails_goes_on_and_does_not_
     assert shard.nodes[index].is_running and not reply.has_left
     shard.nodes[index].disk.is_failing = False
     shard.until(lambda: reply.has_left)
-
-
-@pytest.mark.ci
-def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
-    shard = ShardHarness(2, appendonly=False)
-    master, replica = shard.nodes
-    replica.disk.is_failing = True
-    reply = shard.write(master, 1)
-    shard.until(lambda: reply.has_left, 20)
 
 
 # -- slots and config epochs ------------------------------------------------------------------------------

@@ -1,17 +1,18 @@
-"""The log integrity of a member's append-only file, and members that fail a command."""
+"""The append-only file that a durable shard implies, its log integrity, and members that fail a command."""
 
 from __future__ import annotations
 
+import re
 from itertools import pairwise
 from unittest import mock
 
 import pytest
 
 from cluster.durability.records import LogIntegrity
-from cluster.node.durable.adapter import DurableMode
-from cluster.simulation.machines.node import DIR, Node
+from cluster.errors import CommandError
+from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.network import Endpoint
-from tests.durability.harness import Reply, ShardHarness, adapter_of, edit_log
+from tests.durability.harness import WITHOUT_FILES, Reply, ShardHarness, edit_log, set_mode
 
 
 def write_that_fails_on(shard: ShardHarness, replica: Node, value: int) -> Reply:
@@ -34,113 +35,116 @@ def restart(shard: ShardHarness, node: Node) -> None:
     shard.until(lambda: not node.is_loading)
 
 
-@pytest.mark.ci
-def test_members_acknowledge_during_the_first_rewrite_and_promise_nothing_until_it_ends() -> None:
-    shard = ShardHarness(appendfsync="always")
+def cut_all_power(shard: ShardHarness) -> None:
     for node in shard.nodes:
-        node.child_ms = 500
-        node.command("CONFIG", "SET", "appendonly", "no")
-        node.command("CONFIG", "SET", "appendonly", "yes")
-    reply = shard.write(shard.nodes[0], 1)
-    shard.until(lambda: reply.has_left, 100)
-    assert {node.shard.storage for node in shard.nodes} == {LogIntegrity.LOST}
-    shard.until(lambda: {node.shard.storage for node in shard.nodes} == {LogIntegrity.INTACT})
-
-
-@pytest.mark.ci
-def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch: pytest.MonkeyPatch) -> None:
-    shard = ShardHarness(appendfsync="always")
-    replica = shard.nodes[1]
-    replica.command("CONFIG", "SET", "appendonly", "no")  # The configuration file still says yes.
-    shard.cut(replica)
-    write_file = DurableMode._write_file
-    with monkeypatch.context() as patch:  # The process ends before its first write to the file.
-        patch.setattr(
-            DurableMode, "_write_file", lambda self: replica.kill() if self is adapter_of(replica) else write_file(self)
-        )
-        restart(shard, replica)
-    assert not replica.is_running
-    for _ in range(2):
-        restart(shard, replica)
-        shard.run(100)
-        assert replica.shard.has_data and replica.shard.integrity is LogIntegrity.LOST
-
-
-def move(shard: ShardHarness, node: Node, directory: str) -> None:
-    """Move a member's files. It must promise nothing before the rewrite has ended."""
-    node.child_ms = 200
-    node.disk.make_directory(directory)
-    for command in (("CONFIG", "SET", "dir", directory), ("BGREWRITEAOF",)):
-        node.command(*command)
-        shard.run(100)
-        assert node.shard.storage is LogIntegrity.LOST
-    shard.until(lambda: node.shard.storage is LogIntegrity.INTACT)
-
-
-@pytest.mark.ci
-def test_a_shard_that_has_moved_to_new_directories_survives_a_crash_of_all_members() -> None:
-    shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
-    for value, node in enumerate(shard.nodes):
-        reply = shard.write(shard.nodes[0], value)
-        move(shard, node, "/elsewhere")
-        node.directives["dir"] = "/elsewhere"
-        assert reply.has_left
-
-    for node in shard.nodes:
-        node.kill()
+        node.cut_power()
     for node in shard.nodes:
         node.start()
     shard.until(lambda: not any(node.is_starting for node in shard.nodes))
 
-    assert shard.values(shard.elected(shard.nodes)) == [0, 1, 2]
+
+@pytest.mark.ci
+@pytest.mark.parametrize("mode", ["yes", "on-request"])
+def test_durable_writes_survive_power_failures_of_all_members_without_configured_persistence(mode: str) -> None:
+    shard = ShardHarness(durable_writes=mode, no_appendfsync_on_rewrite=True, **WITHOUT_FILES)
+    for value in (1, 2):
+        master = shard.elected(shard.nodes)
+        shard.settle()
+        master.child_ms = 1000
+        master.command("BGREWRITEAOF")
+        shard.write(master, value)
+        shard.settle()
+        cut_all_power(shard)
+    assert shard.values(shard.elected(shard.nodes)) == [1, 2]
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("moves", "start"), [(["/elsewhere"], DIR), (["/elsewhere", DIR], "/elsewhere")])
-def test_a_member_does_not_trust_the_file_in_a_former_directory(moves: list[str], start: str) -> None:
-    shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
-    replica = shard.nodes[1]
-    for directory in moves:
-        replica.disk.make_directory(directory)
-        # The former file is closed before the move, so only nodes.conf can tell that it is outdated.
-        for setting in (("appendonly", "no"), ("dir", directory), ("appendonly", "yes")):
-            replica.command("CONFIG", "SET", *setting)
-        shard.until(lambda: replica.shard.storage is LogIntegrity.INTACT)
-    shard.cut(replica)
-    replica.directives["dir"] = start
+def test_a_new_shard_serves_only_after_the_first_aof_rewrite_and_then_keeps_the_earlier_writes_too() -> None:
+    shard = ShardHarness(durable_writes="no", **WITHOUT_FILES)
+    master = shard.nodes[0]
+    shard.write(master, 1)
+    for node in shard.nodes:
+        node.child_ms = 500
+    set_mode(master, "yes")
+    shard.run(400)
+    assert not master.admits_clients() and not any(map(shard.acks_of, shard.nodes))
+    shard.until(master.admits_clients)
+    cut_all_power(shard)
+    assert shard.values(shard.elected(shard.nodes)) == [1]
 
+
+@pytest.mark.ci
+def test_a_member_acknowledges_nothing_until_nodes_conf_promises_its_aof() -> None:
+    shard = ShardHarness(2, durable_writes="no", **WITHOUT_FILES)
+    master, replica = shard.nodes
+    replica.child_ms = 300
+    set_mode(master, "yes")
+    shard.run(200)
+    assert replica.shard.is_active and replica.server.bus is not None
+    with mock.patch.object(replica.server.bus, "has_synced_durable_record", lambda: False):
+        shard.run(600)
+        assert replica.shard.storage is LogIntegrity.INTACT and not shard.acks_of(replica)
+    shard.until(master.admits_clients)
+
+
+@pytest.mark.ci
+def test_a_member_that_had_no_aof_loads_its_snapshot_instead_of_an_old_aof_and_then_begins_a_new_one() -> None:
+    """nodes.conf is as Hashslot 0.8 has left it after ``appendonly no``."""
+    shard = ShardHarness(appendonly=False)
+    master, replica, _ = shard.nodes
+    old_aof = {path: data for path, data in replica.disk.files(DIR).items() if "appendonly" in path}
+    shard.write(master, 1)
+    shard.settle()
+    replica.command("SAVE")
+    shard.cut(replica)
+    replica.shard.storage = LogIntegrity.LOST
+    replica.shard.save()
+    record = replica.state.durable_record.encode()
+    replica.kill()
+    nodes_conf = re.sub(rb"(?<=durableShard )\S+", record, replica.synced_nodes_conf().encode())
+    replica.disk.replace_files(DIR, replica.disk.files(DIR) | old_aof | {NODES_CONF: nodes_conf})
+
+    for _ in range(2):
+        replica.start()
+        shard.until(lambda: not replica.is_starting and replica.shard.storage is LogIntegrity.INTACT)
+        shard.run(10)
+        assert shard.values(replica) == [1] and replica.shard.integrity is LogIntegrity.LOST
+        replica.cut_power()
+    assert replica.server.aof_adapter.has_loaded_aof
+
+
+@pytest.mark.ci
+def test_a_member_does_not_trust_its_aof_if_nodes_conf_names_another_directory() -> None:
+    """Hashslot 0.8 has written ``durableDir`` after CONFIG SET dir."""
+    shard = ShardHarness()
+    replica = shard.nodes[1]
+    shard.cut(replica)
+    replica.kill()
+    replica.disk.write(NODES_CONF, replica.synced_nodes_conf().encode() + b"vars durableDir 0badc0de\n")
     for _ in range(2):
         restart(shard, replica)
         shard.run(100)
         assert replica.shard.has_data and replica.shard.integrity is LogIntegrity.LOST
 
 
-@pytest.mark.slow
-def test_a_member_saves_its_state_in_both_directories_after_a_change_of_dir() -> None:
-    shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
-    replica = shard.nodes[1]
-    first = f"{replica.settings.dir}/nodes.conf"
-    before = replica.disk.read(first)
-    replica.disk.make_directory("/elsewhere")
-
-    replica.command("CONFIG", "SET", "dir", "/elsewhere")
-    shard.run(300)
-
-    assert before != replica.disk.read(first, is_synced=True) == replica.disk.read("/elsewhere/nodes.conf")
-
-
 @pytest.mark.ci
-def test_a_member_also_saves_its_state_in_an_intermediate_directory() -> None:
-    replica = ShardHarness(appendfsync="always", enable_protected_configs=True).nodes[1]
-    for directory in ("/second", "/third"):
-        replica.disk.make_directory(directory)
-        replica.command("CONFIG", "SET", "dir", directory)
-        replica.command("CLUSTER", "SAVECONFIG")
-    before = replica.disk.read("/second/nodes.conf")
+def test_config_set_cannot_weaken_or_move_the_aof_until_durable_writes_end() -> None:
+    shard = ShardHarness(enable_protected_configs=True, **WITHOUT_FILES)
+    changes = {"appendonly": "no", "appendfsync": "everysec", "no-appendfsync-on-rewrite": "yes", "dir": "/elsewhere"}
+    for node in shard.nodes[:2]:
+        node.disk.make_directory("/elsewhere")
+        for name, value in changes.items():
+            with pytest.raises(CommandError, match=f"'{name}'.*A durable shard syncs each write"):
+                node.command("CONFIG", "SET", name, value)
+        assert node.command("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always", "dir", DIR) == b"OK"
+        assert not node.server.config.unsaved()
+    reply = shard.write(shard.nodes[0], 1)
+    shard.until(lambda: reply.has_left, 20)
 
-    replica.command("CLUSTER", "BUMPEPOCH")
-
-    assert before != replica.disk.read("/second/nodes.conf", is_synced=True) == replica.disk.read("/third/nodes.conf")
+    set_mode(shard.nodes[0], "no")
+    shard.until(lambda: all(node.settings.appendfsync == "no" for node in shard.nodes))
+    assert all(node.server.config.unsaved() == ["appendonly"] for node in shard.nodes)
+    assert shard.nodes[0].command("CONFIG", "SET", "appendonly", "no") == b"OK"
 
 
 @pytest.mark.ci

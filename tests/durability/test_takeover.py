@@ -9,8 +9,8 @@ from cluster.durability.records import FenceReason
 from cluster.durability.takeover import INQUIRY_MS
 from cluster.errors import CommandError
 from cluster.simulation.machines.node import Node
-from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies, set_mode
-from tests.durability.test_elections import in_memory, restart, take_epoch
+from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies, restart_empty, set_mode
+from tests.durability.test_elections import restart, take_epoch, with_one_write
 from tests.support.simulated import entry, fail_over, log_key, meet, numbers_on, replicate
 
 # -- the hearing ------------------------------------------------------------------------------------------
@@ -81,9 +81,9 @@ def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None
 
 @pytest.mark.ci
 def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> None:
-    shard = in_memory()
+    shard = with_one_write()
     master, initiator, other = shard.nodes
-    restart(initiator, other)
+    restart_empty(initiator, other)
     assert not shard.values(initiator)
     fail_over(initiator, "TAKEOVER")
     shard.run(INQUIRY_MS + 200)
@@ -158,12 +158,12 @@ def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
 
 @pytest.mark.ci
 def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
-    shard = in_memory()
+    shard = with_one_write()
     initiator = shard.nodes[1]
     shard.cut(initiator)
     fail_over(initiator, "TAKEOVER")
     shard.elected([initiator])
-    restart(initiator)
+    restart_empty(initiator)
     shard.run(2 * TIMEOUT_MS)
     assert not initiator.shard.leads
     fail_over(initiator, "TAKEOVER")
@@ -291,13 +291,13 @@ def test_a_member_with_more_data_replaces_an_initiator_that_has_not_served() -> 
 
 @pytest.mark.ci
 def test_a_master_that_restarts_empty_in_the_middle_of_yes_does_not_erase_its_replicas() -> None:
-    shard = in_memory()
+    shard = with_one_write()
     master, *replicas = shard.nodes
     set_mode(master, "no")
     shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
     set_mode(master, "yes")
     shard.until(lambda: all(node.shard.is_active for node in replicas))
-    restart(master)
+    restart_empty(master)
     with pytest.raises(CommandError, match="could erase replica"):
         take_over_alone(shard, master)
     shard.until(lambda: not master.shard.unjoined_replicas())

@@ -123,8 +123,6 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
 
     settings = ask("settings", read_settings, ()) or {}
     cluster_info = call_text(node.link, "CLUSTER", "INFO")
-    if info_field(cluster_info, "durable_storage"):
-        info += call_text(node.link, "INFO", "unsaved")
     try:
         indexes = read_indexes(node.link) if node.slots else {}
     except (HiddenIndexes, ReplyError) as refusal:

@@ -14,7 +14,6 @@ def describe_plain_ports(context: Context, addresses: Sequence[Address], master_
     """Print the plain ports of a new cluster, and return those that serve clients."""
     plain: dict[Address, Address] = {}
     names = set()
-    lacks_files = False
     try:
         for address in addresses:
             link = context.connect(address)
@@ -22,7 +21,6 @@ def describe_plain_ports(context: Context, addresses: Sequence[Address], master_
             if found is not None and found.port:
                 plain[address] = found
                 names.add(read_setting(link, "cluster-plain-name"))
-                lacks_files |= read_setting(link, "appendonly") == "no"
     except AdminError:
         return []  # The cluster was made nevertheless.
     if not plain:
@@ -36,7 +34,4 @@ def describe_plain_ports(context: Context, addresses: Sequence[Address], master_
         console.line(f"   They also answer as Sentinels, for the master '{names.pop()}'.")
     else:
         console.warn("[WARNING] The nodes differ in cluster-plain-name. Sentinel clients need the same name on all.")
-    if lacks_files:
-        console.line("   Acknowledged writes survive a failover, but not a crash of most nodes. For that, set on all")
-        console.line("   nodes: appendonly yes, appendfsync always.")
     return list(plain.values())

@@ -81,7 +81,6 @@ def readwrite(client: Session, argv: list[bytes]) -> bytes:
 def cluster_info(client: Session, argv: list[bytes]) -> bytes:
     server = client.server
     text = "\r\n".join(info_lines(cluster_state(client), server.settings.compat_mode)) + "\r\n" + server.shard.info()
-    text += "" if server.durable_adapter is None else server.durable_adapter.ignored_info()
     text += "" if server.bootstrap is None else server.bootstrap.info()
     text += "" if server.sharing is None or server.sharing.users is None else server.sharing.users.info()
     text += "" if server.events is None else server.events.info()

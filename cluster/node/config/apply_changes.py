@@ -24,6 +24,7 @@ from cluster.node.clients.listening import (
     raise_descriptor_limit,
 )
 from cluster.node.config.checks import check_bus_protection, check_durable_writes, check_token_source
+from cluster.node.config.directives import DURABLE_SETTINGS
 from cluster.node.config.directory_change import DirectoryChange
 from cluster.node.process.proc_title import set_title
 from cluster.node.tls.context import contexts_for
@@ -119,6 +120,8 @@ class SettingsListeners:
         on_change("commandlog-large-reply-max-len", self._slow_log_length)
         on_change("latency-tracking", server.conditions.refresh)
         on_change("proto-max-bulk-len", self._bulk_length)
+        for name in ("dir", *DURABLE_SETTINGS):
+            on_change(name, lambda: server.shard.check_persistence())  # noqa: PLW0108 - server.shard changes.
         on_change("dir", DirectoryChange(server).apply)
         on_change("appendonly", server.aof_adapter.appendonly_changed)
         on_change("aof-disable-auto-gc", server.aof.rewrites.remove_history)

@@ -454,6 +454,8 @@ VALKEY_DEFAULTS: Final[dict[str, object]] = {
     "repl_backlog_size": 10 * _MIB,
     "syslog_ident": "valkey",
 }
+DURABLE_SETTINGS: Final = {"appendonly": True, "appendfsync": "always", "no-appendfsync-on-rewrite": False}
+"""The values that these directives have while a node is in a durable shard."""
 REDIS_FAILOVER_DEFAULTS: Final[dict[str, object]] = {"cluster_crash_timeout": 0}
 """The defaults under ``failover-behavior redis``. Failovers without a directive read Settings.fails_over_like_redis."""
 REDIS_IMAGE_DEFAULTS: Final[dict[str, object]] = {

@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Final
 
-from cluster.durability.records import LogIntegrity
 from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
@@ -52,5 +51,4 @@ class DiskMonitor:
             self._old_failures = aof.rewrites.failures
             return aof.write_error
         has_failed = not aof.rewrites.last_ok and aof.rewrites.failures > self._old_failures
-        is_file_overdue = has_failed and self._engine.shard.storage is not LogIntegrity.LOST
-        return self.file_error or (errno.EIO if is_file_overdue else 0)
+        return self.file_error or (errno.EIO if has_failed else 0)

@@ -93,8 +93,8 @@ class ShardHooks:
         """Return the position and the shard configuration for a snapshot, or nothing."""
         return ""
 
-    def file_switched(self) -> None:
-        """Record that CONFIG SET has changed ``appendonly``."""
+    def check_persistence(self) -> None:
+        """Raise ConfigError if CONFIG SET must not change how and where the append-only file is written."""
 
     def file_begun(self) -> None:
         """Write the position into a new append-only file."""

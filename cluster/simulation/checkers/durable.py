@@ -3,7 +3,7 @@
 - A term has one master. Once a successor is elected, the old master answers no new request. A master gives up a slot in
   which it has keys only through a migration.
 - A member votes once per term, persists the vote before sending it, and requests no votes from other shards.
-- A member acknowledges nothing from a term older than its own, and only data that it has persisted as configured.
+- A member acknowledges nothing from a term older than its own, and only data that is synced in its append-only file.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.durability.records import LogIntegrity, MessageKind, decode_shard_message
+from cluster.durability.records import MessageKind, decode_shard_message
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Message, MessageType, Module
@@ -121,7 +121,7 @@ class DurableElections(Rule):
         for term in map(int, _ACKNOWLEDGED_TERM.findall(data)):
             if term < node.shard.term:
                 self.world.fail(f"{node} acknowledges term {term} in term {node.shard.term}")
-            if _safety_of_file(node) < node.shard.storage:
+            if not _has_synced_file(node):
                 self.world.fail(f"{node} acknowledges writes that its append-only file lacks")
 
 
@@ -138,10 +138,10 @@ def _has_saved_vote(node: Node, term: int, chosen: str) -> bool:
     return saved is not None and (int(saved["term"]) > term or (int(saved["term"]), saved["chosen"]) == (term, chosen))
 
 
-def _safety_of_file(node: Node) -> LogIntegrity:
+def _has_synced_file(node: Node) -> bool:
     aof = node.server.aof
     if aof.state is not AofState.ON or not aof.last_write_ok or aof.buffer_bytes:
-        return LogIntegrity.LOST
+        return False
     file = node.process.descriptors[aof.descriptor]
     assert isinstance(file, OpenFile)
-    return LogIntegrity.INTACT if len(file.inode.synced_data) == len(file.inode.data) else LogIntegrity.WRITTEN
+    return len(file.inode.synced_data) == len(file.inode.data)

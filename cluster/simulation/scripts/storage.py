@@ -51,7 +51,7 @@ _RARE_MOMENTS: Final = (
     """,
     f"""
     # The empty snapshot of FLUSHALL names no place in the stream, which may never get the command.
-    set appendonly no; {_MEMBERS}; slow-disk master 10
+    {_MEMBERS}; slow-disk master 10
     meanwhile until master empty, wait 15, kill master; flush master; wait 1000
     """,
     f"""
@@ -62,20 +62,6 @@ _RARE_MOMENTS: Final = (
     f"""
     # A member does not trust a file that is truncated.
     set appendfsync always; {_MEMBERS}; kill member; tear-file member 1000
-    """,
-    f"""
-    # A member acknowledges nothing while nodes.conf promises a file that it has given up.
-    set appendfsync always; {_MEMBERS}; break-disk member; send member CONFIG SET appendonly no; wait 300; kill member
-    """,
-    f"""
-    # nodes.conf promises a synced file only after the sync.
-    set appendfsync always; {_MEMBERS}; send replicas0 CONFIG SET appendfsync everysec; name replicas0 =both; wait 200
-    slow-disk both 20; send both CONFIG SET appendfsync always; wait 30; lose-unsynced both
-    """,
-    f"""
-    # A start syncs its bookmark, so that a power cut brings back none of an outdated file.
-    {_MEMBERS}; send member CONFIG SET appendonly no; wait 200; partition member
-    {_restart("member")}; wait 150; {_restart("member", "lose-unsynced")}
     """,
     """
     # A rewrite syncs the old file before the next one begins, and deletes it after the manifest has dropped it.

@@ -22,7 +22,6 @@ HEARTBEAT_MS: Final = 700
 FORGE_MS: Final = 20
 REPEAT_MS: Final = 300
 _SAVED_POSITION: Final = re.compile(rb"\*3\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r\n\$\d+\r\n\w+:(\d+):(\d+):[\w:-]+\r\n")
-_OTHER_DIR: Final = "/elsewhere"
 
 
 # Commands ---------------------------------------------------------------------------------------------------------
@@ -105,16 +104,6 @@ def rejoin(world: World, nodes: list[Node]) -> Iterator[Wait]:
         yield Wait(REPEAT_MS)
 
 
-def change_dir(node: Node) -> None:
-    """Let a process write its further files to another directory.
-
-    Its next start finds the files that it leaves behind.
-    """
-    node.disk.make_directory(_OTHER_DIR)
-    node.disk.edited.add(DIR)
-    node.try_command("CONFIG", "SET", "dir", _OTHER_DIR)
-
-
 def look(world: World, nodes: list[Node]) -> None:
     """Let a second client of each item read it from these nodes."""
     for client in world.clients.all:
@@ -195,7 +184,6 @@ STEPS: Final[Steps] = {
     "switch-until-accepted": switch_until_accepted,
     "introduce": introduce,
     "rejoin": rejoin,
-    "change-dir": for_each(change_dir),
     "look": look,
     "cut-at-bookmark": cut_at_saved_position,
     "misspell": for_each(misspell),

@@ -225,7 +225,6 @@ def on_one_host(world: World) -> None:
         says=[
             "Check durable shards",
             "3 of 3 members. It survives the failure of 1",
-            "survives a power failure",
             *OTHERS,
         ],
         never_says="It stops if host",

@@ -110,21 +110,6 @@ def test_unresponsive_members_of_a_durable_shard_are_found(state: str, severity:
     assert finding.severity is severity and remedy in finding.advice
 
 
-@pytest.mark.parametrize(
-    ("fields", "remedy"),
-    [
-        ("aof_enabled:1 durable_storage:memory", "BGREWRITEAOF"),
-        ("aof_enabled:1 durable_storage:synced unsaved_directives:dir,hz", "CONFIG REWRITE"),
-        ("aof_enabled:1 durable_storage:synced unsaved_directives:hz", ""),
-        ("aof_enabled:0 durable_storage:memory", ""),
-    ],
-)
-def test_an_unfinished_move_of_a_durable_member_is_found(fields: str, remedy: str) -> None:
-    *others, last = facts_of(healthy())
-    findings = examine([*others, with_info(last, "durable_state:ok", *fields.split())])
-    assert [remedy in finding.advice for finding in findings] == [True] * bool(remedy)
-
-
 @pytest.mark.parametrize(("reason", "remedy"), [("removed", "CLUSTER RESET"), ("superseded", "CLUSTER REPLICATE")])
 def test_a_node_that_has_stopped_in_its_durable_shard_gets_one_finding(reason: str, remedy: str) -> None:
     *others, last = facts_of(healthy())

@@ -264,9 +264,9 @@ def test_create_refuses_before_any_change(row: Row) -> None:
         apart,
         durable("ABC"),
         plain_port("ABC"),
-        plain_port("B", cluster_plain_name="other", appendonly="no"),
+        plain_port("B", cluster_plain_name="other"),
         sends=ANY,
-        says=["differ in cluster-plain-name", "appendfsync always"],
+        says=["differ in cluster-plain-name"],
     ),
     succeeds(
         "plain ports with three masters",

@@ -19,7 +19,6 @@ SERVING = "[OK] Plain ports, for clients without cluster support: 10.0.0.1:6379"
         (["0 jobs", "0 jobs"], 1, [], 0),
         (["6379 jobs", "6380 jobs"], 1, [f"{SERVING} 10.0.0.2:6380", "for the master 'jobs'"], 2),
         (["6379 jobs", "6379 mymaster"], 1, [SERVING, "differ in cluster-plain-name"], 2),
-        (["6379 jobs", "6379 jobs no"], 1, [SERVING, "'jobs'", "not a crash of most nodes", "appendonly yes"], 2),
         (["6379 jobs", "6379 jobs"], 2, ["they need one master, and there are 2"], 0),
     ],
 )
@@ -30,8 +29,8 @@ def test_the_plain_ports_are_named_with_their_problems(
     settings = {cluster.add(f"10.0.0.{index + 1}", 7000).address: text.split() for index, text in enumerate(nodes)}
 
     def config_get(node: ModelNode, command: Sequence[bytes]) -> list[bytes]:
-        values = [*settings[node.address], "yes"]
-        names = (b"cluster-plain-port", b"cluster-plain-name", b"appendonly")
+        values = settings[node.address]
+        names = (b"cluster-plain-port", b"cluster-plain-name")
         return [command[2], values[names.index(command[2])].encode()]
 
     monkeypatch.setattr(ModelNode, "do_config", config_get)

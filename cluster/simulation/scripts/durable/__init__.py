@@ -17,9 +17,8 @@ _DENSE: Final = (
 """Many faults take long to heal. So the clusters and the values are small."""
 
 SCENARIOS: Final = {
-    "durable": Scenario("random faults in durable shards with appendfsync always", only=f"{_SHAPES} aof-always"),
-    "durable-everysec": Scenario("the same with appendfsync everysec", only=f"{_SHAPES} aof-everysec"),
-    "durable-memory": Scenario("the same without files", only=f"{_SHAPES} no-files"),
+    "durable": Scenario("random faults in durable shards", only=f"{_SHAPES} aof-always"),
+    "durable-implied": Scenario("the same with a configuration that has no persistence", only=f"{_SHAPES} no-files"),
     "durable-resharding": Scenario(
         "slots move between durable shards whose nodes fail",
         only="two-durable-shards aof-always reshard",

@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.simulation.scenario import Scenario
-from cluster.simulation.scripts.durable.setup import IN_MEMORY, PATIENT, beginning
+from cluster.simulation.scripts.durable.setup import PATIENT, WITHOUT_FILES, beginning
 
 _LAG: Final = "cut node0 node2; burst 300 40; wait 300"
 """Only node1 gets the master's writes."""
@@ -12,17 +12,11 @@ _NO_WITNESS: Final = "start node1; wait 1800; expect node1 node2 not-leading"
 
 _WITNESSES: Final = (
     f"""# A member that starts without its data is no witness.
-    {_LAG}; partition node0; cut-power node1; wait 0..300; {_NO_WITNESS}""",
+    {_LAG}; partition node0; cut-power node1; erase node1 data; wait 0..300; {_NO_WITNESS}""",
     """# A master that starts without its data does not go on as the master.
-    kill node0; start node0; burst 300; expect-commits node1 node2 2000""",
+    kill node0; erase node0 data; start node0; burst 300; expect-commits node1 node2 2000""",
 )
 _STORAGE: Final = (
-    f"""# A member whose first rewrite has not ended is no witness.
-    send node1 CONFIG SET appendonly no; {_LAG}; child-time node1 1000
-    send node1 CONFIG SET appendonly yes; wait 100; partition node0; cut-power node1; child-time node1 20
-    {_NO_WITNESS}""",
-    f"""# A member that no longer syncs each write is no witness after a restart.
-    send node1 CONFIG SET appendfsync everysec; {_LAG}; partition node0; cut-power node1; {_NO_WITNESS}""",
     """# A member that has failed a command acknowledges nothing until its next full sync.
     cut node0 node2; writes off; wait 100; misspell node1 APPEND; writes on; burst 500
     expect-log node1 'has failed here' 500; expect-commits node0 2500; cut-power node0; repair-network; wait 1000""",
@@ -35,8 +29,6 @@ _FILES: Final = (
     copy-folder node1; {_LAG}; partition node0; stop node1; put-back node1 data; {_NO_WITNESS}""",
     f"""# A member whose file has lost its end is no witness.
     {_LAG}; partition node0; cut-power node1; cut-at-bookmark node1 node2 50; {_NO_WITNESS}""",
-    f"""# A member that starts from the file in its former dir is no witness.
-    change-dir node1; send node1 BGREWRITEAOF; wait 100; {_LAG}; partition node0; kill node1; {_NO_WITNESS}""",
     """# A member keeps its old file until its new data has a position. A snapshot can come without one.
     misspell node1 node2 durable-bookmark; new-history node0; until node1 node2 loading; cut-power node0
     wait 600; cut-power node1 node2; start node1 node2; expect-commits node1 node2 3000""",
@@ -65,16 +57,18 @@ _DISKS: Final = """# A master whose disk fails resigns, and counts again after t
     repair-disk node0; wait 2000; name replicas0 =others; partition master0; expect-commits others 3000"""
 
 SCENARIOS: Final = {
-    "durable-witness": Scenario(
-        "the only replica with the latest writes loses them", _WITNESSES, beginning=beginning(IN_MEMORY)
-    ),
-    "durable-storage": Scenario("a replica changes its file or fails a command", _STORAGE, beginning=beginning()),
+    "durable-witness": Scenario("the replica with the latest writes loses them", _WITNESSES, beginning=beginning()),
+    "durable-storage": Scenario("a replica fails a command", _STORAGE, beginning=beginning()),
     "durable-files": Scenario(
         "members start from outdated or truncated files",
         _FILES,
-        beginning=beginning("set rdbchecksum no; set enable-protected-configs yes; load-time 100"),
+        beginning=beginning("set rdbchecksum no; load-time 100"),
     ),
-    "durable-blackout": Scenario("a whole durable shard loses power", _BLACKOUTS, beginning=beginning()),
+    "durable-blackout": Scenario(
+        "a whole durable shard loses power, and its configuration has no persistence",
+        _BLACKOUTS,
+        beginning=beginning(WITHOUT_FILES),
+    ),
     "durable-full-syncs": Scenario(
         "a master loses power during full syncs and writes", _FULL_SYNCS, beginning=beginning()
     ),

@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.simulation.scenario import Scenario
-from cluster.simulation.scripts.durable.setup import IN_MEMORY, VALKEY, beginning
+from cluster.simulation.scripts.durable.setup import VALKEY, beginning
 
 _MINORITIES: Final = (
     """# Members change one at a time, so a minority cannot shrink into a majority.
@@ -15,7 +15,7 @@ _MINORITIES: Final = (
 )
 _PAIRS: Final = """# A change of slots is no change of members. So the last of two members is a sufficient witness.
     partition node1; send node0 CLUSTER DELSLOTS 5000; wait 50; send node0 CLUSTER ADDSLOTS 5000; wait 100..500
-    cut-power node0; wait 100; start node0; repair-network; expect-commits node1 5000"""
+    cut-power node0; erase node0 data; wait 100; start node0; repair-network; expect-commits node1 5000"""
 _REPLACEMENTS: Final = (
     """# A new replica takes the place of a dead member, and does not raise the majority.
     send node3 CLUSTER REPLICATE NO ONE; wait 700; kill node2; wait 600..1200
@@ -37,7 +37,7 @@ SCENARIOS: Final = {
     "durable-pairs": Scenario(
         "the last of two members has missed a change of slots",
         (_PAIRS,),
-        beginning=beginning(IN_MEMORY, shards="2:yes"),
+        beginning=beginning(shards="2:yes"),
     ),
     "durable-replacements": Scenario(
         "dead replicas are replaced, and not forgotten", _REPLACEMENTS, beginning=beginning(VALKEY, shards="4:yes")

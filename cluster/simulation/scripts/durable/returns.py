@@ -13,9 +13,6 @@ _RETURNS: Final = (
     expect-commits all 1500; expect-no-log node1 node2 {_NO_COPY}""",
     """# A shard that cannot serve does not wait for repl-diskless-sync-delay.
     send all CONFIG SET repl-diskless-sync-delay 5; new-history node0; expect-commits node0 2700""",
-    """# A member acknowledges during the rewrite that follows appendonly yes.
-    send node1 CONFIG SET appendonly no; wait 100; partition node2; child-time node1 2000
-    send node1 CONFIG SET appendonly yes; child-time node1 20; wait 100; expect-commits node0""",
     """# A replica connects anew if it hears its master on the bus, and not on the link.
     stall-links node0 data 6000; burst 100; expect-commits node0 2700""",
     """# A master removes a member that has left only if the other members can commit that.

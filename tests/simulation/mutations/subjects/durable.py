@@ -204,12 +204,12 @@ MUTATIONS = [
         1,
     ),
     Mutation(
-        "durable-trusts-old-file",
-        "cluster/durability/storage.py",
-        "        self._proven = min(self._proven, _configured(shard.ctx.settings))\n",
-        "        self._proven = _configured(shard.ctx.settings)\n",
-        "a member trusts its old file while the first rewrite runs",
-        "durable-storage",
+        "durable-ignores-its-file",
+        "cluster/node/durable/adapter.py",
+        "if engine.storage.has_file:",
+        "if False:",
+        "a member with appendonly no in its configuration starts without its append-only file",
+        "durable-blackout",
     ),
     Mutation(
         "durable-skips-a-command",
@@ -218,7 +218,6 @@ MUTATIONS = [
         "        return []\n",
         "a replica goes on after a failed command",
         "durable-storage",
-        2,
     ),
     Mutation(
         "durable-snapshot-without-position",

@@ -130,20 +130,11 @@ MUTATIONS = [
     Mutation(
         "durable-trusts-truncated-file",
         "cluster/durability/storage.py",
-        "if self._shard.is_active and self._proven is LogIntegrity.INTACT:",
+        "if self.has_file:",
         "if False:",
         "a member whose file has lost its end counts as a witness",
         "durable-files",
         1,
-    ),
-    Mutation(
-        "durable-trusts-former-dir",
-        "cluster/durability/storage.py",
-        "if (directory := self._shard.ctx.settings.dir) != self._directory:",
-        "if False:",
-        "a member trusts the file that it has left behind in another folder",
-        "durable-files",
-        2,
     ),
     Mutation(
         "durable-drops-old-file",
@@ -152,7 +143,7 @@ MUTATIONS = [
         "return False",
         "a member replaces its file by one without a position",
         "durable-files",
-        3,
+        2,
     ),
     # The return of a majority
     Mutation(
@@ -173,22 +164,13 @@ MUTATIONS = [
         1,
     ),
     Mutation(
-        "durable-rewrite-stops-writes",
-        "cluster/durability/storage.py",
-        " or self._shard.storage is LogIntegrity.LOST",
-        " or not self._shard.ctx.settings.appendonly",
-        "a member acknowledges nothing during its first rewrite",
-        "durable-returns",
-        2,
-    ),
-    Mutation(
         "durable-waits-for-tcp",
         "cluster/durability/stream_watchdog.py",
         "(is_unresponsive and master.repl_offset > link.read_offset)",
         "False",
         "a replica keeps a stalled link after a partition",
         "durable-returns",
-        3,
+        2,
     ),
     Mutation(
         "durable-uncommittable-change",
@@ -197,7 +179,7 @@ MUTATIONS = [
         "True",
         "a master begins a change of members that the answering nodes cannot commit",
         "durable-returns",
-        4,
+        3,
     ),
     Mutation(
         "durable-reset-keeps-place",
@@ -256,7 +238,7 @@ MUTATIONS = [
         "pass  #",
         "a replica that has changed its replication id ignores all marks",
         "durable-returns",
-        6,
+        5,
     ),
     Mutation(
         "durable-forgotten-replica-counts",

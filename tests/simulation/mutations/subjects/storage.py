@@ -57,27 +57,8 @@ MUTATIONS = [
         _MEMBER,
         "is_stored = server.bus.has_synced_durable_record()",
         "is_stored = True",
-        "a member acknowledges while nodes.conf promises a file that it has given up",
-        "storage-timings",
-        8,
-    ),
-    Mutation(
-        "unsynced-file-is-intact",
-        _MEMBER,
-        "LogIntegrity.INTACT if aof.has_synced(aof.position) else LogIntegrity.WRITTEN",
-        "LogIntegrity.INTACT",
-        "nodes.conf promises a synced file before the file is synced",
-        "storage-timings",
-        9,
-    ),
-    Mutation(
-        "no-sync-after-load",
-        _MEMBER,
-        "aof.make_durable()  # No power",
-        "pass  # No power",
-        "a power cut brings back the bookmark of an outdated file",
-        "storage-timings",
-        10,
+        "a member acknowledges while nodes.conf does not promise its file",
+        test="tests/durability/test_storage.py::test_a_member_acknowledges_nothing_until_nodes_conf_promises_its_aof",
     ),
     Mutation(
         "wrong-setting-erases-position",
@@ -130,7 +111,7 @@ MUTATIONS = [
         "pass  # The link can close",
         "a promoted replica begins a load, and answers LOADING for ever",
         "storage-timings",
-        43,
+        34,
     ),
     Mutation(
         "flushall-snapshot-has-place",
@@ -236,7 +217,7 @@ MUTATIONS = [
         "keep_last=False",
         "a rewrite deletes the writes that have come since its fork",
         "storage-timings",
-        11,
+        8,
     ),
     Mutation(
         "first-rewrite-logs-nothing",
@@ -254,7 +235,7 @@ MUTATIONS = [
         "self._aof.descriptor >= 0)\n        [_unlink(directory.path(old.name)) for old in manifest.history]\n",
         "a rewrite deletes the old files while the manifest still lists them",
         "storage-timings",
-        11,
+        8,
     ),
     Mutation(
         "file-not-synced",
@@ -263,7 +244,7 @@ MUTATIONS = [
         "",
         "a base, a manifest or a snapshot gets its name before its content is on disk",
         "storage-timings",
-        11,
+        8,
     ),
     Mutation(
         "folder-not-synced",
@@ -272,7 +253,7 @@ MUTATIONS = [
         "",
         "a power cut brings back the former manifest or snapshot",
         "storage-timings",
-        11,
+        8,
     ),
     Mutation(
         "received-file-not-synced",
@@ -397,7 +378,7 @@ MUTATIONS = [
         "aof.flush(force=True)  # A power",
         "a power cut leaves a gap between two incr files",
         "storage-timings",
-        11,
+        8,
     ),
     Mutation(
         "old-temporary-file-reused",
@@ -406,7 +387,7 @@ MUTATIONS = [
         "pass  # A power",
         "a power cut brings back the writes of a rewrite that was given up",
         "storage-timings",
-        12,
+        9,
     ),
     Mutation(
         "start-opens-first-increment",
