@@ -33,7 +33,7 @@ def restart_with(node: Server, tail: bytes) -> None:
 @pytest.mark.slow
 def test_durable_writes_survive_kill_of_all_members_with_default_settings() -> None:
     with DurableCluster() as cluster:
-        assert cluster.nodes[0].call("SET", "order", "paid") == "OK"
+        assert cluster.nodes[0].call("SET", "order", "paid") == b"OK"
         for step in (Server.kill9, Server.start):
             for node in cluster.nodes:
                 step(node)

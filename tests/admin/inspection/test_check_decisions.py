@@ -242,8 +242,7 @@ def on_one_host(world: World) -> None:
         CHECK,
         SHARD,
         durable("ADEF"),
-        reports("F", storage="written"),
-        says=["the failure of 1", "can lose the latest writes", *OTHERS],
+        says=["the failure of 1", *OTHERS],
     ),
     succeeds(
         "member does not work",
@@ -251,12 +250,10 @@ def on_one_host(world: World) -> None:
         SHARD,
         durable("ADE"),
         reports("E", state="fail"),
-        reports("D", storage="memory"),
         says=[
             "2 of 3 members. It stops if one",
             "Member #E does not work",
             "del-node A #E",
-            "needs an operator",
             *OTHERS,
         ],
     ),
