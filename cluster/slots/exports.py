@@ -43,6 +43,7 @@ UNSENT_BYTES_MAX: Final = 65536
 """Writes are paused only when no more than this waits for the socket, unless a setting allows more."""
 CANCELLED: Final = "Cancelled by the operator"
 NOT_OWNED: Final = "Slots are no longer owned by this node"
+_KEYS_LOST: Final = "The target has lost the keys, and has accepted writes to the slots since"
 
 
 class State(enum.Enum):
@@ -285,7 +286,7 @@ class Export(Job):
     def _granted(self) -> None:
         link = self.link
         if self._has_heard(wire.DONE):
-            self._release(self.entry.slots)
+            self._release(self.entry.slots, _KEYS_LOST if self._has_heard(wire.KEYS_LOST) else "")
         elif self._has_heard(wire.UNKNOWN):
             self._take_back("The target's shard has lost the keys")
         elif self._goes_by_claims:

@@ -13,6 +13,9 @@ a node timeout if clients are waiting, and after ``repl-timeout`` if it already 
 waits for its majority. The wait for the target's own disk is unbounded too, because the source may hold the only
 persistent copy.
 
+If B has claimed the slots and then lost its data, it denies the migration only while the slots are empty. Once it has
+accepted writes it keeps them, as Redis would, and tells the source to save the former keys before it deletes them.
+
 If target B fails and its promoted replica B1 finds the entry COMPLETE, B1 is *in doubt*, as in two-phase commit: it
 cannot know whether the slots were granted. It waits for the source's RESUME, or infers the outcome from the bus
 (grant_inference.py).
@@ -68,6 +71,8 @@ class Import(Job):
         """Begin a migration with its link, or resume one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
+        self.has_only_new_keys = False
+        """True if the shard has no trace of this migration, so that clients have written any key of its slots."""
         self._is_granted = self._has_probed = False
         self._inference = GrantInference(ctx, entry)
         self._check_save: Callable[[], bool] | None = None
@@ -262,7 +267,7 @@ class Import(Job):
             # Also without a link, the job stays until the save, because nodes.conf repeats its claim only that long.
             if not ((self.link is None or self._is_stored()) and self._check_save()):
                 return
-            self._send(wire.DONE)
+            self._send(wire.DONE, *[wire.KEYS_LOST] * self.has_only_new_keys)
         elif self.link is not None and self._age_ms() < self._ctx.settings.cluster_node_timeout:
             return  # Valkey takes a link that ends before the claim arrives for a failure. It closes the link itself.
         self._end()
@@ -276,7 +281,12 @@ class Import(Job):
         ctx, entry = self._ctx, self.entry
         if self.link is not None:
             if mine := entry.slots & ctx.owners.mine():  # A successor can have the slots without the keys.
-                if ctx.data.size_of(mine).keys:
+                has_keys = ctx.data.size_of(mine).keys
+                if has_keys and self.has_only_new_keys:
+                    self._log("has ended. This shard keeps the slots, but has lost their former keys.", is_warning=True)
+                    self._enter(State.CONFIRMING)
+                    return
+                if has_keys:
                     self._record(entry._replace(phase=Phase.DISCARDED))
                     self._enter(State.DELETING)
                     return

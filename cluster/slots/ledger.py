@@ -81,7 +81,7 @@ TRANSITIONS: Final = frozenset(
         ("import", Phase.DISCARDED, Phase.DISCARDED),  # The shard owns some of the slots, whose keys stay.
         ("import", Phase.SUCCESS, Phase.FAILED),  # A claim on the bus has cost the target the keys.
         ("import", Phase.FAILED, Phase.DISCARDED),  # RESUME finds that the shard has the slots without all keys.
-        ("import", None, Phase.DISCARDED),  # The same, after the ledger was lost.
+        ("import", None, Phase.DISCARDED),  # The same, after a restart from files that predate the import.
     }
 )
 """The changes of phase that a node may decide, as (side, old phase, new phase).

@@ -39,6 +39,8 @@ RESUME: Final = b"RESUME"
 """In place of ESTABLISH: the source has granted this attempt, and asks for the outcome."""
 DONE: Final = b"DONE"
 """The target's shard has the slots, and its working replicas have the keys."""
+KEYS_LOST: Final = b"KEYS-LOST"
+"""The word after DONE if the shard has lost the keys, and keeps the slots for the writes that it has accepted since."""
 UNKNOWN: Final = b"UNKNOWN"
 """The target's shard lacks the keys of this attempt, and will never take the slots in it."""
 ABORT: Final = b"ABORT"
@@ -96,7 +98,7 @@ class Link:
         if word == ABORT:
             self.failure = self.failure or b" ".join(words[1:])[:300].decode("utf-8", "replace") or "No cause given"
         elif word in _MESSAGES:
-            self.messages.add(word)
+            self.messages.update((word, KEYS_LOST) if words[1:] == [KEYS_LOST] else (word,))
 
 
 class AppendToLedger(NamedTuple):

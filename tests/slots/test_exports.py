@@ -41,6 +41,18 @@ def test_atomic_migration_source_keeps_its_keys_until_the_target_confirms_the_im
     assert not bench.engine.is_busy
 
 
+@pytest.mark.parametrize(("answer", "unconfirmed"), [([wire.DONE], 0), ([wire.DONE, wire.KEYS_LOST], SLOTS)])
+def test_atomic_migration_source_saves_its_keys_first_if_the_target_keeps_the_slots_without_them(
+    answer: list[bytes], unconfirmed: int
+) -> None:
+    bench = granted()
+    bench.link.hear(answer)
+    bench.run()
+    assert (bench.engine.restriction.obsolete, bench.engine.restriction.unconfirmed) == (SLOTS, unconfirmed)
+    bench.delete_keys()
+    assert bench.phase is (Phase.FAILED if unconfirmed else Phase.SUCCESS)
+
+
 def test_atomic_migration_source_pauses_writes_only_after_its_send_buffer_has_drained() -> None:
     bench = source()
     bench.link.unsent_bytes = UNSENT_BYTES_MAX + 1

@@ -11,6 +11,7 @@ from cluster.slots.imports import FRESH_MS
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import Master, Size
 from cluster.slots.migration_effects import Restrict
+from cluster.slots.migration_requests import Greeting
 from cluster.slots.shard_rules import DURABLE, ORDINARY
 from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Harness
 
@@ -196,22 +197,16 @@ def test_cleanup_of_an_interrupted_atomic_slot_import_deletes_no_keys_of_slots_t
     assert bench.engine.restriction == Restrict(hidden=SLOTS & ~own, obsolete=SLOTS & ~own)
 
 
-def test_promoted_replica_that_missed_an_import_gives_up_its_slots_and_keys_on_syncslots_resume() -> None:
-    bench = Harness(SLOTS)
-    bench.keys = 1
-    bench.greet(resumes=True)
-    bench.delete_keys()
-    assert (bench.owners.own, bench.sent) == (0, [wire.UNKNOWN])
-
-
 @pytest.mark.parametrize(("keys", "own", "answer"), [(1, SLOTS, wire.DONE), (0, 0, wire.UNKNOWN)])
-def test_restarted_migration_target_keeps_slots_with_new_writes_under_failover_behavior_redis(
+def test_migration_target_without_a_record_keeps_the_slots_on_syncslots_resume_only_if_it_has_accepted_writes(
     keys: int, own: int, answer: bytes
 ) -> None:
     bench = Harness(SLOTS)
-    bench.settings.failover_behavior, bench.keys = "redis", keys
-    bench.greet(resumes=True)
+    bench.link = bench.engine.resume(Greeting(PEER.node_id, NAME, SLOTS, None), bench.now_ms)
+    bench.keys = keys  # A write can follow RESUME in the same event-loop iteration.
+    bench.run()
     assert (bench.owners.own, bench.sent, bench.engine.restriction.obsolete) == (own, [answer], 0)
+    assert bench.last_message[1:] == (wire.KEYS_LOST,) * keys
 
 
 def test_syncslots_resume_for_an_old_attempt_reports_success_if_a_later_attempt_imported_the_slots() -> None:
