@@ -82,9 +82,13 @@ def on_header(ctx: Context, sender: Node, header: Header) -> None:
         )
 
 
-def on_pause_request(ctx: Context, link: Link, sender: Node | None) -> None:
-    """Pause clients' writes because a replica of this master asks for it (MFSTART)."""
-    if sender is None or sender.master is not ctx.state.myself:
+def on_pause_request(ctx: Context, link: Link, sender: Node | None, master_id: str | None = None) -> None:
+    """Pause clients' writes because a replica of this master asks for it (MFSTART).
+
+    ``master_id`` is the master that the request names. It can overtake the news of CLUSTER REPLICATE.
+    """
+    myself = ctx.state.myself
+    if sender is None or not (sender.master is myself or (master_id == myself.node_id and myself.is_master)):
         return
     reset(ctx)
     ctx.state.manual.end_ms = ctx.now_ms + ctx.settings.cluster_manual_failover_timeout
@@ -98,8 +102,8 @@ def on_pause_request(ctx: Context, link: Link, sender: Node | None) -> None:
 def register(ctx: Context) -> None:
     """Register this module's message handlers and hooks."""
 
-    def handle(link: Link, sender: Node | None, _message: Message) -> None:
-        on_pause_request(ctx, link, sender)
+    def handle(link: Link, sender: Node | None, message: Message) -> None:
+        on_pause_request(ctx, link, sender, message.header.master_id)
 
     ctx.handlers[MessageType.MFSTART] = handle
     ctx.hooks.on_header.append(lambda sender, header: on_header(ctx, sender, header))

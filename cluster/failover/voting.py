@@ -17,6 +17,7 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.failure_detection.failure_detector import clear_suspicion, is_down
 from cluster.gossip.nodes import Node
+from cluster.gossip.ownership import peer_roles
 from cluster.gossip.ownership.slot_config import newer_owner
 from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageFlags, MessageType
 
@@ -33,6 +34,7 @@ def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> N
     state, header = ctx.state, message.header
     if candidate is None or candidate.is_myself or not state.myself.is_master or not state.myself.slot_count:
         return
+    _learn_master(ctx, candidate, header)
     refusal = vote_refusal(ctx, candidate, header)
     if refusal is not None:
         ctx.log(LogLevel.WARNING, f"{DENIED} to {ctx.named(candidate)}: {refusal}")
@@ -49,6 +51,16 @@ def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> N
     ctx.todo(SAVE_FSYNC)
     outgoing.send(ctx, (candidate.link,), outgoing.build_header(ctx, MessageType.FAILOVER_AUTH_ACK), EMPTY)
     ctx.log(LogLevel.WARNING, f"Failover auth granted to {ctx.named(candidate)} for epoch {state.current_epoch}")
+
+
+def _learn_master(ctx: Context, candidate: Node, header: Header) -> None:
+    """Extension: take the candidate's master from its request, which can overtake the news of CLUSTER REPLICATE.
+
+    The request is no delayed message if its epoch is the latest, and the candidate has not won that epoch.
+    """
+    is_current = candidate.config_epoch < header.current_epoch == ctx.state.current_epoch
+    if is_current and not candidate.slot_count and peer_roles.names_new_master(ctx, candidate, header):
+        peer_roles.learn_role(ctx, candidate, header)
 
 
 def vote_refusal(ctx: Context, candidate: Node, header: Header) -> str | None:

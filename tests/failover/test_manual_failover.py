@@ -277,6 +277,14 @@ def test_mfstart_makes_the_master_pause_clients_and_send_its_offset_with_the_pau
     assert ping.header.repl_offset == 777
 
 
+def test_mfstart_that_names_the_receiver_as_master_pauses_it_before_it_has_heard_of_the_new_replica() -> None:
+    bench = given_master()
+
+    effects = bench.hear(bench.peer("n", epoch=9), MessageType.MFSTART, master_id=bench.myself.node_id)
+
+    assert of_kind(effects, PauseClients)
+
+
 def test_master_withholds_the_paused_flag_after_mfstart_while_a_migrate_command_is_running() -> None:
     bench = given_master()
     bench.data.migrating_slots = 1

@@ -79,6 +79,20 @@ def test_vote_is_denied_to_a_master() -> None:
     assert denial(bench.request(from_=bench.other)) == "it is a master node"
 
 
+@pytest.mark.parametrize("is_current", [True, False])
+def test_vote_request_tells_the_master_of_a_new_replica_unless_it_is_from_an_old_epoch(is_current: bool) -> None:
+    """CLUSTER FAILOVER directly after CLUSTER REPLICATE. The node had a greater config epoch than its master has."""
+    bench = Voter()
+    new = bench.peer("n", epoch=4)
+    bench.state.current_epoch = 4
+    claims = {"master_id": bench.other.node_id, "slots": third(2), "config_epoch": 3}
+
+    effects = bench.request(from_=new, mflags=MessageFlags.FORCEACK, current_epoch=4 + is_current, **claims)
+
+    assert receivers(effects, MessageType.FAILOVER_AUTH_ACK) == ({new} if is_current else set())
+    assert (new.master is bench.other) is is_current
+
+
 def test_vote_is_denied_to_a_replica_whose_master_is_unknown() -> None:
     bench = Voter()
     bench.state.remove_replica(bench.candidate)
