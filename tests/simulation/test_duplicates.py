@@ -85,6 +85,21 @@ def test_a_refused_copy_does_not_take_over_when_the_original_crashes() -> None:
     assert all(node.state.nodes[master.node_id].ip == master.ip for node in world.nodes[1:])
 
 
+def test_a_copy_does_not_displace_an_original_with_a_round_trip_of_600_ms() -> None:
+    world = given_cluster(cluster_node_timeout=5000)
+    original = world.nodes[0]
+    spare, before = copy_of(original), roles(world)
+    for end in original.endpoints:
+        assert end.peer is not None
+        end.late_ms = end.peer.late_ms = 300
+    world.run(4000)
+
+    spare.start()
+    world.run_until(lambda: spare.state.is_duplicate, 3000)
+
+    assert roles(world) == before
+
+
 def test_a_suspended_original_keeps_its_id() -> None:
     world = given_cluster(cluster_node_timeout=5000)
     original = world.nodes[-1]

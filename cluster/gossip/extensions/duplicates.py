@@ -7,8 +7,8 @@ Each process draws a run id and sends it in every header. The process that answe
 node. If a message names the node with another run id, its link is held while the known address is asked:
 
 * If the new run id answers there, or nothing does, the node has restarted, and the held messages are processed. A
-  process that has closed its links causes no delay, and a host that has lost power at most SILENCE_MS and a tick. That
-  wait is necessary, because such a host leaves the files that a copy has, and an idle original is silent too.
+  process that has closed its links causes no delay, and a host that has lost power SILENCE_MS and two of its round
+  trips. That wait is necessary, because such a host leaves the files that a copy has, and an idle original is silent.
 * If the former process answers, the link is ignored for good, and both processes are told. The duplicate then leaves
   the bus until it is restarted, because it would otherwise take over with old data when the original next restarts.
 
@@ -37,7 +37,8 @@ from cluster.gossip.wire.messages import Header, Message, MessageType, Module
 from cluster.net.hosts import without_colons
 
 SILENCE_MS: Final = 200
-"""An address is vacant if its host has not acknowledged a PING for this long. A busy process has a node timeout."""
+"""An address is vacant if its host has not acknowledged a PING for this long, beyond two measured round trips: one to
+connect, and one for the PING. A busy process has a node timeout."""
 REPORTED_MS: Final = 600_000
 """For this long after its last connection, a duplicate is shown in CLUSTER INFO, and not logged again."""
 MODULE_ID: Final = int.from_bytes(b"HsDouble")
@@ -157,7 +158,7 @@ class Duplicates:
         if witness is None or node.is_absent or 0 != node.run_id == dispute.header.run_id:
             return True
         silent_ms = ctx.age_ms(max(node.ping_sent_ms or dispute.since_ms, node.data_received_ms))
-        if silent_ms < SILENCE_MS:
+        if silent_ms < min(SILENCE_MS + 2 * node.round_trip_ms, max(ctx.node_timeout_ms, SILENCE_MS)):
             return False
         if silent_ms > ctx.node_timeout_ms or not (witness.inbound or _has_carried_answer(node, witness)):
             return not ctx.has_unread_input(witness)
