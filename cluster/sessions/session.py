@@ -174,6 +174,7 @@ class Session:
         "is_monitor",
         "is_plain",
         "is_script",
+        "knows_databases",
         "last_active_ms",
         "last_command",
         "lib_name",
@@ -283,6 +284,8 @@ class Session:
         self.commands_run = 0
         self.is_durable = False
         """True after CLIENT DURABLE ON."""
+        self.knows_databases = False
+        """True after SELECT or CONFIG GET cluster-databases, which a tool sends if it can migrate all databases."""
         self.is_durable_once = False
         """True if the replies of this event-loop iteration are treated like those of a durable client."""
         self.shows_data = False

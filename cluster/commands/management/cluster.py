@@ -28,6 +28,7 @@ from cluster.commands.management.cluster_shared import (
     subcommand_syntax_error,
 )
 from cluster.commands.management.debug import subcommand
+from cluster.commands.management.migrate import deleted_keys_in_doubt
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.extensions import duplicates
@@ -182,7 +183,7 @@ def cluster_countkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     ):
         if migrations.engine.ledger.slots_in(Phase.IMPORTING, Phase.COMPLETE) >> slot & 1:
             return integer(client.db.stored_slot_size(slot))
-    return integer(client.db.visible_slot_size(slot))
+    return integer(client.db.visible_slot_size(slot) + len(deleted_keys_in_doubt(client, slot)))
 
 
 @command("cluster|getkeysinslot")
@@ -191,18 +192,36 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
 
     Unlike in Redis, there may be several slots, as in ``0-99,120``. ``count`` then limits the keys of all together.
     """
-    cluster_state(client)
-    db = client.db
+    state = cluster_state(client)
     if _names_several(argv[2]):
         limit = parse_integer(argv[3])
         if limit < 0:
             raise CommandError(b"ERR Invalid slot or number of keys")
-        several = chain.from_iterable(db.visible_slot_keys(slot, limit) for slot in parse_slots(argv[2]))
+        several = chain.from_iterable(_keys_to_move(client, slot, limit) for slot in parse_slots(argv[2]))
         return bulk_array(list(islice(several, limit)))
     slot, limit = parse_integer(argv[2]), parse_integer(argv[3])
     if not 0 <= slot < SLOT_COUNT or limit < 0:
         raise CommandError(b"ERR Invalid slot or number of keys")
-    return bulk_array(db.visible_slot_keys(slot, limit))
+    if slot in state.migrating and not client.knows_databases:
+        _refuse_other_databases(client, slot)
+    return bulk_array(_keys_to_move(client, slot, limit))
+
+
+def _keys_to_move(client: Session, slot: int, limit: int) -> list[bytes]:
+    return (client.db.visible_slot_keys(slot, limit) + deleted_keys_in_doubt(client, slot))[:limit]
+
+
+def _refuse_other_databases(client: Session, slot: int) -> None:
+    """Stop a tool that would move only database 0 and then assign the slot, which deletes its other keys.
+
+    CLUSTER SETSLOT MIGRATING is too early for that, because valkey-cli asks for the databases only afterwards.
+    """
+    for database in client.db.keyspace.databases[1:]:
+        if database.visible_slot_size(slot):
+            raise CommandError(
+                b"ERR Slot %d has keys in database %d, which redis-cli would lose. Finish the migration with "
+                b"redis-cluster-cli fix, or send SELECT and move the keys of each database" % (slot, database.index)
+            )
 
 
 def _set_slots(client: Session, slots: list[int], operation: Callable[[], list[LocalEffect]]) -> bytes:

@@ -5,6 +5,10 @@ It is replicated as DEL of exactly the keys that the target acknowledged, even i
 The keys move in slices, and this server serves other clients while it waits for the target. Only writes to the slots of
 the keys under way wait. In Redis, and here in a transaction or script, all clients wait until the end.
 
+A key of a migrating slot that was sent but not acknowledged is *in doubt*: after a timeout, the target may store it
+still. If a client then deletes it here, ASK would lead to that copy. So until the slot closes, this node keeps serving
+the deleted key, lists it in CLUSTER GETKEYSINSLOT, and lets MIGRATE delete it at the target.
+
 Source: cluster.c of Redis 7.0. Units: milliseconds; expiry times are Unix time.
 """
 
@@ -108,7 +112,11 @@ def migrate(client: Session, argv: list[bytes]) -> bytes | None:
     """
     migration = _parse(client, argv)
     client.propagated_commands = []  # The DEL is added for the keys that were moved.
-    keys = [key for key in migration.keys if client.db.lookup_without_touch(key) is not None]
+    keys = [
+        key
+        for key in migration.keys
+        if client.db.lookup_without_touch(key) is not None or _is_in_doubt(client, migration, key)
+    ]
     if not keys:
         return NO_KEY
     keys.reverse()
@@ -119,6 +127,31 @@ def migrate(client: Session, argv: list[bytes]) -> bytes | None:
         return NO_KEY  # They have expired a moment ago.
     _SlicedMigration(client, migration, first, keys).begin()
     return None
+
+
+def deleted_keys_in_doubt(client: Session, slot: int) -> list[bytes]:
+    """Return the keys of the client's database that are gone here, and that MIGRATE must delete at the target."""
+    state, database = client.server.cluster, client.db
+    doubts = () if state is None else state.doubts_in(slot)
+    return sorted(key for index, key in doubts if index == database.index and database.peek(key) is None)
+
+
+def _is_in_doubt(client: Session, migration: Migration, key: bytes) -> bool:
+    state = client.server.cluster
+    return state is not None and not migration.copy and (client.db.index, key) in state.doubts_in(key_slot(key))
+
+
+def _note_doubts(client: Session, database: Database, moved: _Slice) -> None:
+    state = client.server.cluster
+    if state is None or not (state.keys_in_doubt or len(moved.accepted) < len(moved.keys)):
+        return
+    accepted = set(moved.accepted)
+    for key in moved.keys:
+        slot = key_slot(key)
+        if key in accepted:
+            state.keys_in_doubt.get(slot, set()).discard((database.index, key))
+        elif slot in state.migrating:
+            state.keys_in_doubt.setdefault(slot, set()).add((database.index, key))
 
 
 def _parse(client: Session, argv: list[bytes]) -> Migration:
@@ -200,6 +233,9 @@ def _next_slice(
     while left:
         key = left.pop()
         value = database.peek(key)
+        if value is None and _is_in_doubt(client, migration, key):
+            keys.append(key)  # RESTORE of an expired value deletes the key, and needs no further permission.
+            pieces.append(bulk_array([name, key, b"1", dump_value(b"", settings), b"REPLACE", b"ABSTTL"]))
         if value is None:
             continue  # Another client has deleted it since the command began.
         ttl = b"0"
@@ -248,6 +284,7 @@ def _delete_accepted(client: Session, migration: Migration, database: Database, 
     """Delete the keys that the target has stored."""
     if migration.copy:
         return
+    _note_doubts(client, database, moved)
     frees_later = len(moved.data) > SLICE_BYTES or moved.steps is not None
     deleted: list[bytes] = []
     try:
