@@ -50,7 +50,7 @@ def measure(scale: float, progress: Progress) -> Section:
         if not _waits_for_timeout(*run):
             record(run)
     return Section(
-        command="a client that writes all the time, default timeouts",
+        command="a client that writes all the time; default timeouts, `failover-behavior hashslot`",
         unit="s",
         rows=[Row(ending.name, outages["ours", ending], outages["real", ending]) for ending in RUNS],
         remark=(
@@ -67,7 +67,9 @@ def _waits_for_timeout(kind: Kind, ending: signal.Signals) -> bool:
 
 def outage(kind: Kind, ending: signal.Signals) -> float:
     """Return the seconds between the last write acknowledged by the old master and the first by the new one."""
-    cluster = ClusterFixture(MASTERS, 1, kind, create="none", cluster_node_timeout=NODE_TIMEOUT_MS)
+    cluster = ClusterFixture(
+        MASTERS, 1, kind, create="none", failover_behavior="hashslot", cluster_node_timeout=NODE_TIMEOUT_MS
+    )
     write_nodes_conf(cluster.nodes)
     with cluster:
         cluster.wait_ok()

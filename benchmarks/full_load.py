@@ -64,7 +64,9 @@ def measure(repetitions: int, progress: Progress) -> Section:
 
 def _run(kind: Kind) -> dict[str, float]:
     """Measure a steady load, then a manual failover, then a crash of the new master."""
-    cluster = ClusterFixture(MASTERS, 1, kind, create="none", cluster_node_timeout=NODE_TIMEOUT_MS)
+    cluster = ClusterFixture(
+        MASTERS, 1, kind, create="none", failover_behavior="hashslot", cluster_node_timeout=NODE_TIMEOUT_MS
+    )
     write_nodes_conf(cluster.nodes)
     with cluster:
         cluster.wait_ok()

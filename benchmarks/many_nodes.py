@@ -239,7 +239,8 @@ def _nodes(kind: Kind, size: int) -> Iterator[list[Server]]:
     """Start empty nodes, and kill them at the end. An orderly stop of each would cause further failovers."""
     options: dict[str, Any] = {"cluster": True, "cluster_node_timeout": NODE_TIMEOUT_MS}
     with ExitStack() as stack:
-        nodes = [_ForkedNode(**options) if kind == "ours" else make_server(kind, **options) for _ in range(size)]
+        ours: dict[str, Any] = options | {"failover_behavior": "hashslot"}
+        nodes = [_ForkedNode(**ours) if kind == "ours" else make_server(kind, **options) for _ in range(size)]
         for node in nodes:
             stack.callback(node.close)
         stack.callback(_kill, nodes)

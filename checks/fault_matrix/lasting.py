@@ -80,7 +80,7 @@ class Case(NamedTuple):
 
     def run(self, on_trace: Callable[[str], None] | None = None) -> str:
         """Return ``ok`` or ``DOWN``."""
-        world = BareWorld(1, appendfsync=self.appendfsync, **DIRECTIVES)
+        world = BareWorld(1, appendfsync=self.appendfsync, failover_behavior="default", **DIRECTIVES)
         perform(world, f"cluster {self.shards}; wait 500")
         world.on_trace = on_trace
         self._inject(world)

@@ -30,7 +30,7 @@ KEY: Final = tag_of(0)
 PREFIX: Final = "value:"
 """It makes a value easy to find in a file."""
 PAUSE_MS: Final = 1500
-"""The time that the operator takes. Crash detection replaces a master sooner, but Redis does not."""
+"""The time that the operator takes. Only ``failover-behavior hashslot`` replaces a master sooner."""
 RECORD_MS: Final = 200
 """The time between the last write and the stop. A master records the length of its AOF ten times a second, and takes a
 more recent backup for what a crash has left."""
@@ -126,15 +126,15 @@ class Case(NamedTuple):
     stop: str
     change: str
     start: str
-    behavior: str = "hashslot"
+    behavior: str = "default"
 
     def __str__(self) -> str:
-        return " | ".join(self[:5]) + " | as redis" * (self.behavior == "redis")
+        return " | ".join(self[:5]) + {"default": "", "redis": " | as redis", "hashslot": " | hashslot"}[self.behavior]
 
     @property
     def on_redis(self) -> Case:
         """The case that stands in for this one on Redis, which has neither the directive nor declared restores."""
-        return self._replace(change=self.change.removesuffix(", declared"), behavior="hashslot")
+        return self._replace(change=self.change.removesuffix(", declared"), behavior="default")
 
     # -- the procedure --------------------------------------------------------------------------------
 
@@ -222,11 +222,12 @@ class Case(NamedTuple):
 
     @property
     def winner(self) -> str:
-        """The value that the four rules choose."""
+        """The value that the rules choose."""
         is_deliberate = self.loaded != self.left or "NOSAVE" in self.stop
         if self.loaded == "empty":
             return self.of_replica
-        if CHANGES[self.change].is_declared or (is_deliberate and self.start != "late"):
+        is_replaced = self.start == "late" or self.behavior == "hashslot"
+        if CHANGES[self.change].is_declared or (is_deliberate and not is_replaced):
             return self.loaded
         return "new" if self.of_replica == "new" else self.loaded
 
@@ -266,8 +267,7 @@ class _Simulated:
         self._world = world = BareWorld(
             1, cluster_node_timeout=timeout_ms, rdbcompression=False, **PERSISTENCE[case.persistence]
         )
-        if case.behavior == "redis":
-            world.settings["failover_behavior"] = "redis"
+        world.settings["failover_behavior"] = case.behavior
         if case.mode == "cluster":
             perform(world, "cluster 2 1 1")
         else:
@@ -366,4 +366,12 @@ _DEFAULT_CASES: Final = [
     for persistences, stops, changes, start in _GROUPS
     for persistence, stop, change in itertools.product(persistences, stops, changes)
 ]
-CASES: Final = _DEFAULT_CASES + [case._replace(behavior="redis") for case in _DEFAULT_CASES if case == case.on_redis]
+CASES: Final = [
+    *_DEFAULT_CASES,
+    *(case._replace(behavior="redis") for case in _DEFAULT_CASES if case == case.on_redis),
+    *(
+        case._replace(behavior="hashslot")
+        for case in _DEFAULT_CASES
+        if (case.mode, case.start) == ("cluster", "in time") and case.stop in ("kill", "SIGTERM")
+    ),
+]

@@ -23,7 +23,7 @@ from checks.redis_suites.expected import EXPECTED_FAILURES, LEFT_OUT_FILES
 from checks.redis_suites.harness import Result
 from tests.support.real_servers import put_on_path, real_redis_missing
 
-BEHAVIORS: Final = ("hashslot", "redis")
+BEHAVIORS: Final = ("no-handover", "hashslot", "redis")
 _PACKAGES: Final = {"tclsh": "tcl", "ps": "procps", "pgrep": "procps", "kill": "procps"}
 """The programs that the tests call. Without ``ps``, they would take every server for stopped."""
 _FILES_PER_START: Final = 8
@@ -58,7 +58,7 @@ def surprises(batch: Batch, results: Sequence[Result]) -> list[str]:
     expected = [
         each
         for each in EXPECTED_FAILURES
-        if each.file in batch.files and not (each.only_by_default and batch.behavior == "redis")
+        if each.file in batch.files and not (each.only_with_handover and batch.behavior != "hashslot")
     ]
     failed = Counter((result.file, result.test) for result in results if not result.has_passed)  # Names repeat.
     allowed = Counter((each.file, each.test) for each in expected)
@@ -108,7 +108,9 @@ def main() -> int:
     parser.add_argument("names", nargs="*", help=f"files, or some of {', '.join(source.SUITES)} (default: all)")
     parser.add_argument("--source", type=Path, help="Redis 7.0.15's source (default: Debian's source package)")
     parser.add_argument(
-        "--behavior", choices=BEHAVIORS, help="failover-behavior (default: both for cluster and sentinel)"
+        "--behavior",
+        choices=BEHAVIORS,
+        help="failover-behavior (default: no-handover, then redis)",
     )
     parser.add_argument("--jobs", type=int, default=2, choices=range(1, len(_FIRST_PORTS) + 1), help="runners at once")
     parser.add_argument("--logs", type=Path, default=Path("build/redis-suites"), help="where the runners' output goes")
@@ -123,7 +125,7 @@ def main() -> int:
     if unknown := [name for name in options.names or ["type"] if not batches_of(tree, [name], "redis")]:
         parser.error(f"{tree} has no tests named {', '.join(unknown)}")
     names = options.names or [*source.SUITES]
-    batches = batches_of(tree, names, options.behavior or "hashslot")
+    batches = batches_of(tree, names, options.behavior or "no-handover")
     if options.behavior is None:
         batches += [batch for batch in batches_of(tree, names, "redis") if batch.suite in harness.MULTI_INSTANCE]
     options.logs.mkdir(parents=True, exist_ok=True)

@@ -30,8 +30,8 @@ class Expected(NamedTuple):
     file: str
     test: str
     reason: str
-    only_by_default: bool = False
-    """The test passes with ``failover-behavior redis``."""
+    only_with_handover: bool = False
+    """The test fails only with ``failover-behavior hashslot``."""
     depends_on_timing: bool = False
     """The test passes in some runs."""
 
@@ -51,12 +51,12 @@ EXPECTED_FAILURES: Final = (
         "cluster/27-endpoints",
         "Test restart will keep hostname information",
         "it looks for a restarted master first in CLUSTER SLOTS, but after the handover that node is a replica",
-        only_by_default=True,
+        only_with_handover=True,
     ),
     Expected(
         "cluster/28-cluster-shards",
         "Kill a node and tell the replica to immediately takeover",
         "the handover has already promoted the replica, which therefore refuses CLUSTER FAILOVER",
-        only_by_default=True,
+        only_with_handover=True,
     ),
 )

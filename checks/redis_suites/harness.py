@@ -40,7 +40,7 @@ def run(suite: str, files: Sequence[str], behavior: str, tree: Path, first_port:
         command += [word for test in SKIPPED_TESTS for word in ("--skiptest", test)]
     for file in files:
         command += ["--single", f"{Path(file).name}.tcl" if suite in MULTI_INSTANCE else file]
-    if behavior != "hashslot":
+    if behavior != "no-handover":
         command += ["--config", "failover-behavior", behavior]
     environment = {**os.environ, "TERM": "dumb"}  # No colours.
     if package := environment.get("HASHSLOT_PACKAGE"):

@@ -50,8 +50,8 @@ _MUTATION_PARTS: Final = 3
 _SLOW_CLUSTER_FILES: Final = {
     "04": "'cluster/04*'",
     # These two stop no node and order no failover, so one value of `failover-behavior` is enough.
-    "12": "--behavior hashslot 'cluster/12-*'",
-    "12.1": "--behavior hashslot 'cluster/12.1*'",
+    "12": "--behavior no-handover 'cluster/12-*'",
+    "12.1": "--behavior no-handover 'cluster/12.1*'",
 }
 _OTHER_CLUSTER_FILES: Final = "'cluster/0[!4]*' 'cluster/1[!2]*' 'cluster/2*'"
 

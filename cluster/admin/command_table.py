@@ -340,7 +340,7 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
     add("--server", metavar="PROGRAM", help="hashslot (default), redis-server, valkey-server or a path")
     add("--version", help="compatibility mode: redis-7.0 (default), redis-8.0 or valkey-9.1")
     add("--strict", action="store_const", const=True, help="refuse the commands and options that this version lacks")
-    add("--failover-behavior", metavar="NAME", help="redis: fail over only when, and as slowly as, Redis does")
+    add("--failover-behavior", metavar="NAME", help="hashslot (default in a cluster), no-handover or redis")
     add("--control-port", type=int, metavar="N", help="port that takes these commands as RESP (default: a free one)")
     add("--bind", metavar="IP", help="listen here, not on 127.0.0.1; beyond loopback it needs --password")
     add("--announce", metavar="HOST", help="address that the servers give to clients; needed with --bind 0.0.0.0")

@@ -21,7 +21,6 @@ from cluster.scripting.functions import ENGINE_NAME, LOAD_TIMEOUT_MS, Collection
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
-from cluster.slots.routing import Outcome
 
 _RESTORE_POLICIES: Final = (b"flush", b"append", b"replace")
 
@@ -33,10 +32,7 @@ def _syntax_error(subcommand: bytes) -> CommandError:
 
 
 def _change(client: Session, argv: list[bytes], run: Callable[[Session, list[bytes]], bytes]) -> bytes | None:
-    """Run a change of libraries. A master that waits for its replicas refuses, because their data would replace it."""
-    cluster, sharing = client.server.cluster, client.server.sharing
-    if cluster is not None and cluster.restart.lacks_data and cluster.myself.is_master:
-        raise CommandError(Outcome.CLUSTER_DOWN.value)
+    sharing = client.server.sharing
     return run(client, argv) if sharing is None else sharing.change_libraries(client, argv, run)
 
 

@@ -9,5 +9,5 @@ The modules of this directory implement the Redis Cluster specification, and its
 * Elections: eligibility.py, election_delay.py, election.py, voting.py.
 * Config epochs and replica migration: epochs.py, replica_migration.py.
 * Operator commands: operations.py, manual.py.
-* Extensions: shutdowns/, restarts/, and all others in extensions/.
+* Extensions: shutdowns/, and all others in extensions/.
 """

@@ -74,7 +74,7 @@ def on_header(ctx: Context, sender: Node, header: Header) -> None:
         return
     if MessageFlags.PAUSED in header.mflags:
         manual.master_offset = header.repl_offset
-        manual.can_start |= Condition.LACKS_DATA in header.condition  # Such a master has no stream to wait for.
+        manual.can_start |= Condition.YIELDS in header.condition  # Such a master has no stream to wait for.
         ctx.todo(Todo.HANDLE_MANUAL_FAILOVER)
         ctx.log(
             LogLevel.WARNING,

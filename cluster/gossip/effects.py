@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.gossip.nodes import Link, Node
+from cluster.gossip.nodes import Link
 from cluster.gossip.wire.messages import Message, MessageType
 from cluster.gossip.wire.publish import PublishLocal as PublishLocal  # noqa: PLC0414  # It is compiled.
 
@@ -112,34 +112,9 @@ class FinishIteration:
 
 @attrs.frozen
 class RefuseReplicas:
-    """Refuse PSYNC from all replicas, or from those at these addresses. This replaces any earlier RefuseReplicas."""
+    """Begin to refuse PSYNC from all replicas, or end that."""
 
-    everyone: bool
-    addresses: frozenset[tuple[str, int]] = frozenset()
-
-
-@attrs.frozen
-class SendFailoverCommand:
-    """Send DBSIZE to the node ``node_id``, and then call ``peer_answered``.
-
-    If that node is a replica with keys that this master has lost, it is also sent CLUSTER FAILOVER FORCE.
-    """
-
-    node_id: str
-
-
-@attrs.frozen
-class AskIfLoading:
-    """Send PING to the client port of a node, and call ``peer_is_loading`` if it answers LOADING."""
-
-    node: Node
-
-
-@attrs.frozen
-class AskForHistory:
-    """Send INFO to a node that reports no replication history on the bus. If it answers, set its ``history``."""
-
-    node: Node
+    refuses: bool
 
 
 LocalEffect: TypeAlias = (
@@ -154,9 +129,6 @@ LocalEffect: TypeAlias = (
     | PublishLocal
     | FinishIteration
     | RefuseReplicas
-    | SendFailoverCommand
-    | AskIfLoading
-    | AskForHistory
 )
 
 # -- durability ------------------------------------------------------------------------------------

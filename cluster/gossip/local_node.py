@@ -17,9 +17,6 @@ class LocalNode(Protocol):
     def replication_history(self) -> str:
         """Return the text form of the data set's replication history. It is empty after a missed command."""
 
-    def change_count(self) -> int:
-        """Return a number that grows with each write, but not with expiry or eviction."""
-
     def is_replicating(self) -> bool:
         """Return whether a master's address is set (``masterhost``), even if the link to it is down."""
 
@@ -70,20 +67,11 @@ class LocalNode(Protocol):
     def is_database_empty(self) -> bool:
         """Return whether database 0 holds no key."""
 
-    def has_visible_keys(self) -> bool:
-        """Return whether a key lies outside the slots that an atomic slot migration hides.
-
-        DBSIZE counts only such keys.
-        """
-
     def slots_under_way(self) -> int:
         """Return a bit for each slot from which a MIGRATE has sent keys that it has not deleted yet."""
 
     def has_unreplicated_writes(self) -> bool:
         """Return whether a MIGRATE or a busy script will still add to the stream, even though writes are paused."""
-
-    def was_flushed(self) -> bool:
-        """Return whether FLUSHALL or FLUSHDB has run since the data was loaded."""
 
     def populated_slots(self) -> list[int]:
         """Return the slots of database 0 that hold a key, ascending. Asked once, after loading."""

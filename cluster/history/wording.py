@@ -17,7 +17,7 @@ CAUSES: Final = {
     Cause.SHUTDOWN: "shutdown (the master stopped without handing over its role)",
     Cause.COMMAND: "command",
     Cause.EMPTY_MASTER: "empty master (the master restarted without its latest data)",
-    Cause.RESTORE: "restore (a former master started with a backup, and took its role back)",
+    Cause.RESTORE: "restore (a node started with a declared restore, and took the role)",
     Cause.EVEN_ZONES: "zone balancing (a replica took over, to spread the masters over the zones)",
     Cause.RESTART: "restart (the master of a durable shard restarted)",
     Cause.NO_MAJORITY: "no majority (the master reached too few members of its durable shard)",

@@ -67,8 +67,6 @@ class Keyspace:
         self.hidden = HiddenSlots(rng)
         self.hides_slots = False
         """True while a slot is hidden; see :meth:`hide`."""
-        self.was_flushed = False
-        """True after FLUSHALL or FLUSHDB, even if there was no key."""
         self.dirty = 0
         """Changes since the last successful save (rdb_changes_since_last_save)."""
         self.expiry_policy = ExpiryPolicy.DELETE

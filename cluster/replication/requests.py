@@ -15,7 +15,7 @@ from cluster.replication.effects import AttachReplica, Effect, Log, SendToReplic
 from cluster.replication.foreign_commands import can_run_stream
 from cluster.replication.manager import Replication
 from cluster.replication.psync import FullResync, decide_psync
-from cluster.replication.replica import Capability, RdbRequirement, Replica, ReplicaState, peer_ip, replica_name
+from cluster.replication.replica import Capability, RdbRequirement, Replica, ReplicaState, replica_name
 from cluster.replication.server_view import ReplicaSession
 from cluster.replication.state import FailoverState
 
@@ -61,9 +61,7 @@ def admit(replication: Replication, session: ReplicaSession) -> str:
         raise CommandError(b"NOMASTERLINK Can't SYNC before the durable shard has elected its master")
     if state.is_other_process(announced.node_id, announced.run_id):
         raise CommandError(OTHER_PROCESS)
-    address = (announced.ip or peer_ip(session.address), announced.listening_port)
-    addresses = {address, state.address_of_member(announced.node_id)}
-    if state.refuses_replicas or state.refused_replicas & addresses:
+    if state.refuses_replicas:
         raise CommandError(b"NOMASTERLINK Can't SYNC while a replica may have data that this master has lost")
     if announced.refusal or state.is_yielding:
         raise CommandError(announced.refusal or YIELDING_MASTER)

@@ -27,7 +27,7 @@ def rule_out_the_node_timeout(cluster: ClusterFixture) -> None:
 
 def test_writes_go_on_before_the_node_timeout_after_a_master_was_killed() -> None:
     """`python -m benchmarks outage` measures the time."""
-    with ClusterFixture(masters=MASTERS, replicas=1, **DEFAULTS) as cluster:
+    with ClusterFixture(masters=MASTERS, replicas=1, failover_behavior="hashslot", **DEFAULTS) as cluster:
         rule_out_the_node_timeout(cluster)
         master, *others = cluster.nodes
         slots = cluster.view_of(master, on=master).slots

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def cluster() -> Iterator[ClusterFixture]:
     """With this node timeout, only a manual failover happens in time."""
-    with ClusterFixture(masters=3, replicas=1, shutdown_timeout=600) as running:
+    with ClusterFixture(masters=3, replicas=1, failover_behavior="hashslot", shutdown_timeout=600) as running:
         yield running.prevent_failovers()
 
 
@@ -61,8 +61,8 @@ def test_a_rolling_restart_shows_no_error_and_loses_nothing(cluster: ClusterFixt
 
 
 @pytest.mark.ci
-def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_starts_empty_does_not() -> None:
-    with ClusterFixture(masters=1, replicas=1) as cluster:
+def test_a_declared_restore_reverses_a_handover() -> None:
+    with ClusterFixture(masters=1, replicas=1, failover_behavior="hashslot") as cluster:
         master, replica = cluster.prevent_failovers().nodes
         master.call("SET", "key", "backup")
         master.call("SAVE")
@@ -75,17 +75,12 @@ def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_sta
         assert_failover(replica.port, cause="planned-stop", lost_writes=0)
 
         snapshot.write_bytes(backup)
+        (master.directory / "nodes.conf.files").write_text("restore\n")
         master.start()
         eventually(lambda: master.call("GET", "key") == b"backup", ignore=(ReplyError,))
         assert_failover(master.port, cause="restore", loss="since-backup")
         assert_failover(replica.port, cause="planned-stop", command="SIGTERM")  # From the former master's file.
         cluster.wait_in_sync()
-
-        master.kill9()
-        snapshot.unlink()
-        master.restart()
-        eventually(lambda: replica.call("GET", "key") == b"backup", ignore=(ReplyError,))
-        assert_failover(replica.port, cause="empty-master")
 
 
 def test_a_cluster_that_stops_as_a_whole_does_not_wait(cluster: ClusterFixture) -> None:
@@ -105,7 +100,9 @@ def test_masters_that_stop_together_are_all_replaced(cluster: ClusterFixture) ->
 
 @pytest.mark.real_redis
 def test_a_replica_of_redis_takes_over_too() -> None:
-    with ClusterFixture(masters=3, replicas=1, kind=["ours"] * 3 + ["real"] * 3) as cluster:
+    with ClusterFixture(
+        masters=3, replicas=1, kind=["ours"] * 3 + ["real"] * 3, failover_behavior="hashslot"
+    ) as cluster:
         master, replica = cluster.prevent_failovers().nodes[0], cluster.nodes[3]
         master.call("CONFIG", "SET", "masterauth", "secret")
         replica.call("CONFIG", "SET", "requirepass", "secret")

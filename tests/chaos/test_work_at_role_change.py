@@ -69,7 +69,7 @@ class Shard:
             self.group, self.nodes = stack.enter_context(group), group.nodes
         else:
             masters = 3 if change.is_automatic and change.mode == "cluster" else 2 if needs_target else 1
-            settings["cluster_manual_failover_timeout"] = failover_timeout_ms
+            settings |= {"cluster_manual_failover_timeout": failover_timeout_ms, "failover_behavior": "hashslot"}
             kind, replicas = (DurableCluster, 2) if change.mode == "durable" else (ClusterFixture, 1)
             cluster = PlainShard(**settings) if change.mode == "plain" else kind(masters, replicas, **settings)
             self.cluster = stack.enter_context(cluster).prevent_failovers()

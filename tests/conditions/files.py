@@ -10,7 +10,7 @@ _ELECTION_TESTS: Final = [
     "tests/failover/test_foreign_data.py",
     "tests/failover/extensions/test_newer_data.py",
     "tests/failover/extensions/test_vote_denials.py",
-    "tests/failover/restarts/test_failback.py",
+    "tests/failover/extensions/test_declared_restore.py",
 ]
 TESTS: Final = {
     "cluster/bootstrap/discovery.py": ["tests/bootstrap/test_discovery.py"],
@@ -36,14 +36,7 @@ TESTS: Final = {
     "cluster/durability/lineage.py": ["tests/durability/test_lineage_steps.py"],
     "cluster/durability/takeover.py": ["tests/durability/test_takeover_steps.py"],
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],
-    "cluster/failover/restarts/failback.py": [
-        "tests/failover/restarts/test_failback.py",
-        "tests/failover/restarts/test_failback_steps.py",
-    ],
-    "cluster/failover/restarts/lost_data_wait.py": [
-        "tests/failover/restarts/test_lost_data_wait.py",
-        "tests/failover/restarts/test_lost_data_wait_steps.py",
-    ],
+    "cluster/failover/extensions/declared_restore.py": ["tests/failover/extensions/test_declared_restore.py"],
     "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "stale_files")],
     "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "stale_files")],
 }

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.real_redis
 
 @pytest.mark.parametrize("fits", [False, True])
 def test_redis_takes_over_and_saves_only_if_the_data_fits_below_its_maxmemory(fits: bool) -> None:
-    with ClusterFixture(1, 1, kind=["ours", "real"], save="3600 1") as cluster:
+    with ClusterFixture(1, 1, kind=["ours", "real"], failover_behavior="hashslot", save="3600 1") as cluster:
         master, replica = cluster.nodes
         master.call("MSET", "{k}large", bytes(3 << 20), "{k}unsaved", "")
         in_sync(master, replica)

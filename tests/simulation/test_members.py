@@ -79,19 +79,6 @@ def test_newcomers_join_through_a_proxy_while_the_members_have_the_shorter_list(
     assert len(world.nodes[0].settings.cluster_members) == 3
 
 
-@pytest.mark.ci
-def test_a_master_knows_a_refused_replica_by_its_id_behind_a_proxy() -> None:
-    world = machines(6, 1)
-    perform(world, f"hide-callers; start nodes; {WHOLE}")
-    replica = next(node for node in world.nodes if node.state.myself.is_replica)
-    stream = replica.master.server.replication.state
-
-    stream.refused_replicas = frozenset({(replica.ip, PORT)})
-    replica.master.command("CLIENT", "KILL", "TYPE", "replica")
-
-    world.run_until(lambda: replica.has_logged("may have data that this master has lost"), LIMIT_MS)
-
-
 def lose_disks(*nodes: Node) -> None:
     for node in nodes:
         perform(node.world, f"kill {node}; erase {node}; start {node}")

@@ -6,6 +6,7 @@ import pytest
 
 from checks.fault_matrix.world import BareWorld
 from cluster.simulation import convergence
+from cluster.simulation.checkers.roles import RESTORE
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR
@@ -56,47 +57,23 @@ def test_an_empty_replica_does_not_replace_a_late_master(behavior: str) -> None:
     assert outcome(world, "start node3; wait 8000; start node0") == ("node0", b"saved")
 
 
-def test_a_copy_of_a_masters_directory_is_no_backup_after_a_heartbeat() -> None:
-    world = cluster(repl_ping_replica_period=1)
-    disk = world.nodes[0].disk
-    copy = disk.files(DIR)
-    perform(world, "wait 1500; stop node0; expect node3 serving 1500")
-    disk.replace_files(DIR, copy)
-
-    assert outcome(world, f"send node3 SET {KEY} last; start node0") == ("node3", b"last")
-
-
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_the_snapshot_of_another_shard_is_no_backup(end: str) -> None:
     world = cluster()
     perform(world, f"send node1 SET {tag_of(6000).decode()} foreign; send node1 SAVE; {end} node0")
     perform(world, "expect node3 serving 1500")
     world.nodes[0].disk.write(SNAPSHOT, world.nodes[1].disk.read(SNAPSHOT))
+    world.nodes[0].disk.write(world.nodes[0].record_path, RESTORE)
 
     assert outcome(world, "start node0") == ("node3", b"saved")
 
 
-def test_a_master_that_restarts_at_once_yields_to_a_replica_with_the_same_persistence() -> None:
-    steps = f"send node0 SET {KEY} unsaved; wait 1300; kill node0; start node0"
+@pytest.mark.parametrize("obstacle", ["wait 1", NO_PERSISTENCE, "fill-disk node3; send node3 BGSAVE"])
+@pytest.mark.parametrize("loss", ["wait 1", "erase node0 data"])
+def test_a_restarted_master_keeps_its_role_and_data_whatever_its_replica_persists(obstacle: str, loss: str) -> None:
+    steps = f"send node0 SET {KEY} unsaved; wait 100; {obstacle}; wait 1200; kill node0; {loss}; start node0"
 
-    assert outcome(cluster(), steps) == ("node3", b"unsaved")
-
-
-@pytest.mark.parametrize("obstacle", [NO_PERSISTENCE, "fill-disk node3; send node3 BGSAVE"])
-def test_a_master_with_a_snapshot_does_not_yield_to_a_replica_that_cannot_save(obstacle: str) -> None:
-    world = cluster()
-    perform(world, f"send node0 SET {KEY} unsaved; wait 100; {obstacle}; wait 1200; kill node0; start node0")
-
-    perform(world, "expect node0 serving 4000; wait 200")
-
-    assert world.nodes[0].command("GET", KEY) == b"saved"
-    assert world.nodes[0].has_logged("does not take over: it may have weaker persistence")
-
-
-def test_a_master_that_has_lost_its_files_yields_to_a_replica_without_persistence() -> None:
-    steps = f"{NO_PERSISTENCE}; wait 200; kill node0; erase node0 data; start node0"
-
-    assert outcome(cluster(), steps) == ("node3", b"saved")
+    assert outcome(cluster(), f"{steps}; expect node0 serving 4000; repair-disk node3") == ("node0", b"unsaved")
 
 
 def test_a_stopping_successor_does_not_wait_for_the_former_master_that_stops_too() -> None:
@@ -144,12 +121,31 @@ def test_failover_behavior_redis_changes_no_role(steps: str) -> None:
     assert outcome(world, steps) == ("node0", b"saved")
 
 
-def test_doctor_reports_the_writes_that_a_failback_discards_until_their_file_is_deleted() -> None:
+@pytest.mark.parametrize("behavior", ["default", "hashslot"])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        "stop node0; wait 1500",
+        "kill node0; wait 1500",
+        "tool shutdown at:node0; until nodes exit; start node1 node2 node3; wait 9000",
+    ],
+    ids=["shutdown", "crash", "cluster-wide shutdown"],
+)
+def test_only_failover_behavior_hashslot_promotes_a_replica_where_redis_does_not(steps: str, behavior: str) -> None:
+    world = cluster(cluster_node_timeout=3000, failover_behavior=behavior)
+
+    perform(world, steps)
+
+    assert world.nodes[3].is_master is (behavior == "hashslot")
+
+
+def test_doctor_reports_the_writes_that_a_declared_restore_discards_until_their_file_is_deleted() -> None:
     world = cluster()
     former, successor = world.nodes[0], world.nodes[3]
     backup = former.disk.read(SNAPSHOT)
     perform(world, f"send node0 SET {KEY} bad; stop node0; expect node3 serving 1500; send node3 SET {KEY} discarded")
     former.disk.write(SNAPSHOT, backup)
+    former.disk.write(former.record_path, RESTORE)
 
     assert outcome(world, "start node0") == ("node0", b"saved")
 
@@ -158,16 +154,3 @@ def test_doctor_reports_the_writes_that_a_failback_discards_until_their_file_is_
     assert b"discarded" in (successor.disk.read(path) or b"") and path in doctor(world)
     successor.disk.write(path, None)
     assert path not in doctor(world)
-
-
-def test_doctor_reports_the_saved_writes_that_an_early_failover_discards() -> None:
-    world = cluster()
-    former = world.nodes[0]
-    (link,) = former.replication.feed.replicas
-    link.cursor = None  # The next write stays in the master's buffers.
-    perform(world, f"send node0 SET {KEY} discarded; send node0 SAVE; kill node0; expect node3 serving 1500")
-
-    assert outcome(world, "start node0") == ("node3", b"saved")
-
-    report = doctor(world)
-    assert any(b"discarded" in former.disk.read(path) and path in report for path in former.disk.files(DIR))

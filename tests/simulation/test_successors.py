@@ -51,18 +51,6 @@ def test_a_replica_with_too_little_memory_is_not_promoted(event: str) -> None:
     assert world.nodes[0].key_count == KEYS + 1
 
 
-@pytest.mark.parametrize(("policy", "master"), [("allkeys-lru", 0), ("noeviction", 3)])
-def test_a_master_with_an_old_snapshot_does_not_yield_to_a_replica_that_would_evict(policy: str, master: int) -> None:
-    world = filled()
-    perform(world, f"send node0 SAVE; send node3 CONFIG SET maxmemory-policy {policy}")
-    world.nodes[0].command("SET", tag_of(0), "unsaved")
-    limit(world, "node3")
-
-    perform(world, f"kill node0; start node0; expect node{master} serving 4000; wait 500")
-
-    assert world.nodes[master].key_count == KEYS + 1
-
-
 @pytest.mark.parametrize("small", [3, 4])
 def test_the_replica_with_enough_memory_takes_over_and_saves(small: int) -> None:
     world = filled("3 1 1")

@@ -137,7 +137,7 @@ def slot_ranges(masters: int) -> list[tuple[int, int]]:
 class ClusterFixture:
     """A cluster with `masters` masters and `replicas` replicas of each. The masters come first in `nodes`.
 
-    `kind` is the kind of all nodes, or a list with the kind of each.
+    `kind` is the kind of all nodes, or a list with the kind of each. Only our nodes get `failover_behavior`.
     """
 
     def __init__(
@@ -147,6 +147,7 @@ class ClusterFixture:
         kind: Kind | Sequence[Kind] = "ours",
         *,
         create: Creation = "commands",
+        failover_behavior: str = "",
         **directives: Any,
     ) -> None:
         self.masters = masters
@@ -159,6 +160,8 @@ class ClusterFixture:
         self.nodes: list[Server] = []
         for one in kinds:
             server = KINDS[one](cluster=True, **directives)
+            if failover_behavior and one == "ours":
+                server.directives["failover-behavior"] = failover_behavior
             self._stack.callback(server.close)
             self.nodes.append(server)
         self._ids: dict[int, str] = {}

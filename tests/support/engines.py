@@ -45,22 +45,16 @@ class FakeLocalNode:
     whole_stream_of: int | None = None
     full_sync_ended_ms: int = 0
     acknowledgements_ms: tuple[int, ...] = ()
-    is_flushed: bool = False
     migrating_slots: int = 0
-    hides_all_keys: bool = False
     is_link_up: bool = False
     is_complete: bool = True
     is_synchronised: bool = False
     missed_command: bool = False
     needed_bytes: int = 0
     history: str = ""
-    changes: int = 0
 
     def replication_history(self) -> str:
         return self.history
-
-    def change_count(self) -> int:
-        return self.changes
 
     def replication_offset(self) -> int:
         return self.offset
@@ -82,9 +76,6 @@ class FakeLocalNode:
 
     def has_unreplicated_writes(self) -> bool:
         return bool(self.migrating_slots)
-
-    def was_flushed(self) -> bool:
-        return self.is_flushed
 
     def whole_stream_run_id(self) -> int | None:
         return self.whole_stream_of
@@ -112,9 +103,6 @@ class FakeLocalNode:
 
     def is_database_empty(self) -> bool:
         return not self.slots_with_keys
-
-    def has_visible_keys(self) -> bool:
-        return bool(self.slots_with_keys) and not self.hides_all_keys
 
     def populated_slots(self) -> list[int]:
         return sorted(self.slots_with_keys)
@@ -255,7 +243,6 @@ class EngineHarness:
             "bus_port": sender.bus_port,
             "persistence_level": sender.persistence_level,
             "condition": sender.condition,
-            "failback_master": sender.failback_master,
             "memory_limit_kb": sender.memory_limit_kb,
             "memory_needed_kb": sender.memory_needed_kb,
             "replica_priority": sender.replica_priority,

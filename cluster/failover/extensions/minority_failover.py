@@ -19,7 +19,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.extensions import successors
 from cluster.gossip.extensions.causes import Cause, Trigger
 from cluster.gossip.failure_detection import health
-from cluster.gossip.nodes import ClusterHealth, Condition, Node
+from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.state import FOREVER_MS
 from cluster.role_gate import Change
 
@@ -66,7 +66,7 @@ class MinorityFailover:
     def _can_replace(self, master: Node) -> bool:
         """Return whether this replica may take over, and would reach a majority of masters in that role."""
         ctx, state = self._ctx, self._ctx.state
-        if Condition.LACKS_DATA in master.condition or not ctx.local_node.is_in_sync():
+        if not ctx.local_node.is_in_sync():
             return False
         votes = 1 + sum(
             not node.is_suspected for node in state.nodes.values() if node.slot_count and node is not master

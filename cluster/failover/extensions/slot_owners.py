@@ -32,8 +32,7 @@ class SlotOwners:
         return self._ctx.state.myself.config_epoch
 
     def is_master(self) -> bool:
-        state = self._ctx.state
-        return state.myself.is_master and not state.restart.lacks_data
+        return self._ctx.state.myself.is_master
 
     def open_slots_error(self) -> bytes:
         """Return an error while slots move key by key, or nothing."""

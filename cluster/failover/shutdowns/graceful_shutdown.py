@@ -2,8 +2,7 @@
 
 The master sets the STOPPING flag in its messages and sends MFSTART to a replica, which begins a manual failover
 (manual.py). Replicas that do not understand this request, such as Redis, get ``CLUSTER FAILOVER`` instead.
-successor_search.py chooses among the replicas that the role gate accepts (cluster/role_gate.py), and failback.py can
-reverse the handover.
+successor_search.py chooses among the replicas that the role gate accepts (cluster/role_gate.py).
 
 The master pauses writes only when the replica asks it to. The request may arrive after the shutdown was cancelled, and
 the replica must not take over without the writes since then. Masters that stop together take turns in the order of
@@ -34,8 +33,6 @@ class GracefulShutdown:
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
-        self.was_master = False
-        """True if this node was a master at its last announcement."""
         self._is_requested = False
 
     def announce(self, now_ms: int, *, is_stopping: bool, saves: bool = False, fails_over: bool = False) -> None:
@@ -52,7 +49,6 @@ class GracefulShutdown:
             persistence_levels.SAVES_AT_STOP if saves else persistence_levels.SAVES_NOTHING,
         )
         successors.refresh_memory(ctx)
-        self.was_master = ctx.state.myself.is_master
         outgoing.broadcast_pong(ctx, with_gossip=False)
         if ctx.state.myself.waits_to_stop:
             # In a cluster-wide shutdown, this message is the replicas' only proof of the final offset. It goes over
@@ -108,19 +104,21 @@ class GracefulShutdown:
 
 
 def on_handover_request(ctx: Context, master: Node) -> None:
-    """Take over from the master, which stops, lacks data or has a failing disk.
+    """Take over from the master, which stops or has a failing disk.
 
     The master's ``failover-behavior`` or its operator has allowed the change, so this node's setting does not count.
     It asks the role gate again because the master's knowledge of this replica may be outdated.
+
+    A master of Hashslot 0.8 also asks if it has started without its data. A refusal would make it erase this replica.
     """
     myself = ctx.state.myself
-    if Condition.LACKS_DATA in master.condition:
-        change, cause, reason = Change.YIELD_AFTER_LOSS, Cause.EMPTY_MASTER, "has started without its data"
-    elif master.is_stopping:
+    if master.is_stopping:
         change, cause, reason = Change.HANDOVER, Cause.GRACEFUL_SHUTDOWN, "is shutting down"
     else:
         change, cause, reason = Change.STEP_DOWN, Cause.STEPPED_DOWN, "cannot write to its disk"
-    if successors.objection(ctx, change, myself, master, is_requested=True, can_complete=not myself.is_stopping):
+    if Condition.YIELDS in master.condition and not myself.is_stopping:
+        cause, reason = Cause.EMPTY_MASTER, "has started without its data"
+    elif successors.objection(ctx, change, myself, master, is_requested=True):
         return
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
     manual.start(ctx, Trigger(cause))

@@ -19,7 +19,7 @@ from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection.failure_detector import is_answering
-from cluster.gossip.nodes import ClusterHealth, Condition, Node
+from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.state import Todo
 from cluster.replication.history import Order
 from cluster.settings import Settings
@@ -139,7 +139,7 @@ class ShutdownDelay:
         ):
             return False
         if node.is_master:
-            return node is ctx.state.myself.master and Condition.LACKS_DATA not in node.condition
+            return node is ctx.state.myself.master
         if order_of(node, self._history) is Order.BEHIND:
             return False  # Its offset may be the greater one, but of an earlier history.
         return not node.has_no_data and node.repl_offset >= min(self._offset, ctx.local_node.replication_offset())

@@ -15,7 +15,7 @@ import attrs
 from cluster.errors import ConfigError
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_FLAGS, Node, NodeFlags
 from cluster.gossip.nodes_conf.serializer import FLAG_NAMES, NO_FLAGS_NAME
-from cluster.gossip.nodes_conf.variables import BY_NAME, Variable
+from cluster.gossip.nodes_conf.variables import BY_NAME, RETIRED, Variable
 from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.profiles import Profile, is_word
 from cluster.keyspace.strings import atoll
@@ -79,7 +79,6 @@ class _Reader:
     """(replica, master), in the order read."""
     slots: list[tuple[Node, list[str]]] = attrs.field(factory=list)
     shard_id: str = ""
-    former_master_ids: frozenset[str] = frozenset()
     epochs: dict[str, int] = attrs.field(factory=lambda: {"currentepoch": 0, "lastvoteepoch": 0})
     variables: dict[Variable, object] = attrs.field(factory=dict)
     warnings: list[str] = attrs.field(factory=list)
@@ -104,11 +103,9 @@ class _Reader:
                 self.epochs[name.lower()] = self._number(value, _UINT64_MAX)
             elif name.lower() == "shardid" and is_node_id(value):
                 self.shard_id = value
-            elif name.lower() == "formermasters":
-                self.former_master_ids = frozenset(value.split(","))
             elif variable is not None and (parsed := variable.notation.parse(value)) is not None:
                 self.variables[variable] = parsed
-            else:
+            elif name.lower() not in RETIRED:
                 self.warnings.append(f"Skipping unknown cluster config variable '{name}'")
 
     def _read_node(self, words: list[str]) -> None:
@@ -213,7 +210,6 @@ class _Reader:
             self._assign(state, node, pieces)
         if self.shard_id:
             (self.myself.master or self.myself).own_shard_id = self.shard_id
-        state.restart.former_master_ids = self.former_master_ids
         state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
         return LoadedConfig(state, tuple(self.warnings))
 

@@ -6,13 +6,12 @@ causes a save. Redis and earlier releases skip unknown names with a warning, so 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from cluster.gossip.state import ClusterState
-from cluster.slots.ranges import bits_to_ranges, is_node_id, parse_range, ranges_to_bits
+from cluster.slots.ranges import bits_to_ranges, parse_range, ranges_to_bits
 
 
 class Notation(NamedTuple):
@@ -36,10 +35,6 @@ class Variable(NamedTuple):
         setattr(attrgetter(group)(state) if group else state, field, value)
 
 
-def _text_if(is_valid: Callable[[str], object]) -> Notation:
-    return Notation(str, lambda word: word if is_valid(word) else None)
-
-
 _TEXT: Final = Notation(str, str)
 _FLAG: Final = Notation(lambda _is_set: "1", lambda word: word == "1")
 _WORDS: Final = Notation(",".join, lambda word: tuple(word.split(",")))
@@ -57,13 +52,13 @@ VARIABLES: Final = (
     Variable("invited", "invited", _WORDS),
     Variable("stoppedReplicas", "restart.stopped_replicas", _WORDS),
     Variable("inStepFiles", "restart.in_sync_files", _WORDS),
-    Variable("lender", "restart.failback_master_id", _text_if(is_node_id)),
-    Variable("lastStop", "restart.stop_record", _text_if(re.compile(r"[0-9]{1,19}(,[0-9a-f]+)+").fullmatch)),
     Variable("members", "members_record", _TEXT),
     Variable("durableDir", "durable_directory", _TEXT),
     Variable("durableShard", "durable_record", _TEXT),
 )
-"""All but Redis's two epochs, which come last and are always written, and the two about the shard's nodes."""
+"""All but Redis's two epochs, which come last and are always written, and the id of the shard."""
+RETIRED: Final = ("lender", "laststop", "formermasters")
+"""The variables of earlier releases, which are skipped without a warning."""
 BY_NAME: Final = {variable.name.lower(): variable for variable in VARIABLES}
 values_of: Final[Callable[[ClusterState], tuple[Any, ...]]] = attrgetter(*(variable.path for variable in VARIABLES))
 """Returns the fields of all variables, in the order of the table."""

@@ -56,7 +56,8 @@ SIGNATURE: Final = b"RCmb"
 # An address has 46 bytes (NET_IP_STR_LEN). The last one is always zero, because receivers read a C string.
 # Redis reserves the 30 bytes before the plain port. They begin with Header.members, persistence level, condition,
 # former master, memory limit, needed memory, replica priority and run id.
-HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHIIIIHHHHBB2x")
+HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHH4xIIIHHHHBB2x")
+"""Hashslot 0.8 writes the four unused bytes after the condition."""
 GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHH2x")
 EXTENSION_HEADER: Final = Struct(">IH2x")
 PONG_TIMES_HEAD: Final = Struct(">QI4x")
@@ -171,7 +172,6 @@ def encode(message: Message) -> bytes:
         header.members,
         header.persistence_level,
         header.condition,
-        header.failback_master,
         header.memory_limit_kb,
         header.memory_needed_kb,
         header.replica_priority,
@@ -284,7 +284,6 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         members,
         persistence_level,
         condition,
-        failback_master,
         memory_limit_kb,
         memory_needed_kb,
         replica_priority,
@@ -321,7 +320,6 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         members=members,
         persistence_level=persistence_level,
         condition=_conditions(condition & _KNOWN_CONDITIONS),
-        failback_master=failback_master,
         memory_limit_kb=memory_limit_kb,
         memory_needed_kb=memory_needed_kb,
         replica_priority=replica_priority,

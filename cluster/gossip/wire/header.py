@@ -85,8 +85,6 @@ class Header:
     Redis leaves this and the following fields 0.
     """
     condition: Condition = NO_CONDITION
-    failback_master: int = 0
-    """The short id of the former master of the sender's shard, which has handed over its role and may fail back."""
     memory_limit_kb: int = 0
     memory_needed_kb: int = 0
     """The sender's ``maxmemory``, and the memory that its successor needs (successors.py)."""

@@ -6,14 +6,11 @@ the beginning and its checksum at the end.
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from cluster.errors import ConfigError
 from cluster.machine import MACHINE
-from cluster.persistence.aof_directory import AofDirectory
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -28,15 +25,6 @@ _EDIT_OF_0_4: Final = b"hashslot-stop\x11aiekfihldkeidoncn", b"hashslot-stop\x11
 def aof_paths(server: Server) -> list[str]:
     """Return the files in the manifest of the append-only file."""
     directory = server.aof.directory
-    return [directory.path(file.name) for file in directory.manifest.files]
-
-
-def aof_paths_in(server: Server, parent: str) -> list[str]:
-    """Return the files of the append-only file that a start would load with this ``dir``."""
-    directory = AofDirectory(server.settings, lambda _level, _text: None, lambda _errno: None)
-    directory.left_in = parent
-    with contextlib.suppress(ConfigError):
-        directory.load()
     return [directory.path(file.name) for file in directory.manifest.files]
 
 

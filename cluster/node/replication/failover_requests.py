@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster import clock, role_gate
+from cluster import role_gate
 from cluster.errors import reason_of
 from cluster.gossip.extensions import persistence_levels
 from cluster.node.replication.peer_commands import PeerConnection, Reply
-from cluster.replication.history import history_of_info
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
@@ -40,37 +38,6 @@ async def request_handover(server: Server, replica: Node) -> bool:
         await _ask(server, replica, b"BGSAVE", b"SCHEDULE")
     await _ask(server, replica, b"CLUSTER", b"FAILOVER")
     return True
-
-
-async def request_failover_if_it_has_keys(server: Server, replica: Node) -> None:
-    """Perform SendFailoverCommand. A replica sends this request too, with its master in the place of ``replica``."""
-    assert server.engine is not None and server.bus is not None
-    reply = await _ask(server, replica, b"DBSIZE")
-    has_keys = bool(reply)
-    if reply and isinstance(reply, int) and server.engine.state.restart.lacks_data:
-        reply = await _ask(server, replica, b"CLUSTER", b"FAILOVER", b"FORCE")
-    is_refused = reply is None or isinstance(reply, Exception)
-    if not str(reply).startswith(("LOADING", "BUSY")):  # Otherwise the next attempt asks again.
-        server.bus.perform(server.engine.peer_answered(replica, None if is_refused else has_keys, clock.monotonic_ms()))
-        server.bus.before_sleep()
-
-
-async def ask_if_loading(server: Server, node: Node) -> None:
-    """Perform AskIfLoading. A node that loads its data answers clients, but not the bus."""
-    assert server.engine is not None
-    with trio.move_on_after(ANSWER_S), contextlib.suppress(OSError):
-        with await PeerConnection.open(server, node.ip, node.port, uses_tls=server.settings.tls_cluster) as link:
-            (reply,) = await link.ask((b"PING",))
-        if str(reply).startswith("LOADING"):
-            server.engine.peer_is_loading(node, clock.monotonic_ms())
-
-
-async def ask_for_history(server: Server, node: Node) -> None:
-    """Perform AskForHistory. A refusal gives an empty history."""
-    with trio.move_on_after(ANSWER_S), contextlib.suppress(OSError, ValueError):
-        with await PeerConnection.open(server, node.ip, node.port, uses_tls=server.settings.tls_cluster) as link:
-            info = await link.fields_of(b"INFO", b"replication")
-        node.history = str(history_of_info(info))
 
 
 def _limit_in(reply: Reply) -> int:

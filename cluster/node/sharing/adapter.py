@@ -207,7 +207,7 @@ class Sharing:
         if client.is_master_link:  # The records may be ahead of the stream, or behind it.
             self._step_soon()
             return OK
-        if is_outside or state.restart.lacks_data:
+        if is_outside:
             indexes.reconcile()
             return OK
         with contextlib.suppress(CommandError):  # The keys are gone in any case, and the replicas must get that.

@@ -73,7 +73,7 @@ def usable_slots(server: Server) -> int:
     state = server.cluster
     assert state is not None
     is_down = state.is_down and not server.settings.cluster_allow_reads_when_down
-    if is_down or state.restart.lacks_data or server.replication.state.is_replica:
+    if is_down or server.replication.state.is_replica:
         return 0
     return ALL_SLOT_BITS & ~server.keyspace.hidden.bits & ~server.pauses.closed_slots
 

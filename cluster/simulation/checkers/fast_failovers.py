@@ -2,8 +2,8 @@
 
 In Redis, a master that returns within the node timeout keeps its role and the data that it has persisted. A replica
 that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash. If
-the master has any persistence, the replica must have its whole stream, unless a silence timeout accepts the loss. With
-``failover-behavior redis``, no master hands over or steps down.
+the master has any persistence, the replica must have its whole stream, unless a silence timeout accepts the loss. A
+handover and an early failover need a request, and with ``failover-behavior redis`` so does a step-down.
 """
 
 from __future__ import annotations
@@ -68,9 +68,15 @@ class FastFailovers(Rule):
             self._unlinked[node] = self._snapshots_ms.pop(node, 0)
         elif text.endswith(_HANDOVER_AT_SHUTDOWN) and not node.is_durable:
             self._check_files(node)
+            shutdown = node.master.server.stopping.options
+            if shutdown and not (shutdown.failover or _owns_roles(node.master)):
+                self.world.fail(f"{node.master} hands over to {node} without a request")
         elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
             self._check_files(node)
-            needs_proof = persistence_rank(node.master) and node.settings.cluster_silence_timeout <= 0
+            timeouts = node.settings.cluster_crash_timeout, node.settings.cluster_silence_timeout
+            if max(timeouts) <= 0 and not _owns_roles(node):
+                self.world.fail(f"{node} replaces {node.master} before the node timeout, without a request")
+            needs_proof = _persistence_rank(node.master) and node.settings.cluster_silence_timeout <= 0
             if needs_proof and node.replication.state.master_repl_offset < self._offsets.get(node.master, 0):
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, although it lacks writes")
             if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:
@@ -82,12 +88,18 @@ class FastFailovers(Rule):
         return not is_manual and self.world.now_ms < self._timeouts_ms.get(node.master, 0)
 
     def _check_files(self, node: Node) -> None:
-        if persistence_rank(node) < persistence_rank(node.master):
+        if _persistence_rank(node) < _persistence_rank(node.master):
             self.world.fail(
                 f"{node} replaces {node.master} before the node timeout, although it has weaker persistence"
             )
 
 
-def persistence_rank(node: Node) -> int:
+def _owns_roles(node: Node) -> bool:
+    """Return whether a node's configuration requests ``failover-behavior hashslot``, or implies it."""
+    settings = node.settings
+    return settings.failover_behavior == "hashslot" or bool(settings.cluster_members) or settings.durable_writes != "no"
+
+
+def _persistence_rank(node: Node) -> int:
     """Return 2 for a node with an append-only file, 1 for one with save points, and else 0."""
     return 2 if node.settings.appendonly else int(bool(node.settings.save))

@@ -10,6 +10,9 @@ A power failure lowers ``written`` to ``synced``, and a hole left by a failed fs
 rising. At startup, ``written`` applies with ``appendonly yes`` and a manifest; otherwise the server must load its
 snapshot.
 
+A master may instead start with a state that one of its replicas has had since the master ended (a refill), if
+this state lacks no write of the lower bound.
+
 An operator may change the files. A copied directory guarantees what it did when it was copied, unless slots have
 migrated since. A truncated file guarantees what precedes the truncation. After other edits, any value that was ever
 written is accepted.
@@ -28,7 +31,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.checkers.state_history import StateHistory, Versions
+from cluster.simulation.checkers.state_history import State, StateHistory, Versions
 from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.connection import Reply
@@ -218,10 +221,10 @@ class FileChecker(Rule):
         self._manifests: dict[Node, bool] = {}
         """Whether each server has had a manifest before its latest start."""
         self._copies: dict[Node, Copy] = {}
+        self._since_end: dict[Node, dict[Node, int]] = {}
+        """For each server that has not completed a start since it ended, the state index of all others at that end."""
         self.rolled_back: dict[Node, bool] = {}
         """Whether a client has sent SHUTDOWN NOSAVE to each server as a master, since its data was last renewed."""
-        self.ended_in_system_call: set[Node] = set()
-        """The servers that have ever crashed in the middle of an event-loop iteration."""
         self._confirmable: dict[Item, int | None] = {}
         """The state index of each item's latest acknowledged write."""
 
@@ -269,24 +272,40 @@ class FileChecker(Rule):
         lower_bound = log.written if loads_log else snapshot.lower_bound_at_start()
         # If the files guarantee everything that the last process had, the restart opens no loss window.
         state_history.is_whole &= lower_bound != NO_GUARANTEE and state_history.is_unchanged_since(lower_bound)
-        state_history.loaded(like=state_history.states[self._check_start(node, lower_bound)])
+        state_history.loaded(like=self._check_start(node, lower_bound))
+        self._since_end.pop(node, None)
 
-    def _check_start(self, node: Node, lower_bound: int) -> int:
-        """Check the data with which a server starts, and return its state index, or 0 if that is unknown."""
+    def _check_start(self, node: Node, lower_bound: int) -> State:
+        """Check the data with which a server starts, and return the recorded state, or the first if that is unknown."""
         state_history, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
         if lower_bound == NO_GUARANTEE:
             for item, value in values.items():
                 if value not in with_absence(item.history):
                     self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
-            return 0
+            return self._find_refill(node, state_history.states[0]) or state_history.states[0]
         if (index := state_history.find_loaded(range(lower_bound, len(state_history.states)))) is None:
+            if state := self._find_refill(node, state_history.states[lower_bound]):
+                return state
             is_older = state_history.find_loaded(range(lower_bound + 1)) is not None
             what = "is older than its files have promised" if is_older else "it has never had"
             promised = state_history.states[lower_bound].values
             changed = [item for item in values if values[item] != promised.get(item)]
             signs = [f"{item} is {short(values[item])}, not {short(promised.get(item))}" for item in changed[:2]]
             self.world.fail(f"{node} starts with a state that {what}: {'; '.join(signs) or 'its functions differ'}")
-        return index
+        return state_history.states[index]
+
+    def _find_refill(self, node: Node, promised: State) -> State | None:
+        """Return the state of a replica that a master has loaded, unless that lacks a write of ``promised``."""
+        own = [item for item in self.world.clients.items if node.claims(item.slot)]
+        if not node.is_master or node.fails_over_like_redis or not node.key_count:
+            return None
+        if not all(item.has_had(item.value_on(node), promised.versions.get(item, 0)) for item in own):
+            return None
+        for other, first in self._since_end.get(node, {}).items():
+            if other is not node and self.world.checker.roles.are_of_one_shard(node, other):
+                if (index := self[other].find_loaded(range(first, len(self[other].states)), node)) is not None:
+                    return self[other].states[index]
+        return None
 
     # -- the running server -----------------------------------------------------------------------------
 
@@ -363,11 +382,10 @@ class FileChecker(Rule):
     def ended(self, node: Node) -> None:
         if shows_data := self.shows_data(node):
             self[node].read_memory()
+        self._since_end.setdefault(node, {other: self[other].last_index for other in self.world.nodes})
         is_graceful = shows_data and node.process.exit_code == 0
         if is_graceful and node.server.stopping.rolls_back:
             self.rolled_back[node] = True
-        if not is_graceful and not node.process.loop.is_idle:
-            self.ended_in_system_call.add(node)
         self._logs[node].ended(is_graceful=is_graceful)
         self._snapshots[node].ended(is_graceful=is_graceful)
 

@@ -1,8 +1,7 @@
 """Tracks the legitimate master of each slot in use, and opens loss windows when it changes or restarts.
 
 The claim with the greatest config epoch wins, or without cluster mode the latest promotion. A slot that passes to
-another shard opens a window only in the cases of ``window_of_migration``, and a restart opens none while a replica must
-take over (newest_data.py).
+another shard opens a window only in the cases of ``window_of_migration``.
 """
 
 from __future__ import annotations
@@ -17,7 +16,6 @@ from cluster.simulation.checkers.loss_windows import (
     window_of_succession,
 )
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.checkers.state_history import Versions
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
 
@@ -47,12 +45,10 @@ class Owners(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.of: dict[int, Owner] = {}
-        self.loaded: dict[Node, Versions] = {}
-        """The versions that each server has surely loaded at its last start."""
         self.restored: set[Node] = set()
         """The nodes that have started with an operator's files since the world was last at rest."""
         self.started_in_window: set[Node] = set()
-        """The nodes that may have lost writes at a start since then, and that no replica must replace."""
+        """The nodes that may have lost writes at a start since then."""
         self._claims: dict[Node, Claim] = defaultdict(Claim)
         self._importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
@@ -65,16 +61,11 @@ class Owners(Rule):
             checker.replies.end_branch(item, node)
             if self._may_serve_uninformed(node, item.slot):
                 checker.replies.begin_branch(item, node)
-        self.loaded[node] = checker.files[node].versions
         if checker.files[node].is_edited:
             self.restored.add(node)
-        if (window := window_of_start(checker, node)) and not checker.newest_data.postpones(window, node):
-            self.open_at_start(window, node)
-
-    def open_at_start(self, window: str, node: Node) -> None:
-        """Let the items of a restarted master fall back to the values that it has."""
-        self.started_in_window.add(node)
-        self._open(window, node, self.items_of(node))
+        if window := window_of_start(checker, node):
+            self.started_in_window.add(node)
+            self._open(window, node, self.items_of(node))
 
     def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
         """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
@@ -140,8 +131,7 @@ class Owners(Rule):
         if former is None:
             return
         if is_succession := checker.roles.are_of_one_shard(former, successor):
-            checker.newest_data.replaced(former)
-            window = self._note_succession(former, successor)
+            window = window_of_succession(Succession(checker, former, successor))
         else:
             window = window_of_migration(checker, slot, former, successor)
             for node in self.world.shard_of(successor):
@@ -158,19 +148,13 @@ class Owners(Rule):
             self._open(window, successor, self._items_in(slot))
         checker.roles[successor].has_complete_data = True  # A master's data set is what it has.
 
-    def _note_succession(self, former: Node, successor: Node) -> str | None:
-        """Record how a master has lost its role, and return the loss window that this opens, if any."""
-        checker = self.world.checker
-        checker.roles[former].has_handed_over = former.is_ready and former.is_stopping
-        return window_of_succession(Succession(checker, former, successor))
-
     def _inherit_imports(self, successor: Node) -> None:
         """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
         checker = self.world.checker
         for slot, former in self._importers.items():
             if former is not successor and checker.roles.are_of_one_shard(former, successor):
                 self._importers[slot] = successor
-                if window := self._note_succession(former, successor):
+                if window := window_of_succession(Succession(checker, former, successor)):
                     self._open(window, successor, self._items_in(slot))
 
     def at_rest(self) -> None:

@@ -241,13 +241,6 @@ class Replies(Rule):
         if not self._commits(item, node):
             self._records[item].divergent[node] = Branch([item.value_on(node)])
 
-    def adopt_branch(self, item: Item, node: Node, window: str) -> None:
-        """Make a node's divergent branch the main branch."""
-        record = self._records[item]
-        if (branch := record.divergent.pop(node, None)) is not None:
-            self.lost[window] += branch.values != record.main.values
-            record.main = branch
-
     def end_branch(self, item: Item, node: Node) -> None:
         self._records[item].divergent.pop(node, None)
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
 
 if TYPE_CHECKING:
@@ -23,6 +22,8 @@ TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
 TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
 _PLANNED: Final = ("All master replication stream processed", "Failover request received for replid")
+RESTORE: Final = b"restore\n"
+"""The content of the record of a node's files that declares a restore."""
 _ELECTION: Final = "Starting a failover election"
 _BALANCES_ZONES: Final = "Cluster members: taking over from"
 _MIGRATES: Final = "Migrating to orphaned master"
@@ -38,16 +39,8 @@ class Role:
     """False for a replica that has started without keys or has dropped them, until its next synchronisation."""
     has_loaded_keys: bool = False
     """True if this process has started with keys. They may have expired since."""
-    loaded_ms: int = 0
-    """The time at which this process has loaded its files."""
-    yielded_ms: int = 0
-    """The time at which it has first asked the Sentinels to replace it; 0: never."""
-    has_acknowledged: bool = False
-    """True if it has acknowledged a write."""
-    flagged_by: frozenset[Node] = frozenset()
-    """The nodes that had flagged this one as FAIL when this process started."""
-    has_handed_over: bool = False
-    """True if it has lost its slots during a graceful shutdown, and no later process has synced with a master."""
+    is_declared: bool = False
+    """True if an operator has declared a restore before this start."""
     synced_with: tuple[Node, int] | None = None
     """The last master with which this process has been in sync, and that master's start count."""
     planned_ms: int = 0
@@ -85,15 +78,16 @@ class Roles(Rule):
         """Return whether a node has just begun to replace a master that works."""
         return self.world.now_ms - self[node].planned_ms <= MANUAL_FAILOVER_MS and not self.is_forced(node)
 
+    def before_start(self, node: Node) -> None:
+        self[node].is_declared = node.disk.read(node.record_path) == RESTORE
+
     def started(self, node: Node) -> None:
         # An empty node with cluster-members rejoins the shard of the node that it replaces.
         knows_no_peers = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
         has_keys = node.key_count > 0
         before = self[node]
         self._roles[node] = Role(object() if knows_no_peers else before.shard, node.is_master or has_keys, has_keys)
-        self[node].has_handed_over, self[node].loaded_ms = before.has_handed_over, self.world.now_ms
-        if node.in_cluster:
-            self[node].flagged_by = frozenset(other for other in self.world.nodes if _has_flagged(other, node))
+        self[node].is_declared = before.is_declared
         self._master_hosts.pop(node, None)
         self._stopping_ms.pop(node, None)
 
@@ -105,11 +99,6 @@ class Roles(Rule):
                 role.shard, role.planned_ms, role.forced_ms = self[node.master].shard, 0, 0
         if node.server.stopping.in_progress:
             self._stopping_ms.setdefault(node, self.world.now_ms)
-        if node.replication.state.is_yielding and not self[node].yielded_ms:
-            self[node].yielded_ms = self.world.now_ms
-
-    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
-        self[node].has_acknowledged = True
 
     def on_log(self, node: Node, text: str) -> None:
         role = self[node]
@@ -118,7 +107,6 @@ class Roles(Rule):
         elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
             role.has_complete_data, role.synced_with = True, (node.master, node.master.incarnation)
             role.shard, role.left_by = self[node.master].shard, None
-            role.has_handed_over &= node.is_stopping
         elif text.startswith(_FORCED):
             role.forced_ms = self.world.now_ms
         elif text.startswith(_PLANNED):
@@ -142,11 +130,6 @@ class Roles(Rule):
                 other = self.world.node_at(replica.name.partition(":")[0])
                 if other is not None and other.is_ready and other.replication.state.link_up:
                     self[other].left_by = node, node.incarnation
-
-
-def _has_flagged(observer: Node, node: Node) -> bool:
-    entry = observer.state.find(node.node_id) if observer.is_ready and observer.in_cluster else None
-    return entry is not None and entry.is_fail
 
 
 def _has_outdated_address(replica: Node) -> bool:

@@ -134,12 +134,14 @@ class StateHistory:
     def is_unchanged_since(self, index: int) -> bool:
         return all(state.values == self.values for state in self.states[index:])
 
-    def find_loaded(self, indexes: range) -> int | None:
+    def find_loaded(self, indexes: range, node: Node | None = None) -> int | None:
         """Return the first of these indexes whose state, or the transition to it, matches the loaded data.
 
-        At startup a node deletes the items of other shards, and may drop expired ones.
+        ``node`` is another server that has loaded it. At startup a node deletes the items of other shards, and may
+        drop expired ones.
         """
-        node, libraries = self._node, libraries_of(self._node)
+        node = node or self._node
+        libraries = libraries_of(node)
         values = {item: item.value_on(node) for item in node.world.clients.items if _is_own(node, item.slot)}
         unix_ms = node.unix_ns() // 1_000_000
 

@@ -175,11 +175,8 @@ class ThinNode:
         return False
 
     has_synchronised = has_complete_data = is_database_empty = _yes
-    replication_offset = has_missed_command = keys_in_slot = has_visible_keys = slots_under_way = was_flushed = _no
+    replication_offset = has_missed_command = keys_in_slot = slots_under_way = _no
     has_unreplicated_writes = needed_memory_bytes = was_in_full_sync = _no
 
     def replication_history(self) -> str:
         return ""
-
-    def change_count(self) -> int:
-        return 0

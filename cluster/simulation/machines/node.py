@@ -318,6 +318,11 @@ class Node(Host):
         return not self.settings.appendonly and not self.settings.save
 
     @property
+    def record_path(self) -> str:
+        """The file in which an operator declares a restore."""
+        return f"{NODES_CONF}.files" if self._wanted_directives().get("cluster_enabled") else f"{DIR}/dump.rdb.files"
+
+    @property
     def fails_over_like_redis(self) -> bool:
         return self.settings.failover_behavior == "redis"
 

@@ -38,25 +38,29 @@ _ALL_STOP: Final = f"""
     stop node0; stop node1; stop node2; stop node3; start nodes; expect-no-loss
 """
 _CRASHED_SUCCESSOR: Final = f"""
-    # A successor that has crashed in the failback window yields to the former master, whose snapshot is newer.
+    # A successor that has crashed refills from the former master, whose snapshot is newer.
     {_SNAPSHOTS}; {_PAIR}; {_OLD_SNAPSHOT}; writes off; wait 50; stop node0; {_BOTH_RETURN}
 """
 _QUICK_RETURN: Final = f"""
-    # A master that returns with an old snapshot before the crash timeout yields to its replica.
+    # A master that returns with an old snapshot before the crash timeout refills from its replica.
     {_SNAPSHOTS}; {_PAIR}; send node0 SAVE; burst 300; wait 400; writes off; wait 50; kill node0; start node0
-    expect node3 master 3000; expect-no-loss
+    expect node0 serving 4000; expect-no-loss
 """
 _GRACEFUL: Final = f"""
     # With its own files, a master that has handed over becomes a replica.
     {_PAIR}; stop node0; burst 300; {_RETURN}; expect-no-loss; expect node3 master
 """
 _BACKUP: Final = f"""
-    # With a backup, a master that has handed over takes its role back.
-    {_SNAPSHOTS}; {_PAIR}; restore-snapshot node0 1500
+    # With a declared restore, a master that has handed over takes its role back.
+    {_SNAPSHOTS}; {_PAIR}; declare-restore node0 1500
+"""
+_BACKUP_BY_DEFAULT: Final = f"""
+    # By default, a master keeps its role, and its backup wins.
+    set failover-behavior default; {_SNAPSHOTS}; {_PAIR}; restore-snapshot node0 1500; expect node0 master
 """
 _BACKUP_NOW: Final = f"""
     # A master that has announced its stop has not crashed.
-    {_PAIR}; restore-snapshot node0 1500 NOW
+    {_PAIR}; restore-snapshot node0 1500 NOW; expect node0 master
 """
 _EMPTY: Final = f"""
     # A master without keys serves only after it has heard its replicas.
@@ -67,12 +71,12 @@ _EMPTY_AT_ONCE: Final = f"""
     {_CACHE}; {_PAIR}; writes off; wait 50; kill node0; wait 100; start node0; expect-no-loss
 """
 _EMPTIED: Final = f"""
-    # A master whose keys clients have deleted yields to no stale replica.
+    # A master whose keys clients have deleted refills from no stale replica.
     {_PAIR}; lock-out node3; writes off; flush node0; wait 20
     kill node0; start node0; wait 1500; let-in node3
 """
 _EMPTY_NO_VOTES: Final = f"""
-    # A master without keys feeds no replica that has some.
+    # A refill needs no votes.
     {_CACHE}; {_PAIR}; writes off; wait 50; cut node3 node1 node2; stop node0 NOW; start node0; wait 1500
     expect-no-loss
 """
@@ -102,6 +106,7 @@ _ROLLING: Final = f"""
 
 _ROUTINES: Final = """
     aof-everysec rare-snapshots no-files mixed-files log strings queue no-operation save restore-snapshot emptied-master
+    declared-restore default-failovers
     kill sigterm shutdown shard-crash one-after-the-other locked-out-replica
 """
 _SHARDS: Final = "three-shards lone-third two-replicas"
@@ -148,7 +153,7 @@ SCENARIOS: Final = {
     ),
     "restart-at-once": _fixed("a master crashes, and returns at once with an old snapshot", _QUICK_RETURN),
     "restart-graceful": _fixed("a master hands over its role and returns", _GRACEFUL),
-    "restart-backup": _fixed("a master hands over its role and returns with a backup", _BACKUP),
+    "restart-backup": _fixed("a master stops and returns with a backup", _BACKUP, _BACKUP_BY_DEFAULT),
     "restart-backup-now": _fixed("a master stops without a successor and returns with a backup", _BACKUP_NOW),
     "restart-empty": _fixed("a master returns empty, and its replica may hang for a moment", _EMPTY, _EMPTY_AT_ONCE),
     "restart-emptied": _fixed("a master returns without keys, because clients have deleted them", _EMPTIED),

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from cluster.replication.state import FailoverState
+from cluster.simulation.checkers.roles import RESTORE
 from cluster.simulation.clients.items import with_absence
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait
@@ -50,10 +52,13 @@ def follow_latest(world: World, _nodes: list[Node]) -> Iterator[Wait]:
             _insist(node, "REPLICAOF", master.ip, PORT)
 
 
-def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options: str) -> Iterator[Wait]:
+def restore_snapshot(
+    world: World, masters: list[Node], pause_ms: int, *options: str, is_declared: bool = False
+) -> Iterator[Wait]:
     """Copy a master's dump.rdb, stop the master later, and start it from the copy. Expect the content of the copy.
 
-    The options are those of SHUTDOWN. A data set without keys is never a backup, so the step ends early then.
+    The options are those of SHUTDOWN. A data set without keys is never a backup, so the step ends early then. After a
+    promotion, only a declared restore wins.
     """
     master = masters[0]
     world.run_until(lambda: master.try_command("SAVE"))
@@ -66,21 +71,15 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
     with world.clients.stopped():
         yield from stop(world, [master], *options)
         _put_in_place(master, backup)
+        if is_declared:
+            master.disk.write(master.record_path, RESTORE)
         yield Wait(pause_ms)
         master.start()
         world.converge()
-        if _may_have_missed_failback(world, master) and values != {item: item.value_on(master) for item in values}:
-            return
+        if not is_declared and world.checker.roles[master].synced_with is not None:
+            return  # It has been replaced.
         for item, value in values.items():
             world.checker.replies.expect(item, [value])
-
-
-def _may_have_missed_failback(world: World, node: Node) -> bool:
-    """Return whether the node may have come back after the failback window, which ends with FAIL."""
-    role = world.checker.roles[node]
-    is_late = role.loaded_ms - node.ended_ms > node.settings.cluster_node_timeout
-    has_synced = role.synced_with is not None  # Only a sync with its successor can have replaced its data.
-    return bool(role.flagged_by) or (node.in_cluster and is_late and has_synced)
 
 
 def _put_in_place(node: Node, snapshot: bytes) -> None:
@@ -98,4 +97,5 @@ STEPS: Final[Steps] = {
     "let-in": let_in,
     "follow-latest": follow_latest,
     "restore-snapshot": restore_snapshot,
+    "declare-restore": partial(restore_snapshot, is_declared=True),
 }

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover import election_delay, eligibility
-from cluster.gossip.nodes import NO_CONDITION, Condition
+from cluster.failover import election_delay
+from cluster.gossip.nodes import NO_CONDITION, Condition, Node
 from cluster.gossip.wire.messages import Gossip, MessageType
-from tests.support.engines import EngineHarness
+from tests.support.engines import EngineHarness, sent
 from tests.support.histories import history
 
 
@@ -32,21 +32,6 @@ def test_replica_rank_compares_replication_ids_with_their_offsets_and_falls_back
     harness.hear(sibling, MessageType.PONG, repl_offset=later_offset)
 
     assert election_delay.my_rank(harness.engine.context) == rank
-
-
-@pytest.mark.parametrize(
-    ("text", "condition", "is_complete"),
-    [("b:40", Condition.LACKS_DATA, True), ("b:40", NO_CONDITION, False), ("", Condition.LACKS_DATA, False)],
-)
-def test_unsynced_replica_is_electable_only_if_its_master_reports_lost_data_along_with_its_replication_ids(
-    text: str, condition: Condition, is_complete: bool
-) -> None:
-    harness = unlinked_replica()
-    harness.data.is_complete = False
-
-    harness.hear(harness.find("a"), MessageType.PONG, Gossip(history=str(history(text))), condition=condition)
-
-    assert eligibility.has_data_of_shard(harness.engine.context) is is_complete
 
 
 @pytest.mark.parametrize(
@@ -86,3 +71,18 @@ def test_replica_that_missed_a_command_ranks_behind_any_complete_one(
     harness.hear(sibling, MessageType.PONG, repl_offset=offset, condition=condition)
 
     assert election_delay.my_rank(harness.engine.context) == rank
+
+
+def test_pong_carries_the_replication_history_only_to_a_node_of_the_same_shard_that_asks_for_it() -> None:
+    harness = EngineHarness(slots=[1])
+    replica = harness.peer("r", of=harness.myself)
+    harness.data.history = mine = str(history("a:40"))
+
+    def answer_to(peer: Node, condition: Condition) -> str | None:
+        body = sent(harness.hear(peer, MessageType.PING, condition=condition), MessageType.PONG)[0].body
+        assert isinstance(body, Gossip)
+        return body.history
+
+    assert answer_to(replica, Condition.ASKS_HISTORY) == mine
+    assert answer_to(replica, Condition.HAS_KEYS) is None
+    assert answer_to(harness.peer("x"), Condition.ASKS_HISTORY) is None

@@ -15,7 +15,7 @@ from cluster.replication.data_files import DataFiles
 from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, third
 from tests.support.histories import history
 
-LEFT = (DataFiles("1", is_current=True), DataFiles("2"))
+LEFT = ("1",)
 
 
 class Harness(EngineHarness):

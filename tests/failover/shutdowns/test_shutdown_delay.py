@@ -17,7 +17,7 @@ from cluster.failover.shutdowns.shutdown_delay import (
     ShutdownDelay,
     limit_in_seconds,
 )
-from cluster.gossip.nodes import ClusterHealth, Condition
+from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.wire.messages import MessageFlags, MessageType
 from cluster.settings import Settings
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, sent, third
@@ -137,7 +137,6 @@ def test_master_delays_its_shutdown_while_no_replica_acknowledges_its_replicatio
         ({"waits_to_stop": True}, ""),
         ({"is_stopping": True}, LAST_COPY),
         ({"link": None}, LAST_COPY),
-        ({"condition": Condition.LACKS_DATA}, LAST_COPY),
     ],
 )
 def test_replica_delays_its_shutdown_only_if_it_has_the_data_and_its_master_is_stopping_gone_or_empty(

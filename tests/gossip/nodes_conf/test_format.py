@@ -38,21 +38,13 @@ vars currentEpoch 9 lastVoteEpoch 6
 """
 
 
-@pytest.mark.parametrize("founder_id", [A, "d" * 40])
-def test_nodes_conf_remembers_a_former_master_of_the_shard_across_two_restarts(founder_id: str) -> None:
-    state = parse(WRITTEN_BY_REDIS.replace(f"slave,fail {B}", "master,fail -"), NOW_MS).state
-    state.myself.own_shard_id = state.nodes[C].own_shard_id = founder_id[::-1]
+def test_nodes_conf_of_0_8_opens_without_a_warning_and_loses_its_retired_variables() -> None:
+    retired = f"vars formerMasters {C}\nvars lender {A}\nvars lastStop 1763649000000,aa,bb,0\n"
 
-    for _ in range(2):
-        state = parse(format_nodes_conf(state), NOW_MS).state
-        assert state.restart.former_master_ids == {C}
-        assert state.nodes[C].shard_id != state.myself.shard_id, "Redis 7.0 would not announce a change of its shard"
+    loaded = parse(retired + WRITTEN_BY_REDIS, NOW_MS)
 
-
-def test_nodes_conf_drops_a_former_master_id_that_has_no_node_line() -> None:
-    state = parse(f"{WRITTEN_BY_REDIS}vars formerMasters {'d' * 40},x\n", NOW_MS).state
-
-    assert "formerMasters" not in format_nodes_conf(state)
+    assert not loaded.warnings
+    assert format_nodes_conf(loaded.state) == format_nodes_conf(parse(WRITTEN_BY_REDIS, NOW_MS).state)
 
 
 def test_nodes_conf_written_by_redis_is_parsed_with_its_roles_epochs_and_slots() -> None:

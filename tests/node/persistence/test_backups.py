@@ -14,7 +14,6 @@ import pytest
 
 from checks.backups import read_rdb
 from cluster.node.persistence.backups import CHILDREN_MAX
-from tests.support.clusters import ClusterFixture
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
@@ -154,19 +153,3 @@ def test_a_pipeline_of_backups_leaves_few_processes(server: OurNode) -> None:
         pids = re.findall(r"by \S+ started by pid (\d+)", server.log_text())
         assert sum(map(exists, pids)) <= CHILDREN_MAX
     eventually(lambda: not any(map(exists, pids)))
-
-
-def test_a_restarted_master_that_waits_for_its_replica_gives_no_snapshot() -> None:
-    with ClusterFixture(1, 1) as cluster:
-        master, replica = cluster.prevent_failovers().nodes
-        master.call("CONFIG", "REWRITE")  # It keeps the long node timeout.
-        master.call("SET", "k", "v")
-        cluster.wait_in_sync()
-        replica.pause()
-        master.kill9()
-        (master.directory / "dump.rdb").unlink(missing_ok=True)
-        master.start()
-
-        with master.raw() as tool, pytest.raises(ReplyError, match="TRYAGAIN this master has started without its data"):
-            tool.call(*BEGIN)
-        replica.resume()
