@@ -89,11 +89,8 @@ OOM = b"OOM command not allowed when used memory > 'maxmemory'."
 EXECABORT = b"EXECABORT Transaction discarded because of previous errors."
 NOREPLICAS = b"NOREPLICAS Not enough good replicas to write."
 RESTARTED_EMPTY = b"NOMASTERLINK This master has restarted without the data that its replica has."
-AWAITS_SUCCESSOR = (
-    b"NOMASTERLINK This master has restarted with old data, and is waiting for a replica that can take over."
-)
 OTHER_PROCESS = b"NOMASTERLINK Can't SYNC while another process answers for your node id"
-YIELDING_MASTER = b"READONLY This master has restarted without its data. A replica is about to take over."
+SUPERSEDED = b"READONLY This master has been replaced, and is about to become a replica."
 BUSYKEY = b"BUSYKEY Target key name already exists."
 MIGRATE_CONNECTING = b"IOERR error or timeout connecting to the client"
 MIGRATE_WRITING = b"IOERR error or timeout writing to target instance"

@@ -58,16 +58,6 @@ class DataFiles:
         """True if an operator wants this data, even if newer data exists."""
         return self.is_restored or self.provenance is Provenance.ROLLED_BACK
 
-    def reach_promotion(self, successor: ReplicationHistory) -> bool:
-        """Return whether the files have all writes up to the offset at which a successor took over.
-
-        Such files are no backup, whoever wrote or copied them: a failback would undo only the successor's writes.
-        """
-        if self.history is None or len(successor.ancestors) < 2 or self.is_declared:
-            return False
-        latest, (present, former, *_) = self.history.ancestors[0], successor.ancestors
-        return latest.replid in (present.replid, former.replid) and latest.offset >= former.reach
-
     def were_emptied_after(self, history: ReplicationHistory, replica: ReplicationHistory) -> bool:
         """Return whether these files, which have ``history`` and no keys, supersede the keys of a replica.
 

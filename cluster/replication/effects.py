@@ -199,7 +199,7 @@ class SendToMaster(Value):
 
 
 class RoleChanged(Value):
-    """Note that ``state.is_replica``, ``state.is_yielding`` or ``state.serves_fresh_data`` may have changed."""
+    """Note that ``state.is_replica`` or ``state.serves_fresh_data`` may have changed."""
 
     __slots__ = ()
 

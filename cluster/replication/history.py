@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 import attrs
@@ -89,16 +89,6 @@ def parse_span(word: str) -> Span | None:
     """Parse one word of the text form, or return None."""
     match = _SPAN.fullmatch(word)
     return Span(match[1], int(match[2]), int(match[3])) if match else None
-
-
-def history_of_info(info: Mapping[str, str]) -> ReplicationHistory:
-    """Return the history that ``INFO replication`` shows. It is empty unless the server names a former id."""
-    try:
-        present = Span.exactly(info["master_replid"], int(info["master_repl_offset"]))
-        former = Span.exactly(info["master_replid2"], int(info["second_repl_offset"]) - 1)
-    except (KeyError, ValueError):
-        return ReplicationHistory()
-    return parse_history(f"{present} {present} {former}")
 
 
 def with_ancestor(latest: Span, earlier: Iterable[Span]) -> tuple[Span, ...]:

@@ -65,7 +65,7 @@ class MasterConnection:
                 next_offset=cached.applied_offset + 1 if cached is not None else NO_OFFSET,
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
-                capabilities=(*self._replication.guard.capabilities(state.link_last_io_ms), *names),
+                capabilities=(*self._replication.guard.capabilities(), *names),
                 offers_data=offers_data,
                 follows_failing_disk=state.rules.is_durable,  # The shard may need this replica for an election.
             )
@@ -135,8 +135,7 @@ class MasterConnection:
             replication.failover.abort("Failover target rejected psync request", now_ms)
         # After a failover was aborted, this server is a master again, and its link is closed.
         if replication.state.is_replica and not self.is_closed:
-            sent_capabilities = self.handshake.options.capabilities
-            if replication.guard.refused(self.handshake.refusal, sent_capabilities, now_ms) or retry_at_once:
+            if replication.guard.refused(self.handshake.refusal) or retry_at_once:
                 replication.role.retry_link(now_ms)
             else:
                 replication.role.handshake_failed()

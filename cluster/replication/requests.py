@@ -10,7 +10,7 @@ See Redis 7.0 replication.c (syncCommand).
 
 from __future__ import annotations
 
-from cluster.errors import OTHER_PROCESS, YIELDING_MASTER, CommandError
+from cluster.errors import OTHER_PROCESS, CommandError
 from cluster.replication.effects import AttachReplica, Effect, Log, SendToReplica
 from cluster.replication.foreign_commands import can_run_stream
 from cluster.replication.manager import Replication
@@ -63,8 +63,8 @@ def admit(replication: Replication, session: ReplicaSession) -> str:
         raise CommandError(OTHER_PROCESS)
     if state.refuses_replicas:
         raise CommandError(b"NOMASTERLINK Can't SYNC while a replica may have data that this master has lost")
-    if announced.refusal or state.is_yielding:
-        raise CommandError(announced.refusal or YIELDING_MASTER)
+    if announced.refusal:
+        raise CommandError(announced.refusal)
     if session.output_bytes():
         raise CommandError(b"ERR SYNC and PSYNC are invalid with pending output")
     if announced.requirement is not RdbRequirement.NONE and Capability.EOF not in announced.capabilities:

@@ -61,8 +61,7 @@ class Role:
         synchronisation would be necessary.
         """
         state = self.state
-        state.has_yielded |= state.is_yielding
-        state.started_empty = state.is_yielding = False
+        state.started_empty = state.is_superseded = False
         state.accepts_empty_master = True
         state.connects_after_ms = 0
         state.failed_snapshot = ""
@@ -120,7 +119,7 @@ class Role:
         self.feed.keep_unconfirmed()
         # repl-backlog-ttl counts from now, not from the time of the last replica.
         self.feed.no_replicas_since_ms = now_ms
-        state.down_since_ms, state.has_yielded = None, False
+        state.down_since_ms = None
         self.feed.role_changed()
         self._effects.append(RoleChanged())
 
@@ -299,7 +298,7 @@ class Role:
         """Finish a full synchronisation after the snapshot was loaded. If the master has changed, connect to it."""
         state = self.state
         has_moved = state.transfer is not None and state.transfer.master != (state.master_host, state.master_port)
-        state.failed_snapshot, state.has_yielded = "", False
+        state.failed_snapshot = ""
         state.adopt_full_sync(replid, offset, database, now_ms)
         # The backlog is needed even without replicas: after a promotion, other replicas will continue from it.
         self.feed.create_backlog()
@@ -317,7 +316,6 @@ class Role:
             self._log("warning", f"Master replication ID changed to {new_replid}")
             self.feed.disconnect_replicas()
         state.resurrect_cached_master(now_ms)
-        state.has_yielded = False
         self.feed.stop_retention()
         # After a restart from a snapshot there is a history but no backlog.
         self.feed.create_backlog()

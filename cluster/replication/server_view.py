@@ -63,23 +63,8 @@ class ServerView(Protocol):
     def history(self) -> ReplicationHistory:
         """Return the replication history of the data set."""
 
-    def is_as_loaded(self) -> bool:
-        """Return True if no client has changed the data set that was loaded at startup."""
-
-    def change_count(self) -> int:
-        """Return a number that grows with each write, but not with expiry or eviction."""
-
-    def needed_memory_bytes(self) -> int:
-        """Return the ``maxmemory`` that another server needs to replace this one without evicting keys."""
-
     def is_monitored(self) -> bool:
         """Return True if a Sentinel has subscribed to its channel on this server."""
-
-    def have_sentinels_noticed_yield(self) -> bool:
-        """Return whether every connected Sentinel has reported that it regards this yielding master as down."""
-
-    def sentinel_count(self) -> int:
-        """Return the number of such Sentinels."""
 
     def writes_paused(self) -> bool:
         """Return True while clients are paused. The stream must not grow then."""

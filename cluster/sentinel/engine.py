@@ -15,7 +15,6 @@ from __future__ import annotations
 import random
 from typing import Final
 
-from cluster.errors import YIELDING_MASTER
 from cluster.sentinel import (
     election,
     failover,
@@ -149,8 +148,6 @@ class SentinelEngine:
     def _handle_pong(self, instance: Instance, reply: object) -> None:
         link = instance.link
         text = encode_text(str(reply)) if isinstance(reply, Exception) else reply
-        if isinstance(instance, Master):
-            links.note_yielding(self.ctx, instance, is_yielding=text == YIELDING_MASTER)
         if isinstance(text, bytes):
             if text.startswith(_ACCEPTABLE):
                 link.last_available_ms = self.ctx.now_ms

@@ -12,8 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip.extensions.persistence_levels import SAVES_AT_STOP
-from cluster.replication.history import Order, compare, contains
-from cluster.role_gate import Change
+from cluster.replication.history import Order, compare
 from cluster.sentinel import election, health, instances, links
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Crash, Level, LogDelay, RequestKind
@@ -174,8 +173,6 @@ def select_replica(ctx: Context, master: Master, *, is_manual: bool, needs_link:
         good = [replica for replica in good if _has_link(replica) or replica.holds_backup]
     if not master.flags & Flag.S_DOWN:
         good = [replica for replica in good if not replica.has_missed_command]
-    if master.is_yielding:
-        good = _successors_among(good)
     if not is_manual:
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _may_give_up_data(ctx, master, is_manual=is_manual)):
@@ -186,28 +183,6 @@ def select_replica(ctx: Context, master: Master, *, is_manual: bool, needs_link:
 def _has_link(replica: Replica) -> bool:
     """Return whether a replica gets its master's stream. Behind NAT, the master lists it under another address."""
     return replica.source_link_is_up and (bool(replica.online_host) or not replica.is_listed)
-
-
-def _successors_among(replicas: list[Replica]) -> list[Replica]:
-    """Return the replicas that may replace a yielding master. One whose link is up has already resynced from it.
-
-    The master has compared its data only with the replicas that have reached it. Any other must have got as far as
-    those, or a partitioned replica with a better priority would undo even the writes that the master has loaded.
-    """
-    waiting = [replica for replica in replicas if not replica.source_link_is_up]
-    successors = [replica for replica in waiting if replica.is_successor]
-    if not successors:
-        return waiting
-    others = [one for one in waiting if not one.is_successor and _has_reached(one, successors)]
-    return successors + [one for one in others if health.may_succeed(one, Change.YIELD)]
-
-
-def _has_reached(replica: Replica, others: list[Replica]) -> bool:
-    """Return whether a replica has all writes of the others. Offsets decide where the histories do not tell."""
-    proofs = [contains(replica.history, other.history) for other in others]
-    offsets = [other.offset for other, proof in zip(others, proofs, strict=True) if proof is None]
-    # A replica that has restarted from an append-only file reports no usable offset.
-    return False not in proofs and (not offsets or 1 < max(offsets) <= replica.offset)
 
 
 def _is_data_lost(master: Master) -> bool:
@@ -460,7 +435,7 @@ def promotion_seen(ctx: Context, master: Master, replica: Replica) -> None:
         # Both servers have changed roles already. These commands also make them rewrite their configuration files and
         # disconnect their clients, who then ask a Sentinel for the master.
         links.send_replicaof(ctx, replica, None)
-    if master.is_coordinated or master.is_yielding or _has_answered(master):  # Redis lets it accept writes for 10 s.
+    if master.is_coordinated or _has_answered(master):  # Redis lets it accept writes for 10 s.
         links.send_replicaof(ctx, master, replica.address)
     links.send_hello_to_all(ctx, master)
 

@@ -10,9 +10,6 @@ one that can be promoted must have proof that it has every acknowledged write (r
 master may return with its files. If the master has no persistence, the replica need only have been in sync. The rule is
 off by default, because a restart looks like a crash.
 
-A master that has restarted without its latest data yields to a replica that has it, and is down at once. See
-cluster/replication/empty_master_guard.py.
-
 While this process is stopped, it cannot receive answers. So that time does not count as time without an answer. After a
 long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
 
@@ -100,15 +97,11 @@ def check_subjectively_down(ctx: Context, instance: Instance) -> None:
     """Decide whether an instance is subjectively down. Close connections on which no data arrives."""
     _close_unresponsive_connections(ctx, instance)
     if _is_unresponsive(ctx, instance) or (
-        isinstance(instance, Master) and (instance.is_yielding or has_crashed(instance) or _is_no_master(ctx, instance))
+        isinstance(instance, Master) and (has_crashed(instance) or _is_no_master(ctx, instance))
     ):
         if not instance.flags & Flag.S_DOWN:
             ctx.event_about(Level.WARNING, "+sdown", instance)
             instance.s_down_since_ms = ctx.now_ms
-            if isinstance(instance, Master) and instance.link.lost_ms is not None and has_crashed(instance):
-                # No failback window for Redis: it records no digests, so its own files would look like a backup.
-                is_hashslot = b"hashslot_version:" in (instance.info or b"")
-                instance.last_crash = (instance.address, instance.link.lost_ms) if is_hashslot else None
             instance.flags |= Flag.S_DOWN
     elif instance.flags & Flag.S_DOWN:
         ctx.event_about(Level.WARNING, "-sdown", instance)
@@ -145,10 +138,10 @@ def has_crashed(master: Master) -> bool:
     return any(map(_may_replace_early, witnesses))
 
 
-def may_succeed(replica: Replica, change: Change) -> bool:
+def _may_succeed(replica: Replica) -> bool:
     """Return whether the role gate accepts a replica. One that reports no persistence level may save nothing.
 
-    This Sentinel's ``failover-behavior`` does not count: an operator has set ``crash-timeout``, or the master yields.
+    This Sentinel's ``failover-behavior`` does not count: an operator has set ``crash-timeout``.
     """
     master = replica.master
     facts = Facts(
@@ -159,12 +152,12 @@ def may_succeed(replica: Replica, change: Change) -> bool:
         persists_as_well=persists_as_well(replica.persistence_level or SAVES_NOTHING, master.persistence_level),
         has_memory=not replica.exceeds_maxmemory or 0 < master.maxmemory <= replica.maxmemory,
     )
-    return not role_gate.objection(change, facts)
+    return not role_gate.objection(Change.EARLY_FAILOVER, facts)
 
 
 def _may_replace_early(replica: Replica) -> bool:
     has_writes = _has_whole_stream(replica) or (replica.master.saves_nothing and _was_in_sync(replica))
-    return has_writes and may_succeed(replica, Change.EARLY_FAILOVER)
+    return has_writes and _may_succeed(replica)
 
 
 def _has_whole_stream(replica: Replica) -> bool:

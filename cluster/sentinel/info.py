@@ -126,7 +126,7 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         has_no_source = down_s < 0 or fields.get("role") == "master"  # A former master can have restarted empty.
         # A master that has run since an operator replaced it has lost nothing, even if its data set is empty.
         is_intact = fields.get("role") == "master" and fields.get("run_id", "") == instance.master.relieved_run_id
-        instance.is_without_data = (has_no_source and not (has_keys or is_intact)) or "replica_without_data" in fields
+        instance.is_without_data = has_no_source and not (has_keys or is_intact)
         if fields.get("master_sync_in_progress") == "1":
             instance.full_sync_ms = ctx.now_ms
         if down_s < 0 or fields.get("master_link_status") != "down":
@@ -156,7 +156,6 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         instance.offset = leading_integer(fields.get("slave_repl_offset", str(instance.offset)))
         instance.has_missed_command = "replica_failed_command" in fields
         instance.holds_backup = "replica_holds_backup" in fields
-        instance.is_successor = "replica_is_successor" in fields
         instance.exceeds_maxmemory = 0 < instance.maxmemory < leading_integer(fields.get("used_memory", "0"))
         instance.is_announced = leading_integer(fields.get("replica_announced", "1")) != 0
 

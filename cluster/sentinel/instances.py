@@ -128,7 +128,7 @@ def reset_master(ctx: Context, master: Master, *, keeps_sentinels: bool = False)
     master.leader = None
     master.failover_state = FailoverState.NONE
     master.failover_start_ms = None
-    master.is_coordinated = master.is_yielding = False
+    master.is_coordinated = False
     master.plain_request_ms = None
     master.run_id = None
     master.source_host = None
@@ -141,7 +141,7 @@ def move_master(ctx: Context, master: Master, address: Address) -> None:
     replicas = [replica.address for replica in master.replicas.values() if not replica.address.is_same(address)]
     if not address.is_same(master.address):
         replicas.append(master.address)
-    is_relieved = master.flags & Flag.FORCE_FAILOVER and not (master.is_down or master.is_yielding)
+    is_relieved = master.flags & Flag.FORCE_FAILOVER and not master.is_down
     master.relieved_run_id = master.run_id if is_relieved else None
     reset_master(ctx, master, keeps_sentinels=True)
     master.address = address

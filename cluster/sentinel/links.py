@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip.extensions.causes import EARLY_SUFFIX, NOTICED_SUFFIX
 from cluster.gossip.extensions.persistence_levels import UNKNOWN
 from cluster.sentinel import hello_message
 from cluster.sentinel.context import Context
@@ -76,27 +75,9 @@ def _open(ctx: Context, instance: Instance, kind: ConnectionKind) -> Connection:
     credentials = _credentials(ctx, instance)
     if credentials:
         _send_on(ctx, connection, instance, RequestKind.IGNORED, "AUTH", *credentials)
-    is_early = kind is ConnectionKind.COMMANDS and _is_back_in_time(ctx, instance)
-    name = f"sentinel-{ctx.state.my_id[:8]}" + (EARLY_SUFFIX if is_early else f"-{kind.value}")
+    name = f"sentinel-{ctx.state.my_id[:8]}-{kind.value}"
     _send_on(ctx, connection, instance, RequestKind.IGNORED, "CLIENT", "SETNAME", name)
     return connection
-
-
-def _is_back_in_time(ctx: Context, instance: Instance) -> bool:
-    """Return whether this is a crashed former master that redis-sentinel would not have replaced yet."""
-    master = master_of(instance)
-    if master is instance or master.last_crash is None:
-        return False
-    address, lost_ms = master.last_crash
-    return address.is_same(instance.address) and ctx.age_ms(lost_ms) <= master.down_after_ms
-
-
-def note_yielding(ctx: Context, master: Master, *, is_yielding: bool) -> None:
-    """Note whether a master yields, and confirm that in the connection's name, which any Sentinel's ACL allows."""
-    if is_yielding != master.is_yielding and (connection := master.link.commands) is not None:
-        name = f"sentinel-{ctx.state.my_id[:8]}" + (NOTICED_SUFFIX if is_yielding else f"-{connection.kind.value}")
-        _send_on(ctx, connection, master, RequestKind.IGNORED, "CLIENT", "SETNAME", name)
-    master.is_yielding = is_yielding
 
 
 def _credentials(ctx: Context, instance: Instance) -> tuple[str, ...]:

@@ -226,10 +226,6 @@ class Master(DataInstance):
     is_loading: bool = False
     saves_nothing: bool = False
     """True if the master's INFO has shown that it would restart without data."""
-    is_yielding: bool = False
-    """The master's last answer to PING says that it has restarted without data, and that a replica has the data."""
-    last_crash: tuple[Address, int] | None = None
-    """The address of the last Hashslot master whose crash this Sentinel has detected, and the time of that crash."""
     relieved_run_id: str | None = None
     """The run id of the previous master, if it was healthy when this Sentinel replaced it in a manual failover."""
 
@@ -273,8 +269,6 @@ class Replica(DataInstance):
     has_whole_stream: bool = False
     has_missed_command: bool = False
     """True if the replica's INFO names a command of its master that failed."""
-    is_successor: bool = False
-    """True if the replica's INFO says that its master yields to it."""
     exceeds_maxmemory: bool = False
     is_announced: bool = True
     is_listed: bool = False
@@ -290,7 +284,7 @@ class Replica(DataInstance):
     full_sync_ms: int | None = None
     """The last time at which the replica's INFO showed a full sync."""
     is_without_data: bool = False
-    """True if the replica has no keys, and is still a master or has had no link since its start. Or if it says so."""
+    """True if the replica has no keys, and is still a master or has had no link since its start."""
     reconf_sent_ms: int = 0
 
 

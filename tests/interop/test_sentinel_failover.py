@@ -71,7 +71,7 @@ def test_a_coordinated_failover_loses_no_write(nodes: Kind) -> None:
 
 
 @pytest.mark.real_redis
-def test_redis_sentinel_replaces_a_master_that_has_restarted_from_an_old_snapshot() -> None:
+def test_a_master_under_redis_sentinel_refills_after_a_restart_from_an_old_snapshot() -> None:
     with SentinelGroup(sentinels=["real"], nodes=["ours"] * 2, quorum=1, sentinel_lines=[LONG_DOWN_AFTER]) as group:
         old, replica = group.nodes
         for command in (("SET", "key", "old"), ("SAVE",), ("SET", "key", "new")):
@@ -79,11 +79,10 @@ def test_redis_sentinel_replaces_a_master_that_has_restarted_from_an_old_snapsho
         eventually(lambda: replica.call("GET", "key") == b"new")
 
         old.kill9()
-        old.start(wait=False)
-        eventually(lambda: "Refusing writes" in old.log_text())
-        group.detect_failures()
+        old.start()
 
-        assert group.await_new_master(old).call("GET", "key") == b"new"
+        eventually(lambda: old.call("GET", "key") == b"new")
+        assert old.call("ROLE")[0] == b"master"
 
 
 @pytest.mark.real_redis
@@ -110,4 +109,3 @@ def test_a_directory_that_is_put_back_is_restored_if_that_is_declared(
             node.start()
 
         eventually(lambda: all(replica.call("GET", "key") == b"old" for replica in replicas))
-        assert "Refusing writes" not in master.log_text()

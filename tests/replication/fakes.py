@@ -77,10 +77,6 @@ class FakeServerView:
     keys_exist: bool = False
     has_sentinels: bool = False
     offset_on_disk: int | None = None
-    is_unchanged_since_load: bool = False
-    changes: int = 0
-    needed_bytes: int = 0
-    has_yield_been_noticed: bool = False
     doubts_master: bool = False
 
     def synced_offset(self, applied_offset: int) -> int | None:
@@ -91,21 +87,6 @@ class FakeServerView:
 
     def history(self) -> ReplicationHistory:
         return ReplicationHistory()
-
-    def is_as_loaded(self) -> bool:
-        return self.is_unchanged_since_load
-
-    def change_count(self) -> int:
-        return self.changes
-
-    def needed_memory_bytes(self) -> int:
-        return self.needed_bytes
-
-    def have_sentinels_noticed_yield(self) -> bool:
-        return self.has_yield_been_noticed
-
-    def sentinel_count(self) -> int:
-        return int(self.has_sentinels)
 
     def is_monitored(self) -> bool:
         return self.has_sentinels

@@ -121,19 +121,6 @@ def test_the_former_master_can_continue_with_its_promoted_replica() -> None:
     assert old_master.replication.state.link_up
 
 
-def test_a_master_that_has_yielded_counts_as_a_copy_after_a_partial_synchronisation() -> None:
-    world = World()
-    state = world.replication.state
-    state.is_yielding = True
-    world.input(world.replication.set_master, "10.0.0.1", 7000)
-    assert state.has_yielded
-
-    world.input(world.replication.role.partial_sync_accepted, MASTER_ID)
-
-    assert not state.has_yielded
-    assert world.replication.feed.backlog is not None
-
-
 def test_a_new_name_of_the_masters_history_is_passed_on() -> None:
     world = given_connected_replica(900)
     sub_replica = world.online_replica()

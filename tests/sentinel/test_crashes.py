@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from cluster.errors import ConfigError
-from cluster.gossip.extensions.causes import EARLY_SUFFIX
 from cluster.sentinel import directives, info
 from cluster.simulation.machines.sentinel import MASTER
 from cluster.simulation.story import perform
@@ -40,21 +39,6 @@ def test_a_master_that_has_crashed_is_replaced_within_a_second(seed: int) -> Non
     world.run_until(lambda: "+switch-master" in events(world), 5000)
     assert {"+sdown", "+odown", "+promoted-slave"} <= events(world)
     assert "-sdown" not in events(world)
-
-
-@pytest.mark.parametrize("is_redis", [True, False])
-def test_only_a_master_that_has_run_hashslot_gets_a_failback_window(
-    is_redis: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    if is_redis:
-        receive = info.receive
-        monkeypatch.setattr(info, "receive", lambda ctx, to, text: receive(ctx, to, text.replace(b"hashslot_", b"")))
-    world = given_sentinels()
-
-    perform(world, "kill node0; wait 2200; start node0; wait 1200")
-
-    clients = str(world.nodes[0].command("CLIENT", "LIST"))
-    assert "name=sentinel-" in clients and (EARLY_SUFFIX in clients) is not is_redis
 
 
 def test_a_master_that_restarts_sooner_is_not_down() -> None:
@@ -181,7 +165,7 @@ def test_the_whole_stream_of_an_earlier_process_allows_no_early_failover() -> No
     master, replica = world.nodes
     perform(world, "kill node0; wait 50")
     world.network.rejected[replica.ip, master.ip] = True
-    perform(world, "start node0; wait 1500")
+    perform(world, "start node0; wait 5000")
     write(master)
     assert replica.replication.state.has_whole_stream
     master.kill()

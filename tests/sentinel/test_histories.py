@@ -14,14 +14,14 @@ STALE = f"slave_repl_offset:900,replica_history:{OLD}:900:900 {OLD}:900:900"
 CURRENT = f"slave_repl_offset:50,replica_history:{NEW}:50:50 {NEW}:50:50 {OLD}:950:950"
 LATEST = f"slave_repl_offset:9,replica_history:{NEWEST}:9:9 {NEWEST}:9:9 {NEW}:60:60 {OLD}:950:950"
 DIVERGED = f"slave_repl_offset:50,replica_history:{NEW}:50:50 {NEW}:50:50 {OLD}:800:800"
-SUCCESSOR, PREFERRED = ",replica_is_successor:1", ",slave_priority:1"
+PREFERRED = ",slave_priority:1"
 
 
-def chosen(*answers: str, is_yielding: bool = False) -> int:
+def chosen(*answers: str) -> int:
     """Return the index of the replica that is promoted. Each answer has the fields of a replica's INFO."""
     ctx = alone(*(f"known-replica {MASTER} 10.0.1.{index} 6379" for index in range(len(answers)))).ctx
     master = ctx.state.masters[MASTER]
-    master.is_yielding, replicas = is_yielding, list(master.replicas.values())
+    replicas = list(master.replicas.values())
     for replica, answer in zip(replicas, answers, strict=True):
         info.receive(ctx, replica, f"role:slave,master_link_status:down,{answer}".replace(",", "\r\n").encode())
     best = failover.select_replica(ctx, master, is_manual=True)
@@ -58,20 +58,6 @@ def test_proof_ranks_between_priority_and_offset(answers: list[str], winner: int
 )
 def test_persistence_ranks_between_offset_and_run_id(first: str, second: str, winner: int) -> None:
     assert chosen(f"run_id:{OLD},{first}", f"run_id:{NEW},{second}") == winner
-
-
-@pytest.mark.parametrize(
-    ("successor", "other", "winner"),
-    [
-        pytest.param(CURRENT, STALE, 0, id="behind"),
-        pytest.param(DIVERGED, STALE, 0, id="diverged"),
-        pytest.param(STALE, CURRENT, 1, id="ahead"),
-        pytest.param(STALE, "slave_repl_offset:900", 1, id="equal offset"),
-        pytest.param(STALE, "slave_repl_offset:899", 0, id="lower offset"),
-    ],
-)
-def test_a_preferred_replica_needs_the_writes_of_the_successor(successor: str, other: str, winner: int) -> None:
-    assert chosen(successor + SUCCESSOR, other + PREFERRED, is_yielding=True) == winner
 
 
 @pytest.mark.slow

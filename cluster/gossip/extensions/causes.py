@@ -5,10 +5,6 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
-NOTICED_SUFFIX: Final = "-cmd-sdown"
-"""Ends the connection name of a Sentinel that has noticed that its master yields, and so needs no further time."""
-EARLY_SUFFIX: Final = "-cmd-early"
-"""The same for a connection to a former master that has returned from a crash within ``down-after-milliseconds``."""
 CLUSTER_STOPPER: Final = "redis-cluster-cli:shutdown"
 """The name of a client whose SHUTDOWN is a part of a stop of the whole cluster."""
 

@@ -76,7 +76,7 @@ def check_declared(server: Server, client: Session, flags: int, *, is_read_only:
 
 
 def _disk_refusal(problem: bytes) -> bytes:
-    if problem == errors.YIELDING_MASTER:
+    if problem == errors.SUPERSEDED:
         return problem
     if problem == errors.MISCONF:
         return (

@@ -35,8 +35,6 @@ class Roles:
             return b"the node is a replica"
         if server.conditions.refuses_data:
             return b"the master has no majority of its shard"
-        if stream.is_yielding:
-            return b"the master has lost its data"
         return b"the cluster is down" if cluster.is_down else b""
 
     def cause_to_wait(self) -> bytes:

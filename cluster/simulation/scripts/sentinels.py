@@ -59,17 +59,17 @@ _LOST_CACHE: Final = f"""
 """
 
 _EMPTY_MASTER: Final = f"""
-    # A master without keys yields to a replica with keys, and is down at once. Another replica may be empty too.
+    # A master without keys refills from a replica with keys. Another replica may be empty too.
     {_CACHE}; servers 3; watch 1 {_PATIENT}; {_WRITES}
     name node0 node0|node1|node2 =x; kill x; wait 100..1500; start x
-    expect node0 not-master 3500
+    expect-service slot0 3500; expect node0 master
 """
 
 _OLD_SNAPSHOT: Final = f"""
-    # A master that returns with an old snapshot yields to a replica that is ahead.
+    # A master that returns with an old snapshot refills from a replica that is ahead.
     set appendonly no; servers 2; watch 1 {_PATIENT}; {_WRITES}
     send node0 SAVE; burst 300; wait 300; writes off; wait 100; kill node0; wait 100..1500; start node0
-    expect node1 master 3500
+    expect-service slot0 3500; expect-no-loss; expect node0 master
 """
 
 _RESTART: Final = f"""

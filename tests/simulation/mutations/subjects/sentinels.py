@@ -4,22 +4,6 @@ from tests.simulation.mutations.mutation import Mutation
 
 MUTATIONS = [
     Mutation(
-        "monitored-older-keys-never-yield",
-        "cluster/replication/empty_master_guard.py",
-        "return contains(self._server_view.history(), announced.history) is False",
-        "return False",
-        "a master with Sentinels that returns with older keys wipes its replica",
-        seed=43,
-    ),
-    Mutation(
-        "has-always-written-more",
-        "cluster/replication/empty_master_guard.py",
-        "if self._state.is_yielding or not self._has_new_data():\n            return True",
-        "return False",
-        "a master with Sentinels never yields, because it believes that it has written more than it has lost",
-        seed=43,
-    ),
-    Mutation(
         "sentinel-crash-is-not-noticed",
         "cluster/sentinel/health.py",
         "    if not master.crash_timeout_ms or link.refused_ms < master.crash_timeout_ms:",
@@ -50,30 +34,6 @@ MUTATIONS = [
         "    crash_timeout_ms: int = 500",
         "Sentinels replace a master that only restarts",
         "sentinel-restarts",
-    ),
-    Mutation(
-        "empty-master-wipes-replicas",
-        "cluster/replication/empty_master_guard.py",
-        "            if announced.takes_over and self._may_yield(Change.YIELD_AFTER_LOSS, announced, now_ms):",
-        "            if False:",
-        "a master that comes back empty replaces the data of its replicas",
-        "sentinel-empty-master",
-    ),
-    Mutation(
-        "old-snapshot-wipes-replicas",
-        "cluster/replication/empty_master_guard.py",
-        "        elif self._has_lost_writes_of(announced) and self._may_yield(Change.YIELD, announced, now_ms):",
-        "        elif False:",
-        "a master with Sentinels rolls its replicas back to its last snapshot",
-        "sentinel-old-snapshot",
-    ),
-    Mutation(
-        "sentinel-ignores-yielding-master",
-        "cluster/sentinel/health.py",
-        "(instance.is_yielding or has_crashed(instance)",
-        "(has_crashed(instance)",
-        "a master that comes back empty is replaced only after down-after-milliseconds",
-        "sentinel-empty-master",
     ),
     Mutation(
         "sentinel-votes-twice",
@@ -167,13 +127,5 @@ MUTATIONS = [
         "                if not data:\n                    return False",
         "Sentinels take a crash for a firewall",
         "sentinel-crashes",
-    ),
-    Mutation(
-        "replica-does-not-see-its-sentinels",
-        "cluster/node/replication/adapter.py",
-        "        return _SENTINELS_CHANNEL in self._server.channels.subscribers[ChannelKind.CHANNEL]",
-        "        return False",
-        "a replica with Sentinels copies a master that has come back empty",
-        "sentinel-empty-master",
     ),
 ]
