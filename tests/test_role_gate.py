@@ -14,14 +14,11 @@ FLAGS = Facts._fields[1:]
 ALL_FACTS = [Facts(*each) for each in itertools.product(BEHAVIORS, *[(False, True)] * len(FLAGS))]
 SUCCESSOR = "persists_as_well has_memory"
 EXPECTED = {
-    # The change: its behaviours, the facts that it always needs, and those that an operator's request replaces.
-    Change.HANDOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}", ""),
-    Change.STEP_DOWN: ("hashslot no-handover", f"can_complete is_candidate {SUCCESSOR}", ""),
-    Change.EARLY_FAILOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}", ""),
-    Change.YIELD: ("hashslot no-handover", f"can_complete {SUCCESSOR}", ""),
-    Change.YIELD_AFTER_LOSS: ("hashslot no-handover", "can_complete", ""),
-    Change.LATE_FAILOVER: ("hashslot", "can_complete", ""),
-    Change.FAILBACK: ("hashslot no-handover", "can_complete has_keys_of_shard", "has_changed_files is_in_time"),
+    # The change: its behaviours, and the facts that it needs.
+    Change.HANDOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}"),
+    Change.STEP_DOWN: ("hashslot no-handover", f"can_complete is_candidate {SUCCESSOR}"),
+    Change.EARLY_FAILOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}"),
+    Change.LATE_FAILOVER: ("hashslot", "can_complete"),
 }
 
 
@@ -31,11 +28,11 @@ def test_the_gate_knows_every_failover_behavior() -> None:
 
 @pytest.mark.parametrize("change", Change, ids=lambda change: change.name)
 def test_role_change_is_allowed_exactly_if_it_is_enabled_and_its_requirements_hold(change: Change) -> None:
-    behaviors, always, unless_requested = (set(words.split()) for words in EXPECTED[change])
+    behaviors, always = (set(words.split()) for words in EXPECTED[change])
     for facts in ALL_FACTS:
         true = {name for name, value in zip(FLAGS, facts[1:], strict=True) if value}
         is_enabled = facts.is_requested or facts.behavior in behaviors
-        is_allowed = is_enabled and always <= true and (facts.is_requested or unless_requested <= true)
+        is_allowed = is_enabled and always <= true
 
         answer = objection(change, facts)
 
