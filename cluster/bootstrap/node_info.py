@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from cluster.durability.records import MODES
+from cluster.gossip.extensions.persistence_levels import UNKNOWN
 from cluster.gossip.membership import is_host
 from cluster.net.hosts import parse_member
 from cluster.slots.ranges import SlotRangeError, bits_to_ranges, is_node_id, parse_range, ranges_to_bits
@@ -58,6 +59,7 @@ class Row(NamedTuple):
     plain_port: int = 0
     """Node.second_port. Peers exchange it under this name."""
     bus_port: int = 0
+    persistence_level: int = UNKNOWN
 
 
 class NodeInfo(NamedTuple):
@@ -90,6 +92,8 @@ class NodeInfo(NamedTuple):
     """In a response: True if its list lacks the requester's entry."""
     ip: str = ""
     """Its own address, unless the header announces one. A member whose list lacks its entry cannot look that up."""
+    saves_nothing: bool = False
+    """True if it has no persistence."""
 
     def knows(self, node_id: str) -> bool:
         return node_id[:SHORT_ID_LENGTH] in self.known
@@ -148,7 +152,7 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     "rows": lambda value: tuple(Row(**_read(row, Row._fields)) for row in value),
     **dict.fromkeys(("terms", "zone"), _any_text),
     **dict.fromkeys(("shard_id", "master_id"), _text(is_node_id)),
-    **dict.fromkeys(("port", "plain_port", "bus_port"), _number(1 << 16)),
+    **dict.fromkeys(("port", "plain_port", "bus_port", "persistence_level"), _number(1 << 16)),
     **dict.fromkeys(("voters", "gone"), lambda value: tuple(map(_node_id, value))),
 }
 """The check of each field. The others are flags."""

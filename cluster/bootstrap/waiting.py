@@ -10,6 +10,10 @@ _TAKEOVER: Final = (
 )
 LOST_MASTERS: Final = f"most masters are unreachable or have lost their disks. {_TAKEOVER}"
 LOST_MEMBERS: Final = f"most members of the durable shard are unreachable or have lost their disks. {_TAKEOVER}"
+LOST_FILES: Final = (
+    "only the files of the node that this one replaces have its shard's keys. Restart it with its volume. If the files "
+    "are gone for good, give up the keys with redis-cluster-cli fix --fix-with-unreachable-masters"
+)
 
 
 class MustWait(Exception):

@@ -23,6 +23,7 @@ from cluster.bootstrap.node_info import (
 )
 from cluster.bootstrap.reconciler import Reconciler
 from cluster.gossip.effects import Log, Send
+from cluster.gossip.extensions.persistence_levels import SAVES_NOTHING
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.wire.messages import MessageType, Module
 from cluster.net.hosts import parse_member
@@ -49,7 +50,8 @@ def replica(letter: str, of: str, **fields: Any) -> Row:
 
 
 def silent(row: Row) -> Row:
-    return row._replace(is_heard=False)
+    """Return the row of a node that is unresponsive, and had no persistence."""
+    return row._replace(is_heard=False, persistence_level=SAVES_NOTHING)
 
 
 def member(letter: str, rows: Iterable[Row] = (), *, knows: str = "", **fields: Any) -> NodeInfo:

@@ -11,7 +11,8 @@ import pytest
 
 from cluster.bootstrap.node_info import NodeInfo, Row
 from cluster.bootstrap.replacements import is_durable, row_of_replacement
-from cluster.bootstrap.waiting import LOST_MASTERS, LOST_MEMBERS, MustWait
+from cluster.bootstrap.waiting import LOST_FILES, LOST_MASTERS, LOST_MEMBERS, MustWait
+from cluster.gossip.extensions.persistence_levels import SAVES_AT_STOP, UNKNOWN
 from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
 from tests.support.engines import node_id
 
@@ -27,12 +28,13 @@ def decide(
     replacements: str = "",
     gone: str = "",
     others: tuple[Row, ...] = OTHER_SHARDS,
+    saves_nothing: bool = False,
 ) -> Row | str:
     """Return the row of ME, or its reason to wait.
 
     ``replacements`` has further pairs of a lost node and its replacement node.
     """
-    source, me = member("x", (*rows, *others), epoch=7, gone=ids(gone)), empty(ME, at="a")
+    source, me = member("x", (*rows, *others), epoch=7, gone=ids(gone)), empty(ME, at="a", saves_nothing=saves_nothing)
     former = next(row for row in rows if row.node_id == node_id("a"))
     pairs = {node_id(lost): node_id(replacement) for lost, replacement in ("a" + ME, *replacements.split())}
     try:
@@ -76,8 +78,22 @@ def test_after_a_failover_the_replacement_of_the_master_follows_the_successor(
 # -- the master has lost its disk -----------------------------------------------------------------
 
 
-def test_the_replacement_of_a_master_without_replicas_takes_its_slots() -> None:
+def test_the_replacement_of_a_master_without_replicas_and_persistence_takes_its_slots() -> None:
     assert decide([LOST_MASTER]) == as_master(1)
+
+
+@pytest.mark.parametrize("saves_nothing", [False, True])
+def test_a_replacement_waits_for_an_operator_if_any_lost_node_of_its_shard_had_persistence(saves_nothing: bool) -> None:
+    saving_replica = silent(replica("b", "a"))._replace(persistence_level=SAVES_AT_STOP)
+
+    assert decide([LOST_MASTER._replace(persistence_level=SAVES_AT_STOP)], saves_nothing=saves_nothing) == LOST_FILES
+    assert decide([LOST_MASTER, saving_replica], replacements="bn", saves_nothing=saves_nothing) == LOST_FILES
+
+
+def test_a_replacement_goes_by_its_own_persistence_if_that_of_the_lost_master_is_unknown() -> None:
+    rows = [LOST_MASTER._replace(persistence_level=UNKNOWN)]
+
+    assert (decide(rows), decide(rows, saves_nothing=True)) == (LOST_FILES, as_master(1))
 
 
 @pytest.mark.parametrize(("row", "name"), [(replica("b", "a"), "b:1"), (replica("b", "a", entry=""), node_id("b"))])

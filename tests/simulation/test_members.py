@@ -144,9 +144,41 @@ def test_a_resolver_that_hangs_costs_few_threads_and_does_not_delay_the_stop() -
 
 
 @pytest.mark.ci
-def test_a_master_without_a_replica_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
+def test_a_master_with_an_unmounted_volume_serves_nothing_until_it_starts_with_its_files() -> None:
     world = formed(3, 0)
     node = world.nodes[1]
+    perform(world, "stop node1")
+    files, data = node.disk.files(DIR), data_of(node)
+
+    perform(world, "erase node1; start node1")
+    await_reason(node, "Restart it with its volume")
+    perform(world, "wait 3000; stop node1")
+    node.disk.replace_files(DIR, files)
+
+    perform(world, f"start node1; {WHOLE}")
+    assert data_of(node) == data != {}
+
+
+@pytest.mark.ci
+def test_fix_gives_up_the_keys_of_a_lost_disk_and_lets_its_replacement_join() -> None:
+    world = formed(3, 0)
+    first, node, _ = world.nodes
+    lose_disks(node)
+    await_reason(node, "fix --fix-with-unreachable-masters")
+    world.run(3000)
+
+    world.cli.call("fix", contact(first), "--fix-with-unreachable-masters", "--yes")
+    world.converge(5000)
+    world.cli.call("rebalance", contact(first), "--use-empty-masters")
+
+    assert node.state.myself.slot_count > 5000
+
+
+@pytest.mark.ci
+def test_a_master_without_replica_and_persistence_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
+    world = formed(3, 0, appendonly=False, save="")
+    node = world.nodes[1]
+    node.command("SAVE")
     files, data = node.disk.files(DIR), data_of(node)
 
     lose_disks(node)
@@ -514,9 +546,13 @@ def test_by_default_the_last_copy_serves_on_in_spite_of_a_second_sigterm_and_end
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("steps", ["send node0 CONFIG SET appendonly no", "send node0 CONFIG SET cluster-stop-wait 0"])
-def test_the_last_copy_begins_its_stop_without_an_append_only_file_or_without_a_wait(steps: str) -> None:
-    perform(formed(3, 2), f"stop node2; {steps}; terminate node0; expect-log node0 'User requested shutdown'")
+@pytest.mark.parametrize(
+    ("setting", "waits"), [("appendonly no", False), ("cluster-stop-wait 0", False), ("appendonly yes", True)]
+)
+def test_the_last_copy_begins_its_stop_without_an_append_only_file_or_without_a_wait(setting: str, waits: bool) -> None:
+    world = formed(6, 1)
+    perform(world, f"stop replicas-of-node0; wait 100; send node0 CONFIG SET {setting}; terminate node0")
+    assert world.nodes[0].has_logged("User requested shutdown") != waits
 
 
 @pytest.mark.slow
