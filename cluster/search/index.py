@@ -33,10 +33,8 @@ from cluster.search.structures import (
     geohash_of,
 )
 from cluster.search.texts import Text, Texts, Vocabulary
-from cluster.search.words import decoded, encoded, entries_of, tags_of, word_count, words_of
+from cluster.search.words import decoded, encoded, entries_of, tags_of, word_count
 
-INDEXED_BYTES_MAX: Final = 4 << 20
-STEMS_MAX: Final = 50_000
 LARGE_DOCUMENTS: Final = 1000
 """From this size on, an index ranks with numpy. A smaller one saves the import."""
 _VALUE_BYTES: Final = 32
@@ -200,11 +198,6 @@ class Index:
     ) -> dict[int, Sequence[Any]]:
         """Return the values of some fields as their structures take them. Raises CommandError."""
         fields = self.definition.fields
-        size_bytes = sum([_size_of(field, values.get(field.name, ())) for field in fields])
-        if size_bytes > INDEXED_BYTES_MAX:
-            raise CommandError(b"The indexed values of a document are limited to %d bytes" % INDEXED_BYTES_MAX)
-        if size_bytes > 2 * STEMS_MAX and not set(field_ids).isdisjoint(self.text_field_ids):  # A word takes two bytes.
-            self._check_stems(values)
         prepared: dict[int, Sequence[Any]] = {}
         for field_id in field_ids:
             field = fields[field_id]
@@ -220,15 +213,6 @@ class Index:
             else:
                 prepared[field_id] = list(map(self.structures[field_id].converted, found)) if field.vector else found
         return prepared
-
-    def _check_stems(self, values: Mapping[bytes, Sequence[Any]]) -> None:
-        words: set[str] = set()
-        for field in self.definition.fields:
-            if field.kind is FieldType.TEXT and field.is_indexed and field.is_stemmed:
-                for text in values.get(field.name, ()):
-                    words.update(words_of(text, self.definition.stopwords))
-        if len(words) > STEMS_MAX:
-            raise CommandError(b"A document is limited to %d different words with stems" % STEMS_MAX)
 
     def _sortable(self, field: Field, values: Mapping[bytes, Sequence[Any]]) -> bytes | float | None:
         """Return the value by which a field sorts. Redis keeps the text of a hash in lower case."""
@@ -304,15 +288,3 @@ def _digest(field: Field, values: Sequence[Any] | None, language: str) -> bytes:
     content: Any = values, field.kind is FieldType.TEXT and field.is_stemmed and language
     # Version 2 writes equal values alike. Later ones also note which objects are shared.
     return xxh3_128_digest(marshal.dumps(content, 2))
-
-
-def _size_of(field: Field, values: Sequence[Any]) -> int:
-    """Estimate the cost of indexing a field in bytes of text.
-
-    Each tag, number, geo point or vector adds a fixed amount.
-    """
-    if not field.is_indexed:
-        return 0
-    texts = values if field.kind in (FieldType.TEXT, FieldType.TAG) else ()
-    count = len(values) + (sum(text.count(field.separator) for text in texts) if field.separator else 0)
-    return _VALUE_BYTES * count + sum(map(len, texts))

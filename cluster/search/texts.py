@@ -29,7 +29,7 @@ else:
     _Block = array  # It takes a parameter only from Python 3.12 on.
 
 FREQUENCY_BITS: Final = 22
-"""An entry of a posting is its row, shifted by these bits, plus its frequency. No document has more words."""
+"""An entry of a posting is its row, shifted by these bits, plus its frequency, which saturates."""
 FREQUENCY_MAX: Final = (1 << FREQUENCY_BITS) - 1
 BLOCK_ENTRIES: Final = 1024
 """A removal changes one block, however long the posting is."""
@@ -154,7 +154,10 @@ class Texts(SortedTerms):
             terms = [term for word in terms for term in (word, stem_of[word]) if term is not None]
             frequencies = Counter(terms)
             postings = self._postings_of(frequencies)
-        list(map(array.append, postings, map((row << FREQUENCY_BITS).__add__, frequencies.values())))
+        counts: Iterable[int] = frequencies.values()
+        if len(terms) > FREQUENCY_MAX:
+            counts = map(min, counts, repeat(FREQUENCY_MAX))
+        list(map(array.append, postings, map((row << FREQUENCY_BITS).__add__, counts)))
         if max(map(len, postings)) >= BLOCK_ENTRIES:
             for posting in postings:
                 if len(posting) >= BLOCK_ENTRIES:

@@ -15,31 +15,9 @@ from cluster.search import matching, runs
 from cluster.search.index import Index
 from cluster.search.query import parse_query
 from cluster.search.schema import parse_definition
-from tests.limits.rows import MEMORY_MAX_BYTES, MIB, capped, error_in, refused, row
+from tests.limits.rows import MIB, capped, error_in, refused, row
 from tests.search import test_cluster as search_cluster
 from tests.support.sessions import ServerHarness
-
-
-def left_out(name: str, kind: str, value: bytes, memory_bytes: int = MEMORY_MAX_BYTES) -> None:
-    """Register a row that a document of an index exceeds."""
-
-    @row(name)
-    def write() -> None:
-        with ServerHarness() as bench:
-            client = bench.connect()
-            client.ask("FT.CREATE", "i", "SCHEMA", "t", kind)
-            assert capped(lambda: client.ask("HSET", "k", "t", value), memory_bytes) == b":1\r\n"
-            assert error_in(name).encode() in client.ask("FT.INFO", "i")
-            assert client.ask("FT.SEARCH", "i", "*") == b"*1\r\n:0\r\n"
-
-
-left_out("texts and tags of a document in one index, with 32 bytes for each value", "TAG", b"x," * 125_000)
-left_out(
-    "distinct words in a document, except `NOSTEM` fields",
-    "TEXT",
-    b" ".join(b"%d" % n for n in range(50_001)),
-    16 * MIB,
-)
 
 
 def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:

@@ -450,8 +450,20 @@ def test_a_frequency_may_need_more_than_16_bits(is_batch: bool) -> None:
     assert {key: hits.score(key) for key in counts} == counts
 
 
-def test_the_bits_of_a_frequency_suffice_for_the_largest_document() -> None:
-    assert index_module.INDEXED_BYTES_MAX // len(b"x ") < texts_module.FREQUENCY_MAX
+def test_a_frequency_saturates_instead_of_spilling_into_the_next_document() -> None:
+    index = new_index(b"i SCHEMA t TEXT")
+    with patch.object(texts_module, "FREQUENCY_BITS", 3), patch.object(texts_module, "FREQUENCY_MAX", 7):
+        index.put(b"many", {b"t": [b"x " * 9]})
+        index.put(b"other", {b"t": [b"y"]})
+        hits = found(index, b"x", b"DISMAX")
+        assert finished(hits.ranking(2)) == [b"many"] and hits.score(b"many") == 7
+
+
+@pytest.mark.slow
+def test_a_document_of_megabytes_with_60000_different_words_is_indexed() -> None:
+    index = new_index(b"i SCHEMA t TEXT")
+    index.put(b"k", {b"t": [b" ".join(b"%072d" % number for number in range(60_000)) + b" last"]})
+    assert finished(found(index, b"last", b"DISMAX").ranking(1)) == [b"k"]
 
 
 @pytest.mark.parametrize("values", [{b"v": [b"short"]}, {b"v": [[1]]}, {b"v": [[10**400, 1]]}, {b"p": [(0.0, 89.0)]}])
