@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Sequence
 from typing import Final
 
 PROGRAM: Final = "redis-cluster-cli"
@@ -43,16 +42,6 @@ def cli_command(*words: object) -> str:
 def as_argument(path: str) -> str:
     """Return a path in a form that no program takes for an option."""
     return f"./{path}" if path.startswith("-") else path
-
-
-def firewall_rule(bus_ports: Sequence[int]) -> str:
-    """Return the rule that closes bus ports to all but the nodes.
-
-    Only the operator knows their network: a node can connect from another address than the one that it announces.
-    """
-    ports = ("-m", "multiport", "--dports", ",".join(map(str, bus_ports)))
-    network = Placeholder("network of all nodes")
-    return shell_command("iptables", "-I", "INPUT", "-p", "tcp", *ports, "!", "-s", network, "-j", "DROP")
 
 
 def _shell_word(word: object) -> str:

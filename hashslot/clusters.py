@@ -55,7 +55,6 @@ class Cluster(ServerSet):
         self._histories: list[str] = []
         self._log_sizes: dict[Server, int] = {}
         """The length of each log when the wait for a healthy cluster began."""
-        self._token = os.urandom(32).hex()
 
     def _forget_faults(self) -> None:
         super()._forget_faults()
@@ -79,21 +78,14 @@ class Cluster(ServerSet):
         ours: dict[str, Any] = {"cluster-crash-timeout": 0} if self.is_hashslot else {}
         if self.is_hashslot and "failover-behavior" not in self._settings:
             ours["failover-behavior"] = "hashslot"
-        if self.is_hashslot and self._needs_token and "cluster-token-file" not in self._settings:
-            ours["cluster-token"] = self._token
         return {"cluster-enabled": True, "cluster-config-file": "nodes.conf", **ours}
 
     @property
-    def _needs_token(self) -> bool:
-        """True if the nodes have a password, which does not protect the bus, and do not listen on the usual address."""
-        addresses = values_of(self._settings, "bind") or [self.host]
-        return addresses != [LOOPBACK] and bool(self.nodes[0].first_access.operator.password)
-
-    @property
     def _has_open_bus(self) -> bool:
-        """True if the bus needs a token and lacks one. With TLS, the bus demands a certificate."""
-        tokens = " ".join(values_of(self._settings, "cluster-token")).split()
-        return self._needs_token and not self._uses_tls and (not self.is_hashslot or "none" in tokens)
+        """True if other machines can join servers that have a password. It protects only the bus of Hashslot."""
+        addresses = values_of(self._settings, "bind") or [self.host]
+        has_password = bool(self.nodes[0].first_access.operator.password)
+        return addresses != [LOOPBACK] and has_password and not self._uses_tls and not self.is_hashslot
 
     def _check_directives(self, count: int) -> None:
         super()._check_directives(count)

@@ -275,8 +275,8 @@ def _warn_of_open_ports(console: Console, status: dict[str, Any]) -> None:
         )
     if status.get("has_open_bus"):
         console.complain(
-            "[WARNING] These servers have no cluster token, and the password does not protect the cluster bus. Anyone "
-            "who can reach its ports can join the cluster and read published messages. Use --tls or a firewall."
+            "[WARNING] The password does not protect the cluster bus of Redis and Valkey. Anyone who can reach its "
+            "ports can join the cluster and read published messages. Use --tls or a firewall."
         )
 
 

@@ -52,6 +52,8 @@ class AccessControl:
         self.superuser = self.unrestricted_user(b"(superuser)")
         """The user for commands from our master and from files being loaded. Clients cannot log in as this user."""
         self._users: dict[bytes, User] = {DEFAULT_NAME: self.default}
+        self.revision = 0
+        """A number that grows with each change of the users."""
         self.on_change: UserListener = lambda user, before: None
         self.on_removal: Callable[[User], None] = lambda user: None
 
@@ -96,6 +98,7 @@ class AccessControl:
 
     def add(self, user: User) -> None:
         """Add a new user; if the name exists, give that user the rules of the new one."""
+        self.revision += 1
         known = self._users.setdefault(user.name, user)
         if known is not user:
             self._replace_rules(known, user)
@@ -108,6 +111,7 @@ class AccessControl:
         return self._settings.acl_pubsub_default == "allchannels"
 
     def _replace_rules(self, user: User, source: User) -> None:
+        self.revision += 1
         before = user.copy()
         user.take_over(source)
         self.on_change(user, before)
@@ -115,6 +119,7 @@ class AccessControl:
     def remove(self, name: bytes) -> bool:
         """Remove a user as ACL DELUSER does; return False if it does not exist. ``default`` cannot be removed."""
         assert name != DEFAULT_NAME
+        self.revision += 1
         user = self._users.pop(name, None)
         if user is not None:
             self.on_removal(user)

@@ -1,7 +1,7 @@
 """The stored forms of a password: its SHA-256 as in Redis, or a salted form that hides that hash.
 
 Both are 64 hexadecimal digits, so rules and descriptions treat them alike. The salted form has a fixed mark, the salt,
-and PBKDF2 of the SHA-256. Nodes use it when they share users over a bus without token and TLS.
+and PBKDF2 of the SHA-256. Nodes use it when they share users over a link without TLS, token or key.
 """
 
 from __future__ import annotations

@@ -115,8 +115,8 @@ class Discovery:
             return
         if link.is_accepted:
             contact.problem = (
-                "it does not answer: it is loading its data, has no cluster-members, or has a different token or TLS "
-                "setting"
+                "it does not answer: it is loading its data, has no cluster-members, or has a different password, "
+                "token or TLS setting"
             )
         else:
             contact.problem = f"its bus port {contact.member.bus_port} does not accept connections"

@@ -124,6 +124,8 @@ def _authenticate(client: Session, argv: list[bytes], name: bytes, password: byt
     client.certificate_names = ()
     if server.acl_adapter.are_shared:
         client.password_hash = hash_password(password)
+        if server.administrators is not None:
+            server.administrators.note_password(user, client.password_hash)
     server.sessions.set_authenticated(client, authenticated=True)
     return True
 

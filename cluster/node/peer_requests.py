@@ -5,8 +5,8 @@ A connection carries one request at a time. After an error or a cancellation it 
 Each node has two lanes with their own connection limits. The express lane is for requests that the node answers
 quickly, so that they do not queue behind slow ones.
 
-Connections authenticate with the replication credentials. Without those they use ``requirepass``, but only if no
-untrusted node can join the cluster and so learn the password.
+Connections authenticate with the replication credentials. Without those they use ``requirepass``, but only on one
+machine or for a member that has authenticated on the bus. Another one could have joined to learn the password.
 
 Units: monotonic ms.
 """
@@ -22,7 +22,7 @@ import trio
 from cluster import clock
 from cluster.errors import reason_of
 from cluster.node.replication.peer_commands import PeerConnection, Reply
-from cluster.settings import encode_text, is_bus_protected
+from cluster.settings import encode_text
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
@@ -104,14 +104,18 @@ class PeerRequests:
 
     def further_login(self, host: str, port: int) -> list[Sequence[bytes]]:
         """Return the login with ``requirepass`` for a new connection, if that of replication does not apply."""
-        if self._server.acl_adapter.login_commands(host, port) or not self._may_send_password():
+        if self._server.acl_adapter.login_commands(host, port) or not self._may_send_password(host, port):
             return []
         return [(b"AUTH", encode_text(self._server.settings.requirepass))]
 
-    def _may_send_password(self) -> bool:
-        settings = self._server.settings
-        is_local = all(host.removeprefix("-").startswith("127.") or host in ("::1", "-::1") for host in settings.bind)
-        return bool(settings.requirepass) and (is_local or is_bus_protected(settings))
+    def _may_send_password(self, host: str, port: int) -> bool:
+        settings, state, bus = self._server.settings, self._server.cluster, self._server.bus
+        if not settings.requirepass or state is None or bus is None:
+            return False
+        if all(bound.removeprefix("-").startswith("127.") or bound in ("::1", "-::1") for bound in settings.bind):
+            return True
+        there = (node for node in state.nodes.values() if node.ip == host and port in (node.port, node.second_port))
+        return any(bus.admission.has_proved(node.node_id) for node in there)
 
     def _close_idle(self, address: tuple[str, int]) -> None:
         for connection in self._idle.pop(address, ()):

@@ -133,6 +133,16 @@ class SharingEngine:
             if not node.is_myself and not node.in_handshake and self.shares(node):
                 yield node, self._peer(node)
 
+    def _linked_peers(self) -> Iterator[tuple[Link, Node, Peer]]:
+        """Return the peers that can get a request. Until a link is connected, its protection is unknown."""
+        for node, peer in self._sharing_peers():
+            if node.link is not None and not node.link.is_connecting and peer.heard_ms:
+                yield node.link, node, peer
+
+    def links(self) -> Iterator[Link]:
+        """Return the links on which :meth:`take_messages` may send requests to sharing peers."""
+        return (link for link, _node, _peer in self._linked_peers())
+
     def reports(self) -> dict[str, Mapping[bytes, bool] | None]:
         """Return ``SharingMessage.lines`` of each sharing node by id; None for a peer whose records differ."""
         digest = self.records.digest
@@ -246,9 +256,9 @@ class SharingEngine:
         if not self.away_ms and not self.has_caught_up:
             self.has_caught_up = any(peer.copied_ms for peer in self.peers.values())
         messages = [(link, self._answer(request)) for link, request in self._answers]
-        for node, peer in self._sharing_peers():
-            if node.link is not None and peer.heard_ms and self._is_due(node, peer, now_ms, is_tick=is_tick):
-                messages.append((node.link, self._request(node, peer, now_ms)))
+        for link, node, peer in self._linked_peers():
+            if self._is_due(node, peer, now_ms, is_tick=is_tick):
+                messages.append((link, self._request(node, peer, now_ms)))
         for link, node, peer in self._invited_peers():
             if peer.link is not link or now_ms - peer.asked_ms >= INVITE_MS:
                 peer.invited_ms = peer.invited_ms or now_ms

@@ -17,6 +17,7 @@ from cluster.errors import BusError, CommandError, ConfigError
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.transport.listener import BusListener
 from cluster.gossip.transport.message_auth import MessageAuthenticator
+from cluster.gossip.transport.token_handshake import Outcome
 from cluster.gossip.wire.codec import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.history import events, journal
@@ -65,9 +66,8 @@ def _unproven_connections() -> None:
     for sock in (member, *strangers):
         sock.recv.side_effect = BlockingIOError
     listener = Mock(**{"accept.side_effect": arrivals})
-    bus_listener = BusListener(
-        Mock(nodes=["myself"]), Settings(cluster_token=(b"a" * 16,)), Mock(), [listener], None, Mock()
-    )
+    admission = Mock(**{"listener_handshake.return_value.outcome": Outcome.OPEN})
+    bus_listener = BusListener(Mock(nodes=["myself"]), Settings(), Mock(), admission, [listener], None, Mock())
     bus_listener.open(Mock())
     while listener.accept.call_count < len(arrivals) - 2:  # Each round accepts only some.
         bus_listener.pump()

@@ -26,14 +26,11 @@ from cluster.admin.nodes.node_config import (
 )
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.replica_links import UNLISTED_SETTINGS, shares_users
-from cluster.admin.nodes.tokens import demands_token
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.open_migrations import migrations_of, slots_in
 from cluster.clock import unix_ms
 from cluster.net.certificates import end_unix_s
-
-_LOOPBACK = ("::1", "localhost")
 
 
 class Severity(enum.Enum):
@@ -62,7 +59,6 @@ class Diagnostics:
     info: str
     cluster_info: str
     rows: tuple[NodeRow, ...]
-    has_open_bus: bool = False  # The bus accepts connections from other machines, without a certificate.
     moving: frozenset[int] = frozenset()  # The slots of its open atomic slot migrations.
     settings: Mapping[str, str] = attrs.field(factory=dict, repr=False)  # With passwords.
     users: Mapping[str, str] | None = attrs.field(default=None, repr=False)  # None: the node does not tell.
@@ -141,7 +137,6 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         info=info,
         cluster_info=cluster_info,
         rows=rows,
-        has_open_bus=_has_open_bus(settings) and not demands_token(cluster_info),
         moving=moving,
         settings=settings,
         users=users,
@@ -186,11 +181,3 @@ def _certificate_left_s(link: Link, info: str) -> int | None:
     ends = [end_unix_s(der or b""), *map(int, re.findall(r"^hashslot_certificate_end:(\d+)", info, re.MULTILINE))]
     left += [end - unix_ms() // 1000 for end in ends if end is not None]
     return min(left, default=None)
-
-
-def _has_open_bus(settings: Mapping[str, str]) -> bool:
-    """Return whether the settings let other machines connect to the node's bus. False where CONFIG is not allowed."""
-    if "bind" not in settings or settings.get("tls-cluster") == "yes":
-        return False
-    addresses = [address.removeprefix("-") for address in settings["bind"].split()]
-    return not addresses or not all(address.startswith("127.") or address in _LOOPBACK for address in addresses)

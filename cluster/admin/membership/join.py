@@ -19,7 +19,7 @@ from cluster.admin.errors import Refused, UsageError
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.node_table import NodeRow, ownership
 from cluster.admin.nodes.peer_address import is_local, peer_address, reaches
-from cluster.admin.nodes.tokens import require_one_token
+from cluster.admin.nodes.tokens import require_one_token, without_bus_keys
 from cluster.admin.nodes.versions import is_redis_from, is_valkey
 from cluster.admin.nodes.view import ClusterNode, read_nodes
 from cluster.net.hosts import is_loopback
@@ -52,6 +52,7 @@ def introduce(members: Sequence[ClusterNode], others: Sequence[ClusterNode]) -> 
     """Make each of ``others`` meet the first of ``members``. Gossip tells them about the rest.
 
     If only a loopback address of that member is known, it sends the MEET to the nodes on other machines instead.
+    If a password protects its bus, it also does so for the nodes that cannot prove one, such as Redis and Valkey.
     """
     first, other_ids = members[0], {node.node_id for node in others}
     # A node that needs a MEET may list the member at a former address.
@@ -59,13 +60,14 @@ def introduce(members: Sequence[ClusterNode], others: Sequence[ClusterNode]) -> 
     remote = {node for node in others if is_loopback(str(command[2])) and not is_local(node.address)}
     if remote and _binds_only_loopback(first):
         remote.clear()  # They can only be on its machine, under another of that machine's addresses.
+    met_by_first = remote | without_bus_keys(first, others)
     for node in others:
-        if node in remote:
+        if node in met_by_first:
             call(first.link, *meet_command(node, ()))
         else:
             node.link.send(*command)
     for node in others:
-        if node not in remote:
+        if node not in met_by_first:
             raise_error(node.link, node.link.receive())
 
 

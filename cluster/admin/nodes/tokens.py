@@ -1,4 +1,4 @@
-"""The facts about ``cluster-token`` in CLUSTER INFO. No node shows the token itself."""
+"""The facts about the authentication of the bus in CLUSTER INFO. No node shows its ``cluster-token`` itself."""
 
 from __future__ import annotations
 
@@ -15,7 +15,29 @@ from cluster.admin.nodes.view import ClusterNode
 from cluster.net.hosts import without_colons
 
 
-def demands_token(cluster_info: str) -> bool:
+def unproven_ids(cluster_info: str) -> list[str]:
+    """Return the first members that have proved no administrator's password to a node."""
+    return (info_field(cluster_info, "cluster_unproven_ids") or "").replace(",", " ").split()
+
+
+def without_bus_keys(member: ClusterNode, others: Sequence[ClusterNode]) -> set[ClusterNode]:
+    """Return those of ``others`` whose own MEET ``member`` would refuse, because they cannot prove a password."""
+    if not _has_bus_keys(member):
+        return set()
+    return {node for node in others if not _has_bus_keys(node)}
+
+
+def _has_bus_keys(node: ClusterNode) -> bool:
+    return info_field(_cluster_info(node) or "", "cluster_unproven_nodes") is not None
+
+
+def _cluster_info(node: ClusterNode) -> str | None:
+    """Return CLUSTER INFO, or None if the user lacks the permission."""
+    node.link.send("CLUSTER", "INFO")
+    return reply.decode(errors="replace") if isinstance(reply := node.link.receive(), bytes) else None
+
+
+def _demands_token(cluster_info: str) -> bool:
     return info_field(cluster_info, "cluster_token") in ("required", "changing")
 
 
@@ -30,13 +52,9 @@ def require_one_token(context: Context, nodes: Sequence[ClusterNode]) -> None:
 
 
 def _kept_apart(nodes: Sequence[ClusterNode]) -> Iterator[tuple[ClusterNode, ClusterNode]]:
-    infos: list[tuple[ClusterNode, str]] = []
-    for node in nodes:
-        node.link.send("CLUSTER", "INFO")
-        if isinstance(reply := node.link.receive(), bytes):  # The user may lack the permission.
-            infos.append((node, reply.decode(errors="replace")))
+    infos = [(node, info) for node in nodes if (info := _cluster_info(node)) is not None]
     without = [node for node, info in infos if info_field(info, "cluster_token") in (None, "none")]
-    yield from product([node for node, info in infos if demands_token(info)], without)
+    yield from product([node for node, info in infos if _demands_token(info)], without)
     bus_address = functools.cache(lambda node: _bus_address(node, nodes[:2]))
     for node, info in infos:
         if addresses := info_field(info, "cluster_token_refused_by"):

@@ -2,7 +2,7 @@
 
 * Running the engine: bus.py (start here), outbox.py, time_slice.py, connection.py, actions.py, debug_log.py.
 * Establishing connections: listener.py, dialer.py, connecting.py, sockets.py.
-* Authentication: with a cluster token, the bus gets only links that have passed token_handshake.py, and message_auth.py
-  signs and verifies all their bytes. auth_failures.py counts and logs rejections.
+* Authentication: admission.py decides who may use the bus. token_handshake.py proves a cluster token or a key of
+  member_keys.py, and message_auth.py then signs and verifies all bytes. auth_failures.py counts and logs refusals.
 * Host liveness: probes.py.
 """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
@@ -21,6 +22,25 @@ class NodeActions(Protocol):
 
     def report_exception(self) -> None:
         """Log the exception that is being handled. The caller then goes on with its next step."""
+
+
+class Administrators(Protocol):
+    """The enabled users that may run CLUSTER MEET. node/administrators.py implements it."""
+
+    def password_hashes(self) -> tuple[bytes, ...]:
+        """Return the SHA-256 of their passwords, in an order that is the same on nodes with the same users."""
+
+    def need_no_password(self) -> bool:
+        """Return whether one of them needs no password."""
+
+    def refuse_address(self, ip: str) -> bool:
+        """Return whether protected mode refuses clients at this address."""
+
+    def certificate_names(self, sock: socket.socket) -> Sequence[bytes]:
+        """Return the user names in the certificate of a peer."""
+
+    def named_by(self, names: Sequence[bytes]) -> bytes | None:
+        """Return the user as which a certificate with these names logs in, if it is one of them."""
 
 
 class MessageObserver(Protocol):

@@ -16,6 +16,7 @@ import trio
 from cluster import clock
 from cluster.gossip.nodes import Link
 from cluster.gossip.transport.connection import Connection
+from cluster.gossip.transport.message_auth import Digests
 from cluster.gossip.transport.time_slice import TimeSlice
 from cluster.machine import MACHINE
 
@@ -82,19 +83,20 @@ class Outbox:
 
     def _write_slice(self) -> None:
         time_slice = TimeSlice()
+        digests: Digests = {}
         for link_id in list(self._to_write):
             connection = self._to_write.pop(link_id)
             if connection.sock is not None:  # Also while a task waits for space: busy clients delay that task.
-                self._write(connection)
+                self._write(connection, digests)
             connection.note_buffer()
             if self._to_write and not time_slice.has_time():
                 return
 
-    def _write(self, connection: Connection) -> None:
+    def _write(self, connection: Connection, digests: Digests) -> None:
         """Write all queued bytes. If the kernel does not take all, a task waits until the socket is writable."""
         assert connection.sock is not None
         try:
-            while connection.unsent or connection.refill():
+            while connection.unsent or connection.refill(digests):
                 sent = connection.sock.send(connection.unsent)
                 connection.note_sent(sent)
                 if connection.waits_for_room and connection.has_drained(sent):

@@ -12,6 +12,9 @@ There are two kinds of bad input, as in Redis. If the stream cannot be cut into 
 length), a BusError is raised and the link is closed. If one packet is wrong (length that does not fit its type, other
 version, unknown type), it is skipped and the link stays. The decoder returns a Discarded with a log line instead.
 
+On a link whose handshake has shown that both ends are Hashslot, a Pub/Sub packet with a count of 1 is a *batch*: one
+header followed by several bodies. Otherwise the authentication of the 2 kB headers would double the cost of PUBLISH.
+
 Only Pub/Sub and MODULE packets may exceed MAX_SHORT_PACKET_BYTES. Any other packet that claims a greater length raises
 BusError before it is buffered.
 """
@@ -71,6 +74,7 @@ FRAME_TYPE: Final = Struct(">12xH")
 HEADER_BYTES: Final = HEADER.size
 GOSSIP_ENTRY_BYTES: Final = GOSSIP_ENTRY.size
 FRAME_HEAD_BYTES: Final = FRAME_HEAD.size
+PUBLISH_HEAD_BYTES: Final = PUBLISH_HEAD.size
 PUBLISH_FRAME: Final = Struct(f">4sI{HEADER_BYTES - FRAME_HEAD_BYTES}xII")
 """FRAME_HEAD and PUBLISH_HEAD of a packet."""
 PUBLISH_FRAME_BYTES: Final = PUBLISH_FRAME.size
@@ -96,7 +100,12 @@ MAX_PACKET_BYTES: Final = HEADER_BYTES + 2 * 512 * 1024 * 1024 + 64
 MAX_SHORT_PACKET_BYTES: Final = HEADER_BYTES + 0xFFFF * GOSSIP_ENTRY.size + 64 * 1024
 """The size limit for packets without user data: 65,535 gossip entries, plus extensions."""
 
+BATCH_COUNT_MAX: Final = 32
+BATCH_BYTES: Final = 32 * 1024
+"""A batch ends after so many publications, and before the one with which its bodies would exceed this size."""
+
 _BAD_FRAME: Final = "Bad message length or signature received from Cluster bus."
+_PUBLISH_TYPES: Final = frozenset({MessageType.PUBLISH, MessageType.PUBLISHSHARD})
 _LONG_TYPES: Final = frozenset({MessageType.PUBLISH, MessageType.PUBLISHSHARD, MessageType.MODULE})
 _SENDER_START: Final = 40
 _KNOWN_NODE_FLAGS: Final = 0x7FF
@@ -128,7 +137,7 @@ class Discarded:
 # -- encoding -----------------------------------------------------------------------------------------------------
 
 
-def encode(message: Message) -> bytes:
+def encode(message: Message, *, in_batches: bool = False) -> bytes:
     """Return the packet of ``message``, followed by a packet with the same header for each body in its ``more``."""
     header, body = message.header, message.body
     count = extensions = 0
@@ -152,7 +161,9 @@ def encode(message: Message) -> bytes:
             payload = UPDATE_BODY.pack(body.config_epoch, _text(body.node_id), body.slots)
         case Module():
             payload = MODULE_HEAD.pack(body.module_id, len(body.payload), body.type) + body.payload
-        case Empty() | Publish():
+        case Publish():
+            count, payload = int(in_batches), b""
+        case Empty():
             payload = b""
     head = HEADER.pack(
         SIGNATURE,
@@ -182,7 +193,29 @@ def encode(message: Message) -> bytes:
         header.state,
         mflags,
     )
-    return _encode_run(head, [body, *message.more]) if isinstance(body, Publish) else head + payload
+    if not isinstance(body, Publish):
+        return head + payload
+    run = [body, *message.more]
+    return _encode_batches(head, run) if in_batches else _encode_run(head, run)
+
+
+def _encode_batches(head: bytes, run: list[Publish]) -> bytes:
+    after_length = head[FRAME_HEAD_BYTES:]
+    parts: list[bytes] = []
+    index = 0
+    while index < len(run):
+        place, size, end = len(parts), 0, min(index + BATCH_COUNT_MAX, len(run))
+        parts += b"", after_length
+        while index < end:
+            channel, payload = run[index].channel, run[index].payload
+            body_bytes = PUBLISH_HEAD_BYTES + len(channel) + len(payload)
+            if size and size + body_bytes > BATCH_BYTES:
+                break
+            parts += PUBLISH_HEAD.pack(len(channel), len(payload)), channel, payload
+            size += body_bytes
+            index += 1
+        parts[place] = FRAME_HEAD.pack(SIGNATURE, HEADER_BYTES + size)
+    return b"".join(parts)
 
 
 def _encode_run(head: bytes, run: list[Publish]) -> bytes:
@@ -257,6 +290,12 @@ def decode(packet: bytes) -> Message | Discarded:
     """Decode one packet. Its length must be that of its length field, and at least HEADER_BYTES."""
     found = _decode_header(packet)
     return found if isinstance(found, Discarded) else _with_body(packet, found[0], found[1])
+
+
+def first_header(data: bytes) -> Header | None:
+    """Return the header with which a stream begins, or None if its first HEADER_BYTES are none."""
+    found = _decode_header(data) if data.startswith(SIGNATURE) and len(data) >= HEADER_BYTES else None
+    return found[0] if isinstance(found, tuple) else None
 
 
 def _with_body(packet: bytes, header: Header, counts: tuple[int, int]) -> Message | Discarded:
@@ -342,7 +381,7 @@ def _decode_body(packet: bytes, kind: MessageType, count: int, extensions: int) 
             config_epoch, node_id, slots = UPDATE_BODY.unpack_from(packet, HEADER_BYTES)
             return Update(_identifier(node_id), config_epoch, slots)
         return _wrong_length(kind, length, HEADER_BYTES + UPDATE_BODY.size)
-    if kind in (MessageType.PUBLISH, MessageType.PUBLISHSHARD):
+    if kind in _PUBLISH_TYPES:
         return _decode_publish(packet, kind)
     if kind is MessageType.MODULE:
         return _decode_module(packet)
@@ -443,6 +482,22 @@ def _decode_publish(packet: bytes, kind: MessageType) -> Publish | Discarded:
     return Publish(packet[start:middle], packet[middle:])
 
 
+def _decode_batch(packet: bytes, header: Header) -> Message | Discarded:
+    run: list[Publish] = []
+    end = HEADER_BYTES
+    while end + PUBLISH_HEAD_BYTES <= len(packet):
+        sizes: tuple[int, int] = PUBLISH_HEAD.unpack_from(packet, end)
+        start = end + PUBLISH_HEAD_BYTES
+        middle = start + sizes[0]
+        end = middle + sizes[1]
+        run.append(Publish(packet[start:middle], packet[middle:end]))
+    if end != len(packet) or not run:
+        return _wrong_length(header.type, len(packet), end)
+    message = Message(header, run[0])
+    message.more.extend(run[1:])
+    return message
+
+
 def _decode_module(packet: bytes) -> Module | Discarded:
     start = HEADER_BYTES + MODULE_HEAD.size
     if len(packet) < start:
@@ -488,7 +543,17 @@ class FrameDecoder:
     body, it gets the same Header, which is immutable and depends on no other bytes.
     """
 
-    __slots__ = ("_counts", "_data", "_head", "_header", "_later", "_missing_bytes", "_start", "packet_bytes")
+    __slots__ = (
+        "_counts",
+        "_data",
+        "_head",
+        "_header",
+        "_later",
+        "_missing_bytes",
+        "_start",
+        "packet_bytes",
+        "reads_batches",
+    )
 
     def __init__(self) -> None:
         self._data = b""
@@ -505,6 +570,7 @@ class FrameDecoder:
         """The numbers of gossip entries and of extensions that these bytes name."""
         self.packet_bytes = 0
         """The size of the packet or run of packets that was decoded last."""
+        self.reads_batches = False
 
     @property
     def buffered_bytes(self) -> int:
@@ -561,6 +627,8 @@ class FrameDecoder:
                 return found
             header, self._counts = found
             self._header, self._head = header, packet[FRAME_HEAD_BYTES:HEADER_BYTES]
+        if self.reads_batches and self._counts[0] and header.type in _PUBLISH_TYPES:
+            return _decode_batch(packet, header)
         return _with_body(packet, header, self._counts)
 
     def _cut_run(self, run: list[Publish]) -> None:

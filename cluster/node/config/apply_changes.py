@@ -23,7 +23,7 @@ from cluster.node.clients.listening import (
     listen_on_tls,
     raise_descriptor_limit,
 )
-from cluster.node.config.checks import check_bus_protection, check_durable_writes, check_token_source
+from cluster.node.config.checks import check_durable_writes, check_token_source
 from cluster.node.config.directives import DURABLE_SETTINGS
 from cluster.node.config.directory_change import DirectoryChange
 from cluster.node.process.proc_title import set_title
@@ -109,8 +109,7 @@ class SettingsListeners:
         on_change("tcp-keepalive", server.reactor.acceptor.set_options)
         on_change("port", self._port)
         on_change("bind", self._bind)
-        for name in ("cluster-bus-port-protected-mode", "tls-cluster", "cluster-token", "cluster-token-file"):
-            on_change(name, lambda: check_bus_protection(server.settings))
+        on_change("cluster-bus-port-protected-mode", self._bus_protection)
         for name in _TLS_DIRECTIVES:
             on_change(name, self._tls)
         on_change("tls-port", self._port)
@@ -258,6 +257,10 @@ class SettingsListeners:
         check_token_source(self._server.settings)
         if self._server.bus is not None:
             self._server.bus.tokens_changed()
+
+    def _bus_protection(self) -> None:
+        if self._server.bus is not None:
+            self._server.bus.keys.save()
 
     def _members(self) -> None:
         if bool(self._server.settings.cluster_members) != (self._server.bootstrap is not None):

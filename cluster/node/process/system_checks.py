@@ -8,12 +8,10 @@ from __future__ import annotations
 
 import os
 import resource
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, system
-from cluster.settings import is_bus_protected
-from cluster.shell_commands import firewall_rule
 from cluster.system import disable_huge_pages, read_setting
 
 if TYPE_CHECKING:
@@ -120,18 +118,6 @@ def warn_of_backlog(settings: Settings, log: Log) -> None:
             f"WARNING: The TCP backlog setting of {settings.tcp_backlog} cannot be enforced because "
             f"{system.LONGEST_BACKLOG} is set to the lower value of {longest}."
         )
-
-
-def warn_of_open_bus(settings: Settings, hosts: Iterable[str], port: int, log: Log) -> None:
-    """Warn if other machines can connect to the cluster bus. ``hosts`` are the addresses on which it listens."""
-    if is_bus_protected(settings) or all(host.startswith("127.") or host == "::1" for host in hosts):
-        return
-    log.warning(
-        f"WARNING: The cluster bus has no password, and listens for other machines on port {port}. Unless a firewall "
-        "closes it, any machine can join this cluster and change it. If all nodes are on this machine, set: "
-        "bind 127.0.0.1 -::1. Otherwise set cluster-token or tls-cluster yes, or let only the nodes' network through, "
-        f"for example: {firewall_rule([port])}"
-    )
 
 
 def log_environment(log: Log, *, without_huge_pages: bool) -> None:

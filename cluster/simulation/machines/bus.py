@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from cluster.gossip.transport.message_auth import LENGTH, MAC_BYTES
-from cluster.gossip.transport.token_handshake import GREETING_BYTES, MAGIC, PROOFS_BYTES
+from cluster.gossip.transport.token_handshake import GREETING_BYTES, MAGIC
 from cluster.gossip.wire.codec import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE
 from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.cli import Cli
@@ -22,12 +22,17 @@ class Records:
 
     def __init__(self) -> None:
         self._buffer = bytearray()
-        self._start = GREETING_BYTES + PROOFS_BYTES
+        self._start = -1
+        """The position of the next record; -1 until the number of proofs has come."""
 
     def contents(self, data: bytes) -> bytes:
         """Return the content of the records that ``data`` completes."""
         buffer, found = self._buffer, b""
         buffer += data
+        if self._start < 0:
+            if len(buffer) <= GREETING_BYTES:
+                return b""
+            self._start = GREETING_BYTES + 1 + buffer[GREETING_BYTES] * MAC_BYTES
         while len(buffer) >= (begin := self._start + LENGTH.size):
             end = begin + LENGTH.unpack_from(buffer, self._start)[0]
             if len(buffer) < end + MAC_BYTES:

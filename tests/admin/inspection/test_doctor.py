@@ -14,7 +14,7 @@ import pytest
 
 from cluster.acl.passwords import hash_password
 from cluster.admin.address import Address
-from cluster.admin.connection import ErrorReply, Reply
+from cluster.admin.connection import ErrorReply
 from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
@@ -301,34 +301,13 @@ def test_a_node_that_refuses_config_is_named(monkeypatch: pytest.MonkeyPatch) ->
     assert texts(examine(facts_of(cluster))) == ["WARNING: the settings of 10.0.0.2:7000 are not compared: NOPERM"]
 
 
-def test_a_cluster_bus_that_everybody_can_reach() -> None:
-    open_facts = [attrs.evolve(fact, has_open_bus=True) for fact in facts_of(healthy())]
-    on_one_host = attrs.evolve(open_facts[0], rows=())
+def test_doctor_names_the_members_that_have_not_proved_the_password() -> None:
+    first, *others = facts_of(healthy())
+    unproven = f"cluster_unproven_nodes:1\r\ncluster_unproven_ids:{others[0].node.node_id}\r\n"
 
-    for facts, advice in ((open_facts, "--dports 17000,17001 '!' -s ("), ([on_one_host], "bind 127.0.0.1 -::1")):
-        finding = next(each for each in examine(facts) if "bus port" in each.text)
-        assert (finding.severity, advice in finding.advice) == (Severity.WARNING, True)
+    [text] = texts(examine([attrs.evolve(first, cluster_info=first.cluster_info + unproven), *others]))
 
-
-@pytest.mark.parametrize(
-    ("settings", "is_open"),
-    [
-        ({"bind": "* -::*"}, True),
-        ({"bind": ""}, True),
-        ({"bind": "127.0.0.1 10.0.0.1"}, True),
-        ({"bind": "127.0.0.1 -::1", "tls-cluster": "no"}, False),
-        ({"bind": "* -::*", "tls-cluster": "yes"}, False),
-        ({}, False),  # CONFIG is not allowed.
-    ],
-)
-def test_the_bus_is_open_beyond_loopback_addresses_without_tls(
-    settings: dict[str, str], is_open: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def config(_node: ModelNode, command: Sequence[bytes]) -> Reply:
-        return [word.encode() for pair in settings.items() for word in pair if command[2] == b"*"]
-
-    monkeypatch.setattr(ModelNode, "do_config", config)
-    assert facts_of(healthy())[0].has_open_bus == is_open
+    assert text.startswith("WARNING") and text.endswith(f"have not proved it: {others[0].node.address}")
 
 
 def test_errors_come_first() -> None:

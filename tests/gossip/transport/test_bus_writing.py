@@ -188,11 +188,11 @@ class TestWriting:
             encoded: list[Message] = []
             real_write = bench.bus._outbox._write
 
-            def write(connection: Any) -> None:
+            def write(connection: Any, digests: Any) -> None:
                 writes.append(connection.link.link_id)
-                real_write(connection)
+                real_write(connection, digests)
 
-            def count(message: Message) -> bytes:
+            def count(message: Message, *, in_batches: bool) -> bytes:
                 encoded.append(message)
                 return encode(message)
 

@@ -10,6 +10,7 @@ import trio
 
 from cluster.gossip.effects import OpenLink, Send
 from cluster.gossip.transport import listener
+from cluster.gossip.transport.message_auth import MAC_BYTES
 from cluster.gossip.transport.probes import BUS_HEAD
 from cluster.gossip.transport.token_handshake import GREETING_BYTES, NONCE_BYTES, TOKEN_REQUIRED_REPLY, Handshake
 from cluster.gossip.wire.messages import MessageType, Publish
@@ -91,7 +92,7 @@ async def test_peer_with_a_different_cluster_token_gets_no_message_and_does_not_
             with listener.accept()[0] as peer:
                 other = Handshake([b"b" * 16], bytes(NONCE_BYTES), is_caller=False)
                 peer.send(other.feed(await receive(peer, GREETING_BYTES)))
-                peer.send(other.feed(await receive(peer, 64)))
+                peer.send(other.feed(await receive(peer, 1 + MAC_BYTES)))
                 assert await receive(peer, 1) == b""
         await until(lambda: bench.engine.of("failed"))
         assert not bench.engine.of("connected") + bench.engine.of("refused")

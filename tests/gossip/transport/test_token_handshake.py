@@ -59,7 +59,7 @@ def test_cluster_token_handshake_reveals_nothing_derived_from_the_token_to_a_pee
     listener = end(A, is_caller=False)
     steps = shake(end(B, is_caller=True), listener)
 
-    assert steps[1] + steps[3] == listener.greeting + bytes(64)
+    assert steps[1] + steps[3] == listener.greeting + b"\1" + bytes(32)
 
 
 def test_replayed_cluster_token_handshake_is_rejected() -> None:
@@ -110,3 +110,9 @@ def test_cluster_token_refusals_are_all_counted_but_their_log_lines_are_rate_lim
     assert list(refusals.info_lines([A], 1)) == lines
     assert list(refusals.info_lines([A], 1 + RECENT_MS))[-1] == "cluster_token_refused_by:"
     assert refusals.note("10.0.0.1", 17000, OTHER_TOKEN, 1 + LOG_PERIOD_MS)
+
+
+def test_refusal_that_keeps_occurring_is_logged_once() -> None:
+    refusals = AuthFailures()
+
+    assert sum(len(refusals.note("10.0.0.1", None, OTHER_TOKEN, ms)) for ms in range(1, 5 * LOG_PERIOD_MS, 1000)) == 1

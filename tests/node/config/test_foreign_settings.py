@@ -76,7 +76,6 @@ def test_an_ignored_protection_says_what_to_do_instead(line: str, advice: str) -
         ("tls-expected-peer-name a.example", "tls-ca-cert-file"),
         ("preload-file rdb:/backup/dump.rdb", "redis-cluster-cli restore"),
         ("role reader ~* +@read", "to each of its users"),
-        ("cluster-enabled yes\ncluster-bus-port-protected-mode yes", "tls-cluster yes or a cluster-token"),
     ],
 )
 def test_a_refusal_names_the_way_out(text: str, advice: str) -> None:
@@ -103,14 +102,8 @@ def test_an_acl_file_with_newer_commands_names_the_mode(tmp_path: Path, rule: st
     assert ("compatible-with redis-8.0 or valkey-9.1" in str(refusal.value)) == is_newer
 
 
-def test_a_protected_bus_starts_with_a_token_and_keeps_it() -> None:
-    protected = "cluster-enabled yes\ncluster-bus-port-protected-mode yes\ncluster-token 0123456789abcdef"
-    loaded(protected)
-    with pytest.raises(ConfigError, match="protected-mode"):
-        loaded(f"{protected} none")
-    bench = ServerHarness(cluster_bus_port_protected_mode=True, cluster_token=(b"0123456789abcdef",))
-    bench.server.settings.cluster_enabled = True
-    assert b"protected-mode" in bench.connect().ask("CONFIG", "SET", "cluster-token", "none")
+def test_cluster_bus_port_protected_mode_does_not_prevent_a_start_without_a_token() -> None:
+    loaded("cluster-enabled yes\ncluster-bus-port-protected-mode yes")
 
 
 def test_config_rewrite_keeps_the_lines_for_the_other_server() -> None:

@@ -15,7 +15,6 @@ from cluster.node.process.system_checks import (
     log_environment,
     print_checks,
     warn_of_backlog,
-    warn_of_open_bus,
     warn_of_small_maxmemory,
 )
 from cluster.settings import Settings
@@ -121,23 +120,3 @@ def test_a_node_does_without_huge_pages_where_they_are_forced() -> None:
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, check=True)
 
     assert done.stdout == "True 1\n"
-
-
-@pytest.mark.parametrize(
-    ("hosts", "settings", "is_open"),
-    [
-        (["0.0.0.0", "::"], Settings(), True),
-        (["127.0.0.1", "192.168.0.7"], Settings(), True),
-        (["127.0.0.1", "::1"], Settings(), False),
-        (["0.0.0.0"], Settings(tls_cluster=True), False),
-        (["0.0.0.0"], Settings(cluster_token=(b"a" * 16,)), False),
-        (["0.0.0.0"], Settings(cluster_token=(b"a" * 16, b"none")), True),
-    ],
-)
-def test_a_cluster_bus_that_is_open_to_other_machines(
-    hosts: list[str], settings: Settings, is_open: bool, capfd: pytest.CaptureFixture[str]
-) -> None:
-    warn_of_open_bus(settings, hosts, 17000, Log(Settings()))
-    text = capfd.readouterr().out
-
-    assert ("bind 127.0.0.1 -::1" in text and "--dports 17000 " in text) == is_open == bool(text)

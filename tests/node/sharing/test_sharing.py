@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.acl.describe import describe_user
-from cluster.acl.passwords import hash_password
+from cluster.acl.passwords import SALT_BYTES, hash_password, salted
 from cluster.gossip.wire.messages import MessageType
 from cluster.node.tls.login import log_in
 from cluster.simulation.checkers.sharing import USERS_FILE
@@ -442,6 +442,8 @@ def test_a_first_password_in_the_files_protects_the_cluster_and_a_missing_one_do
 def test_a_pipeline_of_wrong_passwords_does_not_stall_a_node_that_salts_them(login: list[str]) -> None:
     world = start(replicas=0, requirepass="secret")
     (node,) = world.nodes
+    hidden = salted(hash_password(str(FORMER[2]).encode()), lambda: bytes(SALT_BYTES))
+    assert ask(node, ["AUTH", "secret"], ["ACL", "SETUSER", "former", "resetpass", b"#" + hidden]) == b"OK"
     began_ms = world.now_ms
 
     replies = send(node, *[[*login, "former", f"wrong-{number}"] for number in range(5)], FORMER)
@@ -488,24 +490,23 @@ def test_replication_and_migration_outlast_the_default_user() -> None:
     assert do(target, "PING") == "NOAUTH"
 
 
-@pytest.mark.parametrize("token", ["", "0123456789abcdef"])
-def test_the_hash_of_a_password_crosses_only_a_protected_bus(token: str) -> None:
-    settings = {"cluster_token": token} if token else {}
-    world = World(1, cluster_share_users=True, requirepass="configured", **settings)
+@pytest.mark.parametrize("protection", ["none", "password", "token"])
+def test_the_hash_of_a_password_crosses_only_a_protected_link(protection: str) -> None:
+    settings = {"cluster_token": "0123456789abcdef"} if protection == "token" else {}
+    has_key = protection != "none"
+    default = {"requirepass": "configured"} if has_key else {"user": "reader on >configured +@read"}
+    world = World(1, cluster_share_users=True, **default, **settings)
     crossed, tamper = bytearray(), world.network.tamper
     assert tamper is not None
     world.network.tamper = lambda end, data: crossed.extend(data if end.port != PORT else b"") or tamper(end, data)
     world.start_cluster(1, 1)
-    login = ["AUTH", "configured"]
+    login = ["AUTH", "configured"] if has_key else ["PING"]
 
     for rule in (">weak", ">other", ">weak", "<other"):
         assert ask(world.nodes[0], login, ["ACL", "SETUSER", "app", "on", rule]) == b"OK"
 
     assert b"weak" not in crossed and b"configured" not in crossed
-    assert [hash_password(word) in crossed for word in (b"weak", b"configured")] == [bool(token)] * 2
-    assert any("Any host that reaches the bus port can change them" in line for line in world.nodes[0].log) != bool(
-        token
-    )
+    assert [hash_password(word) in crossed for word in (b"weak", b"configured")] == [has_key] * 2
     assert [ask(world.nodes[1], ["AUTH", "app", word]) for word in ("weak", "other")] == [b"OK", "WRONGPASS"]
     (listed,) = ask(world.nodes[1], login, ["ACL", "GETUSER", "app"])[3]
     assert ask(world.nodes[1], ["AUTH", "app", listed]) == "WRONGPASS"
