@@ -85,17 +85,19 @@ def test_a_refused_copy_does_not_take_over_when_the_original_crashes() -> None:
     assert all(node.state.nodes[master.node_id].ip == master.ip for node in world.nodes[1:])
 
 
-def test_a_copy_does_not_displace_an_original_with_a_round_trip_of_600_ms() -> None:
-    world = given_cluster(cluster_node_timeout=5000)
-    original = world.nodes[0]
+@pytest.mark.parametrize(("round_trip_ms", "is_measured"), [(2000, True), (600, False)])
+def test_a_copy_does_not_displace_an_original_with_a_long_round_trip(round_trip_ms: int, is_measured: bool) -> None:
+    world = given_cluster(cluster_node_timeout=15000)
+    original, *peers = world.nodes
     spare, before = copy_of(original), roles(world)
     for end in original.endpoints:
         assert end.peer is not None
-        end.late_ms = end.peer.late_ms = 300
-    world.run(4000)
+        end.late_ms = end.peer.late_ms = round_trip_ms // 2
+    if is_measured:
+        world.run_until(lambda: all(peer.state.nodes[original.node_id].round_trip_ms > 1000 for peer in peers), 60_000)
 
     spare.start()
-    world.run_until(lambda: spare.state.is_duplicate, 3000)
+    world.run_until(lambda: spare.state.is_duplicate, 10_000)
 
     assert roles(world) == before
 
@@ -180,7 +182,8 @@ def test_a_node_rejoins_at_a_new_address_when_the_old_one_has_vanished(index: in
     node.start()
 
     world.run_until(
-        lambda: all(peer.state.nodes[node.node_id].ip == SPARE for peer in world.nodes if peer is not node), 500
+        lambda: all(peer.state.nodes[node.node_id].ip == SPARE for peer in world.nodes if peer is not node),
+        SILENCE_MS + 300,
     )
     world.converge()
 

@@ -36,9 +36,10 @@ from cluster.gossip.state import ClusterState, Duplicate
 from cluster.gossip.wire.messages import Header, Message, MessageType, Module
 from cluster.net.hosts import without_colons
 
-SILENCE_MS: Final = 200
+SILENCE_MS: Final = 700
 """An address is vacant if its host has not acknowledged a PING for this long, beyond two measured round trips: one to
-connect, and one for the PING. A busy process has a node timeout."""
+connect, and one for the PING. It covers congestion that began after the last PONG. A busy process has a node timeout.
+"""
 REPORTED_MS: Final = 600_000
 """For this long after its last connection, a duplicate is shown in CLUSTER INFO, and not logged again."""
 MODULE_ID: Final = int.from_bytes(b"HsDouble")
@@ -158,7 +159,7 @@ class Duplicates:
         if witness is None or node.is_absent or 0 != node.run_id == dispute.header.run_id:
             return True
         silent_ms = ctx.age_ms(max(node.ping_sent_ms or dispute.since_ms, node.data_received_ms))
-        if silent_ms < min(SILENCE_MS + 2 * node.round_trip_ms, max(ctx.node_timeout_ms, SILENCE_MS)):
+        if silent_ms < min(SILENCE_MS + 2 * node.round_trip_ms, ctx.node_timeout_ms):
             return False
         if silent_ms > ctx.node_timeout_ms or not (witness.inbound or _has_carried_answer(node, witness)):
             return not ctx.has_unread_input(witness)

@@ -24,7 +24,8 @@ def start_copy(original: Member, ip: str = SPARE) -> Member:
 
 def without_run_id(member: Member) -> None:
     """Make a node look like Redis or Hashslot 0.7."""
-    member.state.myself.run_id = 0
+    for node in member.net.nodes:
+        node.view(member).run_id = 0
     member.net.run(NODE_TIMEOUT)
 
 
