@@ -10,7 +10,7 @@ from cluster.history.events import Event, EventKind
 
 CAUSES: Final = {
     Cause.UNKNOWN: "not known (no reachable node saw the master fail or stop, which suggests a command)",
-    Cause.CRASH: "crash (the master's port refused connections)",
+    Cause.CRASH: "crash (the master's connections ended)",
     Cause.SILENCE: "silence (the master hung or was unreachable)",
     Cause.UNRESPONSIVE_MACHINE: "unresponsive host (the master's host was off, frozen or unreachable)",
     Cause.GRACEFUL_SHUTDOWN: "graceful shutdown (the master handed over its role)",
@@ -24,7 +24,7 @@ CAUSES: Final = {
     Cause.STEPPED_DOWN: "the master stepped down (a restart, a failing disk, or no majority in its durable shard)",
 }
 _ABSENCES: Final = {
-    Cause.CRASH: "its port refused connections",
+    Cause.CRASH: "its connections ended",
     Cause.SILENCE: "it is unresponsive",
     Cause.UNRESPONSIVE_MACHINE: "its host is unresponsive",
     Cause.SHUTDOWN: "it was shut down",

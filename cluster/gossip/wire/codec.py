@@ -58,9 +58,8 @@ SIGNATURE: Final = b"RCmb"
 
 # An address has 46 bytes (NET_IP_STR_LEN). The last one is always zero, because receivers read a C string.
 # Redis reserves the 30 bytes before the plain port. They begin with Header.members, persistence level, condition,
-# former master, memory limit, needed memory, replica priority and run id.
-HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHH4xIIIHHHHBB2x")
-"""Hashslot 0.8 writes the four unused bytes after the condition."""
+# the run id of a whole stream, two unused bytes, memory limit, needed memory, replica priority and run id.
+HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHH2xIIIHHHHBB2x")
 GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHH2x")
 EXTENSION_HEADER: Final = Struct(">IH2x")
 PONG_TIMES_HEAD: Final = Struct(">QI4x")
@@ -183,6 +182,7 @@ def encode(message: Message, *, in_batches: bool = False) -> bytes:
         header.members,
         header.persistence_level,
         header.condition,
+        header.whole_stream_run_id,
         header.memory_limit_kb,
         header.memory_needed_kb,
         header.replica_priority,
@@ -323,6 +323,7 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         members,
         persistence_level,
         condition,
+        whole_stream_run_id,
         memory_limit_kb,
         memory_needed_kb,
         replica_priority,
@@ -359,6 +360,7 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         members=members,
         persistence_level=persistence_level,
         condition=_conditions(condition & _KNOWN_CONDITIONS),
+        whole_stream_run_id=whole_stream_run_id,
         memory_limit_kb=memory_limit_kb,
         memory_needed_kb=memory_needed_kb,
         replica_priority=replica_priority,

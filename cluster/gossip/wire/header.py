@@ -85,6 +85,8 @@ class Header:
     Redis leaves this and the following fields 0.
     """
     condition: Condition = NO_CONDITION
+    whole_stream_run_id: int = 0
+    """From a replica: the ended process of its master whose writes it has all (crashes.py), or 0."""
     memory_limit_kb: int = 0
     memory_needed_kb: int = 0
     """The sender's ``maxmemory``, and the memory that its successor needs (successors.py)."""

@@ -161,6 +161,20 @@ def test_pfail_of_a_crashed_master_takes_the_node_timeout_if_no_replica_was_in_s
     assert cluster.until(lambda: cluster.a.is_pfail, 2 * NODE_TIMEOUT_MS) >= NODE_TIMEOUT_MS
 
 
+@pytest.mark.parametrize("is_last", [True, False])
+def test_proof_of_a_replica_counts_only_for_the_last_process_of_its_crashed_master(is_last: bool) -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a, is_in_sync=False)
+    cluster.a.run_id = 7
+    report = {"condition": Condition.WAS_IN_SYNC, "whole_stream_run_id": 7 if is_last else 6}
+    cluster.run(400)
+    cluster.bench.hear(cluster.replicas[1], MessageType.PONG, **report)
+
+    cluster.run(200)
+
+    assert cluster.a.is_suspected is is_last
+
+
 def test_fail_before_the_node_timeout_is_not_sent_to_redis_nodes() -> None:
     cluster = Cluster()
     cluster.b.persistence_level = cluster.replicas[1].persistence_level = persistence_levels.UNKNOWN

@@ -1,0 +1,62 @@
+"""The proof that a replica has every write, with the kernel's own TCP. The scenario whole-stream has the failovers."""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+import struct
+
+import pytest
+
+from cluster import system
+from cluster.replication.link import HandshakeOptions, MasterHandshake
+from tests.support.replication import fill, follow, in_sync, link_is, replication
+from tests.support.servers import OurNode
+from tests.support.sessions import HarnessClient
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("resets", [False, True])
+def test_close_wait_tells_a_fin_from_a_reset_whose_error_a_send_has_consumed(resets: bool) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as sock:
+        with listener.accept()[0] as master:
+            master.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+        assert select.select([sock], [], [], 10)[0]
+        if resets:
+            with contextlib.suppress(ConnectionResetError):
+                sock.send(b"ack")
+
+        assert sock.recv(1) == b""
+        assert system.is_in_close_wait(sock) is not resets
+
+
+@pytest.mark.parametrize(("reply", "run_id"), [(b"+OK whole-stream 7", 7), (b"+OK", None), (b"+OK whole-stream", None)])
+def test_whole_stream_is_promised_only_by_a_master_that_says_so(reply: bytes, run_id: int | None) -> None:
+    handshake = MasterHandshake(HandshakeOptions(listening_port=1))
+    handshake.connected()
+
+    handshake.receive(b"+PONG\r\n+OK\r\n" + reply + b"\r\n")
+
+    assert handshake.promising_run_id == run_id
+
+
+def test_whole_stream_is_not_promised_to_a_replica_behind_a_proxy(client: HarnessClient) -> None:
+    assert client.ask("REPLCONF", "capa", "source-port=1") == b"+OK\r\n"
+
+
+@pytest.mark.ci
+@pytest.mark.linux
+def test_stalled_replica_of_a_killed_master_has_no_proof_of_a_whole_stream() -> None:
+    with OurNode(repl_diskless_sync_delay=0) as master, OurNode() as replica:
+        follow(replica, master)
+        fill(master, 1)
+        in_sync(master, replica)
+        replica.pause()
+        fill(master, 200, 100_000)
+        master.kill9()
+        replica.resume()
+        link_is(replica, "down")
+
+        assert replica.call("DBSIZE") < 200
+        assert "It is whole: False" in replica.log_text() and "replica_has_whole_stream" not in replication(replica)
