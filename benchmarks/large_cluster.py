@@ -1,7 +1,8 @@
 """The cost of one master, and of the CLI, in a cluster of 1,000 nodes whose other members are played.
 
 It does not show that so many real nodes converge, because the played nodes follow a script.
-`python -m benchmarks.large_cluster` takes another size, prints the figures, and writes nothing.
+`python -m benchmarks.large_cluster` takes another size, prints the figures, and writes nothing. Its part `password`
+compares a master that has a password with one that has none.
 """
 
 from __future__ import annotations
@@ -49,6 +50,14 @@ def measure(size: int, progress: Progress) -> Section:
     return Section(command=f"one real master among {size - 1:,} played nodes, one run", unit="", rows=rows)
 
 
+def measure_password(size: int, progress: Progress) -> Section:
+    """Measure what the authentication of the bus adds, at rest and in failures."""
+    progress(f"{size} nodes with and without a password; this takes two minutes")
+    runs = [[_Trial.rest, _Trial.lose_third], [_Trial.lose_majority]]
+    rows = _side_by_side(size, runs, ("ours", "ours"), ("secret", ""))
+    return Section(command=f"one real master among {size - 1:,} played nodes, one run", unit="", rows=rows)
+
+
 def minority_rows(size: int) -> list[Row]:
     """Measure only the loss of the majority."""
     return _side_by_side(size, [[_Trial.lose_majority]])
@@ -80,22 +89,26 @@ def _allow_many_files() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
-def _side_by_side(size: int, runs: Runs) -> list[Row]:
+def _side_by_side(
+    size: int, runs: Runs, kinds: Sequence[Kind] = KINDS, passwords: Sequence[str] = ("", "")
+) -> list[Row]:
     """Measure both servers at the same time, because they mostly wait."""
     _allow_many_files()
-    with ProcessPoolExecutor(len(KINDS), multiprocessing.get_context("spawn")) as pool:
-        ours, peers = pool.map(partial(_measure_master, size, runs), KINDS)
+    with ProcessPoolExecutor(len(kinds), multiprocessing.get_context("spawn")) as pool:
+        ours, peers = pool.map(partial(_measure_master, size, runs), kinds, passwords)
     return [Row(name, [value], [peers[name, unit]], unit=unit) for (name, unit), value in ours.items()]
 
 
-def _measure_master(size: int, runs: Runs, kind: Kind) -> Figures:
+def _measure_master(size: int, runs: Runs, kind: Kind, password: str) -> Figures:
     figures: Figures = {}
     for steps in runs:
-        server = make_server(kind, cluster=True, cluster_node_timeout=NODE_TIMEOUT_S * 1000, tcp_backlog=4096)
+        server = make_server(
+            kind, cluster=True, password=password, cluster_node_timeout=NODE_TIMEOUT_S * 1000, tcp_backlog=4096
+        )
         state = cluster_of(size, server.port, server.bus_port)
         settings = None if kind == "ours" else Settings(compatible_with=kind)  # Valkey would invent shard ids.
         (server.directory / "nodes.conf").write_text(format_nodes_conf(state, settings))
-        with closing(PlayedNodes(state)) as played, server:
+        with closing(PlayedNodes(state, password)) as played, server:
             trial = _Trial(server, played, figures)
             trial.connect()
             for step in steps:
@@ -203,6 +216,7 @@ class _Trial:
             "benchmarks.support.stall_probe",
             str(self._server.pid),
             str(self._server.port),
+            self._server.password,
         ]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=REPOSITORY) as probe:
             assert probe.stdout is not None
@@ -212,10 +226,10 @@ class _Trial:
 
 
 def main() -> None:
-    parts = {"node": measure, "cli": measure_tools}
+    parts = {"node": measure, "cli": measure_tools, "password": measure_password}
     parser = argparse.ArgumentParser(prog="python -m benchmarks.large_cluster", description=__doc__)
     parser.add_argument("--nodes", type=int, default=SIZE, help="at least 20")
-    parser.add_argument("--parts", nargs="+", choices=parts, default=parts)
+    parser.add_argument("--parts", nargs="+", choices=parts, default=["node", "cli"])
     options = parser.parse_args()
     for name in options.parts:
         print(*table(parts[name](options.nodes, partial(print, file=sys.stderr)), "peer"), sep="\n", flush=True)

@@ -1,12 +1,17 @@
-"""CPU time of PUBLISH in a cluster, on the node that sends a message and on a node that receives it."""
+"""CPU time of PUBLISH in a cluster, on the node that sends a message and on a node that receives it.
+
+`python -m benchmarks.publishing` compares six nodes that have a password with six that have none, and writes nothing.
+"""
 
 from __future__ import annotations
 
+import argparse
 from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
 from benchmarks.support.figures import Progress, Section, ratio
+from benchmarks.support.report import table
 from benchmarks.support.turns import alternate, paired_row, settled_us
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import Kind, Server
@@ -41,9 +46,22 @@ def measure(scale: float, progress: Progress) -> Section:
     )
 
 
-def _subscribed_cluster(stack: ExitStack, kind: Kind, size: int) -> dict[Server, RawConnection]:
+def measure_password(rounds: int) -> Section:
+    """Measure what the authentication of the bus adds."""
+    rows = []
+    with ExitStack() as stack:
+        clusters = {password: _subscribed_cluster(stack, "ours", SIZES[-1], password) for password in ("secret", "")}
+        for payload_bytes in PAYLOAD_BYTES:
+            costs = alternate({name: partial(_turn, each, payload_bytes) for name, each in clusters.items()}, rounds)
+            for side in ("sender", "receiver"):
+                protected, plain = ([turn[side] for turn in costs[password]] for password in clusters)
+                rows.append(paired_row(f"{side}, {payload_bytes} bytes", protected, plain))
+    return Section(command=f"`PUBLISH` in pipelines of {PIPELINE} among {SIZES[-1]} nodes", unit="µs", rows=rows)
+
+
+def _subscribed_cluster(stack: ExitStack, kind: Kind, size: int, password: str = "") -> dict[Server, RawConnection]:
     """Start a cluster, and return a connection to each node. All but the first one are subscribed."""
-    cluster = stack.enter_context(ClusterFixture(masters=size, kind=kind))
+    cluster = stack.enter_context(ClusterFixture(masters=size, kind=kind, password=password))
     cluster.prevent_failovers()
     clients = {node: stack.enter_context(node.raw()) for node in cluster.nodes}
     for node in cluster.nodes[1:]:
@@ -63,3 +81,13 @@ def _turn(clients: dict[Server, RawConnection], payload_bytes: int, _round: int)
                 connection.reply()
     sender, *receivers = ((settled_us(node) - before_us[node]) / TURN_BATCHES / PIPELINE for node in clients)
     return {"sender": sender, "receiver": sum(receivers) / len(receivers)}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.publishing", description=__doc__)
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
+    print(*table(measure_password(parser.parse_args().rounds), "no password"), sep="\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -4,7 +4,8 @@
     python -m checks.upgrade --from FOLDER      from another checkout
 
 Three ordinary shards go through the steps of the manual, and slots move between the two versions in both directions.
-No acknowledged write, key or user may be lost, and `doctor` must tell the versions apart. Then checks.chaos
+No acknowledged write, key or user may be lost, and `doctor` must tell the versions apart. They do so again with a
+password, which must cause no further failover, and must close the bus at the end. Then checks.chaos
 upgrades a durable shard, once with the replicas first and once with the master first.
 """
 
@@ -23,13 +24,14 @@ from checks.chaos import runs
 from checks.chaos.shard_operator import Member
 from cluster import __version__
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
-from tests.support.servers import REPOSITORY, Server, hashslot_cli
+from tests.support.servers import REPOSITORY, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.wire import Argument
 from tests.support.writers import ContinuousWriter, RedirectingClient
 
-LAST_RELEASE: Final = "c2a826de"
-"""The commit of version 0.7."""
+LAST_RELEASE: Final = "b49dc046"
+"""The commit of version 0.8."""
+PASSWORD: Final = "upgrade-secret"
 SHARDS: Final = 3
 MOVED_SLOTS: Final = 500
 WRITES_MAX: Final = 400_000
@@ -50,11 +52,13 @@ WRITE, READ = 0, 1
 class UpgradedCluster(ClusterFixture):
     """A cluster that begins with the sources of another release."""
 
-    def __init__(self, sources: Path) -> None:
+    def __init__(self, sources: Path, password: str) -> None:
         super().__init__(masters=0)
         self.masters, self.replicas = SHARDS, 1
+        self._login = ("-a", password) if password else ()
+        directives: dict[str, Any] = {"save": "3600 1", "user": "app on >secret ~* +@all -@admin"}
         for _ in range(2 * SHARDS):
-            node = Member(cluster=True, save="3600 1", repl_diskless_sync_delay=0, user="app on >secret ~* +@all")
+            node = Member(cluster=True, password=password, repl_diskless_sync_delay=0, **directives)
             node.sources = sources
             self._stack.callback(node.close)
             self.nodes.append(node)
@@ -77,13 +81,13 @@ class UpgradedCluster(ClusterFixture):
 
     def move_slots(self, source: Server, target: Server) -> None:
         words = ("--from", self.node_id(source), "--to", self.node_id(target), "--slots", str(MOVED_SLOTS), "--yes")
-        done = hashslot_cli("reshard", source.address, *words)
+        done = hashslot_cli("reshard", source.address, *words, *self._login)
         assert done.returncode == 0, done.stdout + done.stderr
         self.wait_ok()
 
     def has_mixed_versions(self) -> bool:
         """Return whether `doctor` says so."""
-        done = hashslot_cli("doctor", self.nodes[0].address)
+        done = hashslot_cli("doctor", self.nodes[0].address, *self._login)
         return "different versions of Hashslot" in done.stdout + done.stderr
 
 
@@ -97,18 +101,35 @@ def _samples(client: RedirectingClient, step: int) -> dict[str, Any]:
     return replies
 
 
-def upgrade_ordinary_shards(sources: Path) -> list[str]:
+def _faults_of_the_bus(cluster: UpgradedCluster) -> Iterator[str]:
+    """Check an upgraded cluster that has a password."""
+    first = cluster.nodes[0]
+    for node in cluster.nodes:
+        if (unproven := node.cluster_info()["cluster_unproven_nodes"]) != "0":
+            yield f"{unproven} members have not proved the password to {node}"
+        if "Refused a link" in node.log_text():
+            yield f"{node} has refused a member"
+    with OurNode(cluster=True) as stranger:
+        stranger_id = stranger.call("CLUSTER", "MYID")
+        stranger.call("CLUSTER", "MEET", "127.0.0.1", first.port)
+        eventually(lambda: "Refused a link" in first.log_text() or stranger_id in first.call("CLUSTER", "NODES"))
+        if stranger_id in first.call("CLUSTER", "NODES"):
+            yield "a node without the password has joined"
+
+
+def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
     """Upgrade a cluster shard by shard, and return the faults."""
     faults = []
-    with UpgradedCluster(sources) as cluster:
+    with UpgradedCluster(sources, password) as cluster:
         cluster.prevent_failovers()
         masters, replicas = cluster.nodes[:SHARDS], cluster.nodes[SHARDS:]
         ports = [node.port for node in cluster.nodes]
-        with contextlib.closing(RedirectingClient(ports)) as client:
+        with contextlib.closing(RedirectingClient(ports, password=password)) as client:
             _samples(client, WRITE)
             before = _samples(client, READ)
             keys = (f"written:{number}" for number in range(WRITES_MAX))
-            with ContinuousWriter(ports, keys, key_slot, pause=0.001) as writer:
+            of_writer = RedirectingClient(ports, password=password)
+            with ContinuousWriter(ports, keys, key_slot, pause=0.001, client=of_writer) as writer:
                 for master, replica in zip(masters, replicas, strict=True):
                     cluster.upgrade(replica)
                     if not cluster.has_mixed_versions():
@@ -131,8 +152,13 @@ def upgrade_ordinary_shards(sources: Path) -> list[str]:
                 faults.append(f"{node} has lost its user")
             if "Traceback" in node.log_text():
                 faults.append(f"{node} has logged an exception")
+        if [node for node in cluster.nodes if cluster.is_master(node)] != replicas:
+            faults.append("the masters are not those of the manual failovers")
+        if password:
+            faults += _faults_of_the_bus(cluster)
     account = writer.account
-    print(f"ordinary shards: {account.writes:,} writes, longest wait {account.longest_gap:.1f} s, {len(faults)} faults")
+    name = "with a password" if password else "ordinary shards"
+    print(f"{name}: {account.writes:,} writes, longest wait {account.longest_gap:.1f} s, {len(faults)} faults")
     return faults
 
 
@@ -153,7 +179,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--from", dest="sources", type=Path, metavar="DIR", help="a checkout of another version")
     options = parser.parse_args(arguments)
     with contextlib.nullcontext(options.sources.resolve()) if options.sources else last_release() as sources:
-        faults = upgrade_ordinary_shards(sources)
+        faults = upgrade_ordinary_shards(sources) + upgrade_ordinary_shards(sources, PASSWORD)
         for fault in faults[:10]:
             print(f"  {fault}")
         durable = ["--upgrade-from", str(sources)]

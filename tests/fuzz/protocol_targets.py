@@ -11,7 +11,15 @@ import hiredis
 
 from cluster.errors import BusError
 from cluster.gossip.nodes import NodeFlags
-from cluster.gossip.transport.token_handshake import MAGIC, NONCE_BYTES, TOKEN_REQUIRED_REPLY, Handshake, Outcome
+from cluster.gossip.transport.token_handshake import (
+    EXTENDED,
+    MAGIC,
+    NONCE_BYTES,
+    PROOFS_BYTES,
+    TOKEN_REQUIRED_REPLY,
+    Handshake,
+    Outcome,
+)
 from cluster.gossip.wire import codec
 from cluster.gossip.wire import messages as bus
 from cluster.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
@@ -154,9 +162,12 @@ def bus_target() -> Target:
     ]
     packets = [codec.encode(bus.Message(attrs.evolve(header, type=kind), body)) for kind, body in bodies]
     follower = packets[-1]
+    run = bus.Message(attrs.evolve(header, type=kinds.PUBLISH), bus.Publish(b"a", b"b"), [bus.Publish(b"", b"text")])
+    packets.append(codec.encode(run, in_batches=True))
 
     def outcome(chunks: Iterable[bytes]) -> tuple[list[object], bool]:
         decoder = codec.FrameDecoder()
+        decoder.reads_batches = True
         items: list[object] = []
         try:
             for chunk in chunks:
@@ -186,7 +197,7 @@ def bus_target() -> Target:
         # If a list is extended from an iterator that fails, the items before the failure are there in both cases.
         assert in_pieces == items
         for item in items:
-            if isinstance(item, bus.Message) and not getattr(item.body, "unknown_extensions", ()):
+            if isinstance(item, bus.Message) and not item.more and not getattr(item.body, "unknown_extensions", ()):
                 again = codec.decode(codec.encode(item))
                 assert isinstance(again, bus.Message)
                 assert _without_extension_flag(again) == _without_extension_flag(item)
@@ -210,7 +221,7 @@ def handshake_target() -> Target:
     tokens, contents = (b"a" * 16, b"b" * 16), (b"first", b"second")
 
     def end(is_caller: bool) -> Handshake:
-        return Handshake(tokens, bytes([is_caller]) * NONCE_BYTES, is_caller=is_caller)
+        return Handshake(tokens, bytes([is_caller]) * NONCE_BYTES, is_caller=is_caller, former=[b"c" * 16])
 
     caller, listener = end(True), end(False)
     to_caller = listener.feed(caller.greeting)
@@ -223,6 +234,7 @@ def handshake_target() -> Target:
         caller.greeting + proofs + b"".join(map(caller.authenticator.wrap, contents)),
         to_caller + answer + b"".join(map(listener.authenticator.wrap, contents)),
         TOKEN_REQUIRED_REPLY,
+        TOKEN_REQUIRED_REPLY + bytes(PROOFS_BYTES),  # The form of release 0.8.
     )
 
     def outcome(chunks: Iterable[bytes], is_caller: bool) -> tuple[Outcome, bytes]:
@@ -250,4 +262,11 @@ def handshake_target() -> Target:
             assert results[0] == results[1]
             assert results[0] is None or results[0][1] in (b"", contents[0], b"".join(contents))
 
-    return Target("handshake", samples, (MAGIC, b"?", b"!", bytes(32), b"\0\1\0\1"), parse, (BusError,), compare)
+    return Target(
+        "handshake",
+        samples,
+        (MAGIC, EXTENDED, b"\xff", b"?", b"!", bytes(32), b"\0\1\0\1"),
+        parse,
+        (BusError,),
+        compare,
+    )

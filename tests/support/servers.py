@@ -78,9 +78,14 @@ class Server:
         cluster: bool = False,
         arguments: Sequence[str] = (),
         tls: Certificates | None = None,
+        password: str = "",
         **directives: Any,
     ) -> None:
+        """``password`` sets requirepass and masterauth, and `raw` and `call` log in with it."""
         self.cluster = cluster
+        self.password = password
+        if password:
+            directives = {"requirepass": password, "masterauth": password, **directives}
         self.tls = tls
         self.arguments = list(arguments)  # Command-line words after the configuration file.
         self.directives: dict[str, Directive] = dict(COMMON)
@@ -275,7 +280,7 @@ class Server:
     def raw(self, *, timeout: float = PATIENCE) -> RawConnection:
         """Open a connection on which the test controls every byte."""
         context = self.tls.client_context() if self.tls else None
-        connect = partial(RawConnection, self.port, timeout=timeout, tls=context)
+        connect = partial(RawConnection, self.port, timeout=timeout, tls=context, password=self.password)
         return self._machine.call(connect) if self._machine else connect()
 
     def call(self, *arguments: Argument) -> Any:

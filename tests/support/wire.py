@@ -36,12 +36,19 @@ class RawConnection:
         *,
         timeout: float = DEFAULT_TIMEOUT,
         tls: ssl.SSLContext | None = None,
+        password: str = "",
     ) -> None:
         self.sock = socket.create_connection((host, port), timeout=timeout)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls is not None:
             self.sock = tls.wrap_socket(self.sock, server_hostname=host)
         self._reader = hiredis.Reader(notEnoughData=_NOTHING, replyError=ReplyError)
+        if password:
+            try:
+                self.call("AUTH", password)
+            except BaseException:
+                self.sock.close()
+                raise
 
     def send(self, *arguments: Argument) -> None:
         """Send one command, without waiting for its reply."""

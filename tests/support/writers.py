@@ -28,8 +28,9 @@ RETRY_PAUSE = 0.01
 class RedirectingClient:
     """A cluster client for one thread, as the specification describes it."""
 
-    def __init__(self, ports: Iterable[int], *, timeout: float = PATIENCE) -> None:
+    def __init__(self, ports: Iterable[int], *, timeout: float = PATIENCE, password: str = "") -> None:
         self.seeds = list(ports)
+        self.password = password
         self.timeout = timeout
         self.redirections = 0
         self._connections: dict[int, RawConnection] = {}
@@ -65,7 +66,7 @@ class RedirectingClient:
         return int(address.rpartition(":")[2])
 
     def connect(self, node: int) -> RawConnection:
-        return RawConnection(node, timeout=self.timeout)
+        return RawConnection(node, timeout=self.timeout, password=self.password)
 
     def try_another_seed(self) -> None:
         """Use the next node after a failure, and forget the known owners of slots."""

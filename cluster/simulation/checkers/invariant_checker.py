@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from cluster.simulation.checkers.bus_keys import BusKeys
 from cluster.simulation.checkers.durable import DurableElections
 from cluster.simulation.checkers.elections import Elections
 from cluster.simulation.checkers.exits import Exits
@@ -45,6 +46,7 @@ class InvariantChecker(Rule):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
+        self.bus_keys = BusKeys(world)
         self.roles = Roles(world)
         self.files: FileChecker = FileChecker(world)
         self.replies = Replies(world)

@@ -42,6 +42,8 @@ DIR: Final = "/data"
 NODES_CONF: Final = f"{DIR}/nodes.conf"
 CONFIG_PATH: Final = "/etc/redis.conf"
 READY: Final = "Ready to accept connections"
+ADMINISTRATOR: Final = "local:admin"
+"""The user whose password protects the bus, if the world has its line."""
 _RETRY_MS: Final = 1500
 """A node repeats a failed write to its disk within this time."""
 _Result = TypeVar("_Result")
@@ -121,7 +123,9 @@ class Node(Host):
         """Append the operator's changes to the file, which the node may have rewritten. The last line counts."""
         if changed := self.unread_directives():
             text = config_text({"save": ""}) * ("save" in changed) + config_text(changed)  # Save points add up.
-            self.disk.write(CONFIG_PATH, (self.disk.read(CONFIG_PATH) or b"") + text.encode())
+            lines = (self.disk.read(CONFIG_PATH) or b"").splitlines(keepends=True)
+            users = tuple(f"{name} ".encode() for name in changed if name.startswith("user "))  # Each has one line.
+            self.disk.write(CONFIG_PATH, b"".join(line for line in lines if not line.startswith(users)) + text.encode())
             self._written = self._wanted_directives()
 
     def start_when_down(self) -> None:
@@ -158,6 +162,9 @@ class Node(Host):
             self.world.trace(self.name, text)
         if text == READY:
             self.is_starting, self.has_started = False, True
+            if f"user {ADMINISTRATOR}" in self._written and (admins := self.server.administrators) is not None:
+                # The simulated clients do not log in, and their user would open the bus.
+                admins.need_no_password = lambda: False  # type: ignore[method-assign]
             self.checker.started(self)
         self.checker.on_log(self, text)
 

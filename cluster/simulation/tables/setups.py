@@ -81,6 +81,7 @@ OPTIONS: Final = {
     # Durable shards and cluster-members refuse this value.
     "redis-failovers": Setup("set failover-behavior redis", needs="cluster|sentinels !durable !listed"),
     "token": Setup("set cluster-token secret-0123456789", needs="cluster", weight=0.3),
+    "password": Setup("edit-password", needs="cluster !token"),
     "plain-port": Setup("set cluster-plain-port 6380; buffers 8192", "small-buffers", "cluster !shards", weight=2),
     # A durable shard needs TAKEOVER if its first member crashes before it has synced its file and admitted the others.
     "troubled-founding": Setup(

@@ -1,7 +1,8 @@
-"""The bus with a cluster token, on real sockets."""
+"""The bus with a cluster token or a password, on real sockets."""
 
 from __future__ import annotations
 
+import contextlib
 import socket
 from pathlib import Path
 
@@ -13,9 +14,19 @@ from cluster.gossip.transport import listener
 from cluster.gossip.transport.message_auth import MAC_BYTES
 from cluster.gossip.transport.probes import BUS_HEAD
 from cluster.gossip.transport.token_handshake import GREETING_BYTES, NONCE_BYTES, TOKEN_REQUIRED_REPLY, Handshake
-from cluster.gossip.wire.messages import MessageType, Publish
+from cluster.gossip.wire.messages import Message, MessageType, Publish
 from cluster.settings import Settings
-from tests.support.cluster_bus import HELLO, HELLO_BYTES, in_trio, is_quiet, message, receive, running, until
+from tests.support.cluster_bus import (
+    HELLO,
+    HELLO_BYTES,
+    ScriptedAdministrators,
+    in_trio,
+    is_quiet,
+    message,
+    receive,
+    running,
+    until,
+)
 
 TOKEN = b"a" * 16
 
@@ -97,3 +108,34 @@ async def test_peer_with_a_different_cluster_token_gets_no_message_and_does_not_
         await until(lambda: bench.engine.of("failed"))
         assert not bench.engine.of("connected") + bench.engine.of("refused")
         assert bench.actions.logged("it has a different cluster-token")
+
+
+def with_password() -> ScriptedAdministrators:
+    return ScriptedAdministrators((b"hash",), has_nopass=False)
+
+
+@pytest.mark.parametrize("data", [b"", HELLO_BYTES[:-1], b"GET / HTTP/1.1\r\n\r\n", HELLO_BYTES], ids=len)
+@in_trio
+async def test_connection_without_the_password_never_becomes_a_link_and_is_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, data: bytes
+) -> None:
+    monkeypatch.setattr(listener, "HANDSHAKE_SECONDS", 0.02)
+    async with running(tmp_path, admins=with_password()) as bench:
+        with bench.peer() as peer, contextlib.suppress(ConnectionResetError):
+            peer.send(data)
+            assert await receive(peer, 1) == b""
+        assert not bench.engine.links
+
+
+@in_trio
+async def test_publications_cross_a_link_with_a_key_in_batches_and_arrive_in_order(tmp_path: Path) -> None:
+    first, *more = run = [Publish(b"%d" % n, bytes(40_000 if n == 50 else n)) for n in range(100)]
+    async with running(tmp_path, admins=with_password()) as bench:
+        link = bench.engine.outbound()
+        bench.say(OpenLink(link, "127.0.0.1", bench.port))
+        await until(lambda: bench.engine.of("connected"))
+        bench.say(Send((link,), Message(message(MessageType.PUBLISH).header, first, more)), Send((link,), HELLO))
+        await until(lambda: any(entry[2] == HELLO for entry in bench.engine.of("message")))
+        batches = [entry[2] for entry in bench.engine.of("message")[:-1]]
+        assert [body for batch in batches for body in (batch.body, *batch.more)] == run
+        assert bench.engine.state.statistics.bytes_sent[MessageType.PUBLISH] < 60_000

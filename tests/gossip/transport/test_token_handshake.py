@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import hmac
 import os
 
 import pytest
 
 from cluster.errors import BusError
 from cluster.gossip.transport.auth_failures import LINES_MAX, LOG_PERIOD_MS, OTHER_TOKEN, RECENT_MS, AuthFailures
-from cluster.gossip.transport.message_auth import MessageAuthenticator
-from cluster.gossip.transport.token_handshake import NONCE_BYTES, Handshake, Outcome
+from cluster.gossip.transport.message_auth import RECORD_BYTES_MAX, Digests, MessageAuthenticator
+from cluster.gossip.transport.token_handshake import NONCE_BYTES, TOKEN_REQUIRED, Handshake, Outcome
 from cluster.settings import NO_TOKEN
 
 A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
@@ -60,6 +61,55 @@ def test_cluster_token_handshake_reveals_nothing_derived_from_the_token_to_a_pee
     steps = shake(end(B, is_caller=True), listener)
 
     assert steps[1] + steps[3] == listener.greeting + b"\1" + bytes(32)
+
+
+def test_handshake_tells_both_ends_which_of_many_keys_are_current_at_both() -> None:
+    others = [bytes([number]) * 16 for number in range(40)]
+    caller = Handshake([*others, A, B], os.urandom(NONCE_BYTES), is_caller=True, former=[C])
+    listener = Handshake([C, B], os.urandom(NONCE_BYTES), is_caller=False, former=[A])
+
+    shake(caller, listener)
+
+    assert caller.shared == listener.shared == [A, B, C]
+    assert caller.agreed == listener.agreed == [B]
+
+
+def test_holder_of_a_former_key_cannot_sign_on_a_link_that_has_proved_a_current_one() -> None:
+    caller, listener = end(A, B, is_caller=True), end(A, B, is_caller=False)
+    steps = shake(caller, listener)
+    eavesdropper = Handshake([A], caller.greeting[-NONCE_BYTES:], is_caller=True)
+    eavesdropper.feed(steps[1] + steps[3])
+    assert eavesdropper.authenticator is not None and listener.authenticator is not None
+
+    with pytest.raises(BusError):
+        listener.authenticator.unwrap(eavesdropper.authenticator.wrap(b"ping"))
+
+
+@pytest.mark.parametrize("is_caller", [False, True])
+def test_handshake_and_records_keep_the_format_of_release_0_8_for_its_nodes(is_caller: bool) -> None:
+    mine, theirs = end(A, B, C, is_caller=is_caller), TOKEN_REQUIRED + bytes(range(NONCE_BYTES))
+    greetings = mine.greeting + theirs if is_caller else theirs + mine.greeting
+    me, peer = (b"caller", b"listener") if is_caller else (b"listener", b"caller")
+
+    def derived(token: bytes, label: bytes) -> bytes:
+        return hmac.digest(token, label + b"\0" + greetings, "sha256")
+
+    sent = mine.feed(theirs + derived(A, b"proof of " + peer) + derived(B, b"proof of " + peer))
+
+    assert sent.removeprefix(mine.greeting) == derived(A, b"proof of " + me) + derived(B, b"proof of " + me)
+    assert mine.authenticator is not None
+    code = hmac.digest(derived(A, b"key of " + me), bytes(8) + b"\0\0\0\4ping", "sha256")
+    assert mine.authenticator.wrap_head(memoryview(b"ping"), {}) == b"\0\0\0\4ping" + code
+
+
+def test_broadcast_is_hashed_once_for_all_links() -> None:
+    data = memoryview(os.urandom(RECORD_BYTES_MAX + 1))
+    digests: Digests = {}
+
+    for mine, theirs in (authenticators(), authenticators()):
+        assert theirs.unwrap(mine.wrap_head(data, digests) + mine.wrap_head(data[RECORD_BYTES_MAX:], digests)) == data
+
+    assert len(digests) == 2
 
 
 def test_replayed_cluster_token_handshake_is_rejected() -> None:

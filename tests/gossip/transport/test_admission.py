@@ -1,0 +1,167 @@
+"""The rules that admit a message to the cluster bus."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import attrs
+import pytest
+
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.state import new_state
+from cluster.gossip.transport.admission import Admission, Credentials
+from cluster.gossip.transport.auth_failures import MEMBER_LACKS_KEY, PROTECTED_MODE
+from cluster.gossip.transport.member_keys import SUFFIX, MemberKeys, derive_key
+from cluster.gossip.wire.messages import MessageType
+from cluster.settings import Settings
+from tests.support.cluster_bus import HELLO, ME, PEER, RecordingActions, ScriptedAdministrators
+
+IP, STRANGER = "10.0.0.2", "c" * 40
+OLD, NEW = derive_key(b"old"), derive_key(b"new")
+PLAIN = Credentials(IP)
+
+
+def proving(key: bytes) -> Credentials:
+    return Credentials(IP, keys=[key], agreed=[key])
+
+
+class Gate:
+    """The admission of a node with a password and one unproven member, PEER."""
+
+    def __init__(self, directory: Path) -> None:
+        self.state, self.settings = new_state(ME, 1), Settings(dir=str(directory))
+        self.member = Node(PEER, NodeFlags.MASTER)
+        self.state.add_node(self.member)
+        self.admins = ScriptedAdministrators((b"old",), has_nopass=False)
+        self.keys = MemberKeys(self.state, self.settings, RecordingActions())
+        self.admission = Admission(self.state, self.settings, self.admins, self.keys)
+        self.admission.refresh()
+
+    def prove(self, peer: Credentials) -> None:
+        self.admission.note_member(PEER, peer, is_inbound=True)
+
+    def refusal(
+        self, peer: Credentials, sender: str, kind: MessageType = MessageType.PING, **fields: str
+    ) -> str | None:
+        self.admission.refresh()
+        return self.admission.refusal(peer, attrs.evolve(HELLO.header, sender=sender, type=kind, **fields), None)  # type: ignore[arg-type]
+
+    def admits_meet(self, peer: Credentials) -> bool:
+        return self.refusal(peer, STRANGER, MessageType.MEET) is None
+
+    def dials_plainly(self, node: Node | None) -> bool:
+        handshake = self.admission.caller_handshake(Link(1, inbound=False, node=node, created_ms=1), PLAIN)
+        return handshake is None or handshake.admits_none
+
+
+@pytest.fixture
+def gate(tmp_path: Path) -> Gate:
+    return Gate(tmp_path)
+
+
+def test_meet_of_an_unknown_node_needs_a_current_key(gate: Gate) -> None:
+    gate.prove(proving(OLD))
+    gate.admins.hashes = (b"new",)
+
+    assert [gate.admits_meet(peer) for peer in (proving(NEW), proving(OLD), PLAIN)] == [True, False, False]
+
+
+def test_remembered_key_admits_its_member_until_that_proves_a_newer_one(gate: Gate) -> None:
+    gate.prove(proving(OLD))
+    gate.admins.hashes = (b"new",)
+    assert gate.refusal(proving(OLD), PEER) is None
+    assert gate.refusal(proving(OLD), STRANGER) is not None
+
+    gate.prove(proving(NEW))
+
+    assert gate.refusal(proving(OLD), PEER) == MEMBER_LACKS_KEY
+
+
+def test_member_that_has_proved_a_key_cannot_fall_back_to_plain_links(gate: Gate) -> None:
+    assert gate.refusal(PLAIN, PEER) is None and gate.dials_plainly(gate.member)
+
+    gate.prove(proving(OLD))
+
+    assert gate.refusal(PLAIN, PEER) == MEMBER_LACKS_KEY and not gate.dials_plainly(gate.member)
+
+
+@pytest.mark.parametrize(("sender", "sent"), [(STRANGER, MessageType.PING), ("", MessageType.MODULE)])
+def test_unknown_sender_is_answered_only_while_a_member_is_unproven(gate: Gate, sender: str, sent: MessageType) -> None:
+    assert gate.refusal(PLAIN, sender, sent) is None and gate.dials_plainly(None)
+    assert gate.refusal(PLAIN, sender, MessageType.MEET) is not None
+
+    gate.prove(proving(OLD))
+
+    assert gate.refusal(PLAIN, sender, sent) is not None and not gate.dials_plainly(None)
+
+
+def test_plain_link_cannot_claim_the_id_of_the_node_itself(gate: Gate) -> None:
+    assert gate.refusal(PLAIN, ME) is not None
+
+
+def test_protected_mode_refuses_the_plain_links_of_other_machines_also_for_members(gate: Gate) -> None:
+    gate.admins.has_nopass, gate.admins.refused = True, (IP,)
+
+    assert gate.refusal(PLAIN, PEER) == gate.refusal(PLAIN, STRANGER) == PROTECTED_MODE
+    assert gate.admits_meet(Credentials("127.0.0.1")) and gate.admits_meet(proving(OLD))
+
+
+def test_certificate_admits_a_node_only_if_its_user_may_meet(gate: Gate) -> None:
+    gate.admins.certified = (b"node",)
+    node, application = Credentials(IP, [b"node"]), Credentials(IP, [b"app"])
+    assert gate.admits_meet(node) and not gate.admits_meet(application)
+
+    gate.prove(node)
+    gate.admins.certified = ()
+
+    assert [gate.refusal(peer, PEER) for peer in (node, application)] == [None, MEMBER_LACKS_KEY]
+    assert not gate.admits_meet(node)
+
+
+def test_cluster_bus_port_protected_mode_no_opens_the_bus_and_saves_no_member(gate: Gate, tmp_path: Path) -> None:
+    gate.prove(proving(OLD))
+    gate.keys.save()
+    path = tmp_path / f"nodes.conf{SUFFIX}"
+    assert PEER in path.read_text() and path.stat().st_mode & 0o777 == 0o600
+
+    gate.settings.cluster_bus_port_protected_mode = False
+    gate.keys.save()
+
+    assert gate.admits_meet(PLAIN) and gate.refusal(PLAIN, PEER) is None
+    assert PEER not in path.read_text()
+
+
+def test_required_cluster_token_replaces_the_passwords(gate: Gate) -> None:
+    gate.settings.cluster_token = (b"t" * 16,)
+
+    assert [gate.admits_meet(proving(key)) for key in (b"t" * 16, OLD)] == [True, False]
+    assert not gate.dials_plainly(gate.member) and not list(gate.admission.info_lines())
+
+
+@pytest.mark.parametrize(("announced", "shown"), [("10.9.9.9", "10.9.9.9"), ("x; FLUSHALL", IP), ("::1%;x", "::1")])
+def test_refusal_prints_a_meet_with_nothing_but_an_address(gate: Gate, announced: str, shown: str) -> None:
+    cause = gate.refusal(PLAIN, STRANGER, MessageType.MEET, my_ip=announced)
+
+    assert cause is not None and cause.endswith(f"CLUSTER MEET {shown} 1 2")
+
+
+def test_cluster_info_names_the_unproven_members(gate: Gate) -> None:
+    assert list(gate.admission.info_lines()) == ["cluster_unproven_nodes:1", f"cluster_unproven_ids:{PEER}"]
+
+
+def test_node_without_a_password_writes_no_key_file(tmp_path: Path) -> None:
+    keys = MemberKeys(new_state(ME, 1), Settings(dir=str(tmp_path)), RecordingActions())
+
+    keys.follow_passwords(())
+
+    assert not list(tmp_path.iterdir())
+
+
+def test_key_file_that_cannot_be_saved_is_logged_once_and_the_keys_work(tmp_path: Path) -> None:
+    actions = RecordingActions()
+    keys = MemberKeys(new_state(ME, 1), Settings(dir=str(tmp_path / "missing")), actions)
+
+    keys.follow_passwords((b"old",))
+    keys.save()
+
+    assert keys.current == (OLD,) and len(actions.calls) == 1 and actions.logged("Can't save the keys")
