@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import stat
@@ -16,12 +17,31 @@ Mode: TypeAlias = Literal["rb", "wb", "ab", "r+b"]
 class FileSystem:
     """The file system and the descriptors of this process."""
 
+    _pinned: tuple[str, os.stat_result] | None = None
+
+    def pin_working_directory(self, path: str) -> None:
+        """Let paths that begin with ``path`` lead to the working directory, even after that has been renamed.
+
+        Redis saves to relative paths. Ours are absolute, because some outlive a change of ``dir``.
+        """
+        self._pinned = path, self.stat(".")
+
+    def _current(self, path: Path) -> Path:
+        """Return a path in the pinned directory as a relative one, if that directory has been renamed."""
+        if self._pinned is not None:
+            (pinned, status), text = self._pinned, os.fsdecode(path)
+            with contextlib.suppress(OSError):
+                is_moved = f"{text}/".startswith(f"{pinned}/") and os.getcwd() != pinned
+                if is_moved and os.path.samestat(os.stat("."), status):
+                    return "." + text.removeprefix(pinned)
+        return path
+
     def open(self, path: Path, flags: int, mode: int = 0o777) -> int:
-        return os.open(path, flags, mode)
+        return os.open(self._current(path), flags, mode)
 
     def open_file(self, file: Path | int, mode: Mode, buffering: int = -1) -> BinaryIO:
         """Return a file object, as the built-in ``open`` does."""
-        return open(file, mode, buffering)
+        return open(file if isinstance(file, int) else self._current(file), mode, buffering)
 
     def close(self, descriptor: int) -> None:
         os.close(descriptor)
@@ -55,7 +75,7 @@ class FileSystem:
         os.ftruncate(descriptor, size)
 
     def truncate(self, path: Path, size: int) -> None:
-        os.truncate(path, size)
+        os.truncate(self._current(path), size)
 
     def fsync(self, descriptor: int) -> None:
         os.fsync(descriptor)
@@ -78,29 +98,29 @@ class FileSystem:
         return os.fstat(descriptor)
 
     def stat(self, path: Path, *, follow_symlinks: bool = True) -> os.stat_result:
-        return os.stat(path, follow_symlinks=follow_symlinks)
+        return os.stat(self._current(path), follow_symlinks=follow_symlinks)
 
     def rename(self, source: Path, target: Path) -> None:
-        os.rename(source, target)
+        os.rename(self._current(source), self._current(target))
 
     def link(self, source: Path, target: Path) -> None:
-        os.link(source, target)
+        os.link(self._current(source), self._current(target))
 
     def unlink(self, path: Path) -> None:
-        os.unlink(path)
+        os.unlink(self._current(path))
 
     def mkdir(self, path: Path, mode: int = 0o777) -> None:
-        os.mkdir(path, mode)
+        os.mkdir(self._current(path), mode)
 
     def rmdir(self, path: Path) -> None:
-        os.rmdir(path)
+        os.rmdir(self._current(path))
 
     def listdir(self, path: str) -> list[str]:
-        return os.listdir(path)
+        return os.listdir(os.fsdecode(self._current(path)))
 
     def free_bytes(self, directory: str) -> int:
         """Return the space on a directory's disk for the files of an ordinary user."""
-        status = os.statvfs(directory)
+        status = os.statvfs(self._current(directory))
         return status.f_bavail * status.f_frsize
 
     def temporary_directory(self) -> str:
@@ -120,7 +140,7 @@ class FileSystem:
         return os.getcwd()
 
     def realpath(self, path: str) -> str:
-        return os.path.realpath(path)
+        return os.path.realpath(os.fsdecode(self._current(path)))
 
     # Made of the calls above, for every machine -------------------------------------------------------------
 

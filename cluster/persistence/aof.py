@@ -439,7 +439,7 @@ class AppendOnlyFile:
     def open_at_start(self, *, is_from_snapshot: bool = False) -> None:
         """Open the file for new commands after the data was loaded. Raises ConfigError if the server must not start.
 
-        ``is_from_snapshot``: the files are missing or empty, and a new base gets the data. The manifest names that base
+        ``is_from_snapshot``: a new base gets the data, and replaces all files. The manifest names that base
         last, so the start after a crash finds the snapshot or a complete file.
         """
         if self.state is not AofState.ON:
@@ -450,7 +450,7 @@ class AppendOnlyFile:
             directory.create()
         except OSError as failure:
             raise ConfigError(f"Can't open or create append-only dir {directory.name}: {failure.strerror}") from None
-        manifest = directory.manifest
+        manifest = directory.manifest.with_incrs_rewritten(keep_last=False) if is_from_snapshot else directory.manifest
         has_incrs = bool(manifest.incrs)
         if is_from_snapshot or (manifest.base is None and not has_incrs):
             as_rdb = self._settings.aof_use_rdb_preamble
@@ -534,25 +534,8 @@ class AppendOnlyFile:
         self.rewrites.scheduled = False
         self.incr_size = self._synced_size = 0
         self.rewrites.kill()
-        self.directory.left_in = ""
         self.drop_buffer()
         self._host.writes_refused_changed()
-
-    def directory_changed(self, former: str) -> None:
-        """Continue in the open file after CONFIG SET dir, as Redis does. The next rewrite uses the new directory."""
-        directory = self.directory
-        left_in, directory.left_in = directory.left_in or former, ""
-        if self.state is AofState.ON and not self._is_open_file_in_directory():
-            directory.left_in = left_in
-            self._host.log("warning", f"The append only file stays in {left_in} until BGREWRITEAOF.")
-
-    def _is_open_file_in_directory(self) -> bool:
-        """Return whether the directory has the open file, as after a rename of ``dir``. A copy does not count."""
-        try:
-            status = MACHINE.files.stat(self.directory.path(self.directory.manifest.incrs[-1].name))
-            return os.path.samestat(status, MACHINE.files.fstat(self.descriptor))
-        except OSError:
-            return False
 
     def make_durable(self) -> None:
         """Write and sync all data now, whatever appendfsync says."""

@@ -257,6 +257,7 @@ def rewrite_file(
     timestamp: bool,
     log: Log,
     progress: Callable[[int], None] | None = None,
+    on_error: Callable[[int | None], None] = lambda _error_number: None,
 ) -> bool:
     """Write a base to ``path`` through a temporary file in ``directory``; on an error, log it and return False."""
     temporary = os.path.join(directory, temporary_names(MACHINE.process.pid())[0])
@@ -277,5 +278,6 @@ def rewrite_file(
             case _:
                 failed = "Write error writing append only file on disk"
         log("warning", f"{failed}: {problem.strerror}")
+        on_error(problem.errno)
         return False
     return True

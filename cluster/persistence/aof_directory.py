@@ -38,20 +38,11 @@ class AofDirectory:
         self._log = log
         self._on_failed_sync = on_failed_sync
         self.manifest = Manifest()
-        self.left_in = ""
-        """The former ``dir``, from CONFIG SET dir until the next rewrite."""
-        self.is_split = False
-        """True if a rewrite has begun in a new ``dir`` and none has succeeded, so that the base is in a former one."""
-
-    @property
-    def is_complete_in_dir(self) -> bool:
-        """False from CONFIG SET dir until a rewrite has succeeded there."""
-        return not (self.left_in or self.is_split)
 
     @property
     def parent(self) -> str:
         """The ``dir`` that contains this directory."""
-        return self.left_in or self._settings.dir
+        return self._settings.dir
 
     @property
     def name(self) -> str:

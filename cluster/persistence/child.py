@@ -76,6 +76,7 @@ class ChildExit:
     """The way in which a child ended."""
 
     code: int
+    """After a failed write, its error number."""
     signal: int = 0
 
     @property
@@ -211,6 +212,11 @@ class ChildReporter:
         self._peak_bytes = 0
         self._sum_bytes = 0
         self._samples = 0
+        self.failure_code = 1
+
+    def note_error(self, error_number: int | None) -> None:
+        """Make the error number of a failed write the child's exit code."""
+        self.failure_code = error_number or 1
 
     def log(self, level: str, text: str) -> None:
         """Send a line for the parent's log."""
@@ -305,4 +311,4 @@ def _work_as_child(work: Callable[[ChildReporter], bool], report_fd: int, label:
             raise
         except (Exception, KeyboardInterrupt, SystemExit) as problem:
             reporter.log("warning", f"Child failed: {type(problem).__name__}: {problem}")
-    return 1
+    return reporter.failure_code

@@ -187,15 +187,21 @@ class Cursor:
             raise self.error(UNREADABLE)
         return number
 
-    def skip_module_data(self, texts: list[bytes] | None = None) -> None:
-        """Skip a module's fields including their end mark. ``texts`` gets those that are texts."""
+    def skip_module_data(self, texts: list[bytes] | None = None) -> bool:
+        """Skip a module's fields including their end mark. ``texts`` gets those that are texts.
+
+        Return False if they hold nothing but the integer 0, with which modules say that they have no data.
+        """
+        has_data = False
         while True:
             opcode = self.length()
             if opcode == ModuleOpcode.EOF:
-                return
+                return has_data
             if opcode in (ModuleOpcode.SINT, ModuleOpcode.UINT):
-                self.length()
-            elif opcode == ModuleOpcode.FLOAT:
+                has_data |= self.length() != 0
+                continue
+            has_data = True
+            if opcode == ModuleOpcode.FLOAT:
                 self.take(4)
             elif opcode == ModuleOpcode.DOUBLE:
                 self.take(8)

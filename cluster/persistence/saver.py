@@ -64,8 +64,12 @@ class SnapshotScheduler:
     run_id: Callable[[], str] = str
     on_save_ended: Callable[[bool], None] = lambda _is_saved: None
     """Called with the outcome of each attempt to write the snapshot. A save can fail after it has replaced the file."""
+    make_room: Callable[[int | None], bool] = lambda _error_number: False
+    """Called with the error number of a failed save. Returns True if it has freed disk space for another attempt."""
 
     child: ChildProcess | None = None
+    must_retry: bool = False
+    """True if the last child has lacked disk space that is now free. Its failure is not reported to clients."""
     last_save_unix_s: int = 0
     """The time of the last successful snapshot, or of the server's start (LASTSAVE)."""
     last_bgsave_ok: bool = True
@@ -142,7 +146,11 @@ class SnapshotScheduler:
         options = self._for_next_file(options)
         unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1
-        is_saved = save_file(self.keyspace, self.directory, self.settings.dbfilename, options, unix_s, self.log)
+        errors: list[int | None] = []
+        write = partial(save_file, self.keyspace, self.directory, self.settings.dbfilename, options, unix_s, self.log)
+        is_saved = write(on_error=errors.append)
+        while not is_saved and errors and self.make_room(errors.pop()):
+            is_saved = write(on_error=errors.append)
         is_final = self.child is None or self.child.kind is not ChildKind.RDB_DISK
         if is_final:
             self.on_save_ended(is_saved)
@@ -168,7 +176,8 @@ class SnapshotScheduler:
         keyspace, directory, filename = self.keyspace, self.directory, self.settings.dbfilename
 
         def work(reporter: ChildReporter) -> bool:
-            return save_file(keyspace, directory, filename, options, now_unix_s, reporter.log, reporter.progress)
+            reports = reporter.log, reporter.progress, reporter.note_error
+            return save_file(keyspace, directory, filename, options, now_unix_s, *reports)
 
         child = self.start_child(ChildKind.RDB_DISK, work, "redis-rdb-bgsave")
         if child is None:
@@ -262,6 +271,7 @@ class SnapshotScheduler:
 
     def _disk_child_ended(self, child: ChildProcess, ended: ChildExit) -> None:
         self.on_save_ended(ended.success)
+        self.must_retry = self.make_room(ended.code)
         if ended.success:
             self.log("notice", "Background saving terminated with success")
             self.file_on_disk = self._file_of_child
@@ -274,7 +284,7 @@ class SnapshotScheduler:
             remove_temp_file(self.directory, child.pid)
             if not ended.was_killed_on_purpose:
                 self.last_bgsave_ok = False
-        else:
+        elif not self.must_retry:
             self.log("warning", "Background saving error")
             self.last_bgsave_ok = False
 

@@ -273,6 +273,7 @@ def save_file(
     unix_s: int,
     log: Log,
     progress: Callable[[int], None] | None = None,
+    on_error: Callable[[int | None], None] = lambda _error_number: None,
 ) -> bool:
     """Write ``directory/filename``. On an error, log it, leave the old file unchanged and return False."""
     temp_name = temp_file_name(MACHINE.process.pid())
@@ -290,6 +291,7 @@ def save_file(
                 replacement.step, temp_name, filename, MACHINE.files.abspath(directory), problem.strerror
             ),
         )
+        on_error(problem.errno)
         return False
     log("notice", "DB saved on disk")
     return True

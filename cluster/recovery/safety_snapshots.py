@@ -39,6 +39,7 @@ class Reason(enum.Enum):
     NOSAVE = "shutdown-nosave"
     YIELDED = "yielded"
     BACKUP = "backup"
+    REPAIRED = "repaired"
     UNKNOWN = "unknown"
 
     @property
@@ -55,6 +56,7 @@ _REASONS: Final = {
     Reason.NOSAVE: "from its last snapshot before SHUTDOWN NOSAVE",
     Reason.YIELDED: "as loaded at startup, before newer data replaced them",
     Reason.BACKUP: "as loaded at startup, before another node's data replaced them",
+    Reason.REPAIRED: "as loaded at startup, before corrupt values were repaired",
     Reason.UNKNOWN: "before the node erased them",
 }
 

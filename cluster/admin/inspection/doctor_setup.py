@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
-from cluster.admin.nodes import shared_files
-from cluster.admin.nodes.failure_domains import hosts_of
 from cluster.admin.nodes.replica_links import Access, sync_obstacle
 
 
@@ -24,21 +22,3 @@ def sync_obstacles(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
                 "correct that on all nodes, because any node can become a replica",
                 nodes=(node.address,),
             )
-
-
-def shared_data_files(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
-    """Find the nodes that save to one file. That is an error if one writes it unasked and a start would load it."""
-    hosts = hosts_of([report.node for report in reports], reports[-1].rows if reports else ())
-    for file in shared_files.shared_files(
-        shared_files.NodeFiles(report.node.address, hosts[report.node.node_id], report.settings, report.fields)
-        for report in reports
-    ):
-        is_written = any(_writes_files(report) for report in reports if report.node.address in file.addresses)
-        severity = Severity.ERROR if file.is_loaded and is_written else Severity.WARNING
-        yield Finding(severity, str(file), shared_files.ADVICE, nodes=file.addresses)
-
-
-def _writes_files(report: Diagnostics) -> bool:
-    """Return whether a node writes a data file without a command. A full sync can do so on both of its ends."""
-    has_persistence = report.settings.get("save") != "" or report.text("aof_enabled") == "1"
-    return has_persistence or report.node.is_replica or report.node.replica_count > 0

@@ -108,6 +108,8 @@ def check_files(console: Console, files: RestoreFiles, loader: KeyLoader | None,
         console.warn(f"*** WARNING: Skipping the {kind} {name}: {reason}")
     if files.skipped_slots:
         console.warn(f"*** WARNING: No key of the slots {short_slots_text(files.skipped_slots)} is restored.")
+    for module in sorted(files.skipped_modules):
+        console.left_out("setting", module, "This module's data outside of keys, such as indexes, cannot be restored.")
     for warning in dict.fromkeys(files.warnings):
         console.warn(f"*** WARNING: {warning}")
     plan.libraries = {} if options.patterns else files.libraries

@@ -10,14 +10,11 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.errors import ReplyError
 from cluster.admin.nodes.durable_shards import lacks_majority
-from cluster.admin.nodes.failure_domains import hosts_of
 from cluster.admin.nodes.node_table import NodeRow, ownership, slots_text
-from cluster.admin.nodes.shared_files import NodeFiles, shared_files
 from cluster.admin.nodes.versions import release
 from cluster.admin.slots.open_migrations import describe_refusal
 from cluster.shell_commands import cli_command
 
-FILE_SETTINGS: Final = ("dir", "dbfilename", "cluster-config-file")
 _CHOOSE_FILES: Final = frozenset({"appendonly", "dir", "dbfilename"})
 """The directives that decide which files a start loads, and that CONFIG SET can change."""
 _BUSY: Final = (
@@ -37,7 +34,6 @@ class Report:
     address: Address
     rows: tuple[NodeRow, ...]
     fields: Mapping[str, str]  # INFO, INFO unsaved and CLUSTER INFO.
-    files: tuple[str | None, ...] = (None, None, None)  # The values of FILE_SETTINGS; None if CONFIG is refused.
     refusal: str = ""  # The reason why the node would refuse SHUTDOWN.
     moving: frozenset[int] = frozenset()  # The slots of its open atomic slot migrations.
     save_points: str | None = None
@@ -55,10 +51,6 @@ class Report:
     @property
     def node_id(self) -> str:
         return self.myself.node_id
-
-    @property
-    def file_settings(self) -> dict[str, str]:
-        return {name: value for name, value in zip(FILE_SETTINGS, self.files, strict=True) if value is not None}
 
     @property
     def can_pause_writes(self) -> bool:
@@ -155,12 +147,6 @@ def _files(reports: Sequence[Report]) -> Iterator[Blocker]:
     for report in reports:
         if report.fields.get("aof_enabled") == "1" and report.fields.get("aof_last_write_status", "ok") != "ok":
             yield Blocker(f"{report.address} cannot write its append-only file", "Its log says why.")
-    hosts = hosts_of(reports, reports[-1].rows if reports else ())
-    for file in shared_files(
-        NodeFiles(report.address, hosts[report.node_id], report.file_settings, report.fields) for report in reports
-    ):
-        if file.is_loaded:
-            yield Blocker(str(file), "Give each node its own dir or dbfilename.")
 
 
 def _moves(reports: Sequence[Report]) -> Iterator[Blocker]:

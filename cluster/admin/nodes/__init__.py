@@ -6,5 +6,5 @@
 - Capabilities: ``versions``, ``types``, ``databases``.
 - Configuration: ``node_config``, ``indexes``, ``tokens``, ``user_rules``, ``user_export``, ``user_differences``.
 - Shards: ``durable_shards``, ``failing_replicas``, and ``plain_shards`` for the port for standalone clients.
-- Mistakes in the setup: ``replica_links`` finds replicas that cannot sync, and ``shared_files`` nodes with one file.
+- Mistakes in the setup: ``replica_links`` finds replicas that cannot sync.
 """

@@ -26,6 +26,7 @@ from cluster.node.clients.listening import (
 from cluster.node.config.checks import check_durable_writes, check_token_source
 from cluster.node.config.directives import DURABLE_SETTINGS
 from cluster.node.config.directory_change import DirectoryChange
+from cluster.node.persistence import data_locks
 from cluster.node.process.proc_title import set_title
 from cluster.node.tls.context import contexts_for
 
@@ -121,7 +122,11 @@ class SettingsListeners:
         on_change("proto-max-bulk-len", self._bulk_length)
         for name in ("dir", *DURABLE_SETTINGS):
             on_change(name, lambda: server.shard.check_persistence())  # noqa: PLW0108 - server.shard changes.
-        on_change("dir", DirectoryChange(server).apply)
+        directory = DirectoryChange(server)
+        on_change("dir", directory.check)
+        for name in data_locks.DIRECTIVES:
+            on_change(name, server.data_locks.update)
+        on_change("dir", directory.apply)
         on_change("appendonly", server.aof_adapter.appendonly_changed)
         on_change("aof-disable-auto-gc", server.aof.rewrites.remove_history)
         on_change("notify-keyspace-events", server.keyspace_events.settings_changed)

@@ -7,7 +7,8 @@ A snapshot is named ``<name>.part`` until it is complete. Its *note*, the file `
 the verdict survives a restart. Without a note, the snapshot counts as unchecked. The note of an alarm stays when the
 node deletes the snapshot, because only an operator may end an alarm.
 
-The regular data files have priority for disk space. :func:`next_to_delete` enforces that and the other limits.
+The regular data files have priority for disk space. :func:`next_to_delete` enforces that and the other limits. No limit
+of age or number applies to an alarm, because its file is the only copy of acknowledged writes.
 """
 
 from __future__ import annotations
@@ -86,6 +87,10 @@ class Room(NamedTuple):
 def next_to_delete(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> tuple[SafetySnapshot, str] | None:
     """Return the file to delete next, with the cause; None within all limits."""
     files = in_deletion_order(files)
+    if files and room.free_bytes < MARGIN_BYTES:
+        return files[0], "the disk is low on space"
+    # An alarm does not give way to an estimate. A save that really lacks its space deletes it (``make_room``).
+    files = [file for file in files if not file.needs_acknowledgement]
     if not files:
         return None
     for file in files:

@@ -4,7 +4,8 @@
 :class:`LoadResult`; details are in the log.
 
 Commands run as they were logged: without checks and without effects; expired keys stay. If the last file ends inside a
-command or a transaction, and aof-load-truncated is on, that part is cut off. Any other damage ends the load, with the
+command or a transaction, and aof-load-truncated is on, that part is cut off. So are zero bytes at its end, which a
+power cut leaves if the file's length has reached the disk before its data. Any other damage ends the load, with the
 offset in the log.
 
 Source: loadAppendOnlyFiles, loadSingleAppendOnlyFile in aof.c; log texts are Redis's.
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 SLICE_S = 0.004
 COMMANDS_AT_ONCE = 64
 """The number of commands after which the loader checks the clock."""
+_ZEROS_AT_ONCE = 1 << 16
 
 
 class LoadResult(enum.Enum):
@@ -92,7 +94,7 @@ class AofLoader:
         for index, file in enumerate(files):
             is_last = index == len(files) - 1
             started = clock.monotonic_s()
-            yield from self._file(file.name)
+            yield from self._file(file.name, is_last=is_last)
             result = self.result
             if result is LoadResult.OK or (result is LoadResult.TRUNCATED and is_last):
                 kind = "base" if file.kind is FileKind.BASE else "incr"
@@ -124,7 +126,7 @@ class AofLoader:
 
     # One file ---------------------------------------------------------------------------------------------------
 
-    def _file(self, name: str) -> Iterator[int]:
+    def _file(self, name: str, *, is_last: bool) -> Iterator[int]:
         log = self._server.log
         path = self._directory.path(name)
         self._logged.begin_file(name)
@@ -135,7 +137,7 @@ class AofLoader:
                 if not size:
                     self.result = LoadResult.EMPTY
                     return
-                yield from self._content(file, size, name)
+                yield from self._content(file, size, _end_of_data(file, size) if is_last else size, name)
             if self._logged.is_inside_transaction():
                 self._end_early(name, path)
         except FileNotFoundError as failure:
@@ -163,7 +165,7 @@ class AofLoader:
             log.warning(f"Unrecoverable error reading the append only file {name}: {failure.strerror}")
             self.result = LoadResult.FAILED
 
-    def _content(self, file: BinaryIO, size: int, name: str) -> Iterator[int]:
+    def _content(self, file: BinaryIO, size: int, end: int, name: str) -> Iterator[int]:
         head = file.read(len(VALKEY_MAGIC))
         offset = 0
         base = self._progress.loaded_bytes
@@ -186,7 +188,8 @@ class AofLoader:
             self._logged.valid_up_to = offset
             if head:
                 self._server.log.notice("Reading the remaining AOF tail...")
-        reader = AofReader(file, size, head, offset)
+        end = max(end, offset)  # A snapshot can end in zeros.
+        reader = AofReader(file, end, head[: end - offset], offset)
         delays = self._server.settings.key_load_delay
         at_once = 1 if delays else COMMANDS_AT_ONCE
         slice_ends = clock.monotonic_s() + SLICE_S
@@ -210,6 +213,8 @@ class AofLoader:
                 f"AOF {name}: {reader.oddities} commands have a damaged header or line end and were read nevertheless. "
                 "BGREWRITEAOF writes a clean file"
             )
+        if end < size:
+            raise EndOfFile(end)
 
     def _parser(self, size: int, name: str) -> RdbParser:
         server = self._server
@@ -248,3 +253,15 @@ class AofLoader:
             "'aof-load-truncated' configuration option to yes and restart the server."
         )
         self.result = LoadResult.FAILED
+
+
+def _end_of_data(file: BinaryIO, size: int) -> int:
+    """Return the size of a file without the zero bytes at its end, in which no command ends. Rewinds the file."""
+    end, block = size, b""
+    while end and not block:
+        start = max(end - _ZEROS_AT_ONCE, 0)
+        file.seek(start)
+        block = file.read(end - start).rstrip(b"\0")
+        end = start + len(block)
+    file.seek(0)
+    return end

@@ -147,7 +147,6 @@ OBSTACLES: dict[str, Callable[[Stoppable], object]] = {
     "10.0.0.3:7000 refuses CLIENT PAUSE": lambda n: n.processes[2].refuses.update(CLIENT="NOPERM"),
     "10.0.0.2:7000 cannot save": lambda n: setattr(n.processes[1], "can_save", False),
     "cannot write its append-only": lambda n: n.processes[1].info.update(aof_enabled="1", aof_last_write_status="err"),
-    "overwrite each other's /0/dump.rdb": lambda n: n.processes[3].settings.update(dir="/0"),
     r"slots are open: \[7\]": _open_a_slot,
     "slots are open": lambda n: setattr(n, "on_pause", lambda: _open_a_slot(n)),
     "10.0.0.2:7001 is rewriting": lambda n: setattr(

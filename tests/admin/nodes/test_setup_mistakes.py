@@ -6,7 +6,6 @@ from hashlib import sha256
 
 import pytest
 
-from cluster.admin.address import Address
 from tests.admin.decisions import (
     ANY,
     MEMBERS,
@@ -192,62 +191,3 @@ FORGOTTEN = OBSTACLES["masterauth is not set"]
 )
 def test_masterauth(row: Row) -> None:
     row.verify()
-
-
-def one_directory(hosts: tuple[str, str] = ("10.0.1.1", "10.0.1.1"), **changes: dict[str, str]) -> State:
-    """Let A and B have equal paths. ``changes`` are further settings or INFO of both."""
-
-    def change(world: World) -> None:
-        for port, name, host in zip((7001, 7002), "AB", hosts, strict=True):
-            files = {"dir": "/data", "dbfilename": "dump.rdb", "cluster-config-file": f"{port}.conf"}
-            files |= {"appenddirname": "logs", "appendfilename": "one.aof"}
-            files |= {setting: text.format(port) for setting, text in changes.get("settings", {}).items()}
-            on(name, address=Address(host, port), settings=files, info={"process_id": port} | changes.get("info", {}))(
-                world
-            )
-        world.cluster.tunnels[Address("first", 7001)] = world.nodes["A"]
-        world.cluster.tunnels[Address("second", 7002)] = world.nodes["B"]
-
-    return change
-
-
-WITH_AOF = {"aof_enabled": "1"}
-
-
-@pytest.mark.parametrize(
-    ("state", "files", "doctor_fails"),
-    [
-        (one_directory(), ["dump.rdb"], True),
-        (one_directory(("127.0.0.1", "127.0.0.2")), ["dump.rdb"], True),
-        (one_directory(info=WITH_AOF), ["dump.rdb", "logs/one.aof"], True),
-        (one_directory(info=WITH_AOF, settings={"dbfilename": "{}.rdb"}), ["logs/one.aof"], True),
-        (one_directory(info=WITH_AOF, settings={"appenddirname": "{}"}), ["dump.rdb"], False),
-        (one_directory(settings={"dbfilename": "{}.rdb"}), [], False),
-        (one_directory(settings={"dir": "/{}"}), [], False),
-        (one_directory(("10.0.1.1", "10.0.1.2")), [], False),
-        (one_directory(settings={"cluster-config-file": "nodes.conf"}), [], False),  # Containers of one host.
-        (one_directory(info={"process_id": "1"}), [], False),
-    ],
-)
-def test_create_and_doctor_name_a_shared_data_file(
-    state: State, files: list[str], doctor_fails: bool, host_names: dict[str, list[str]]
-) -> None:
-    def name_hosts(world: World) -> None:
-        host_names.update(first=[world.nodes["A"].address.host], second=[world.nodes["B"].address.host])
-
-    says = [f"first:7001 and second:7002 would overwrite each other's /data/{name}" for name in files]
-    line = "create first:7001 second:7002 C"
-    fails("", line, apart, state, name_hosts, types=["no"], says=[*says, "Can I set", "Not accepted"]).verify()
-    status, output = doctor(state, contact="first:7001")
-    assert (status, output.count("each other's /data/") - status) == (doctor_fails, len(files)), output
-
-
-@pytest.mark.parametrize("has_replicas", [False, True])
-def test_doctor_fails_for_a_shared_snapshot_without_save_points_only_if_a_full_sync_writes_it(
-    has_replicas: bool,
-) -> None:
-    states = one_directory(settings={"save": ""}), follows("" if has_replicas else "DEF", None)
-
-    status, output = doctor(*states, contact="C")
-
-    assert status == has_replicas and "each other's /data/dump.rdb" in output, output

@@ -26,7 +26,7 @@ NOW_S = 1_800_000_000
 PLENTY = 1 << 40
 
 
-def file(age_s: int, state: State = State.MISSING, size_bytes: int = 1000) -> SafetySnapshot:
+def file(age_s: int, state: State = State.UNVERIFIED, size_bytes: int = 1000) -> SafetySnapshot:
     return SafetySnapshot(new_name((NOW_S - age_s) * 1000, 7000, ".rdb"), state=state, size_bytes=size_bytes)
 
 
@@ -35,10 +35,17 @@ def next_to_go(files: list[SafetySnapshot], free_bytes: int = PLENTY, next_bytes
     return found and found[0]
 
 
-@pytest.mark.parametrize(("state", "age_s"), [(State.MISSING, AGE_S_MAX), (State.QUIET, QUIET_AGE_S_MAX)])
+@pytest.mark.parametrize(("state", "age_s"), [(State.UNVERIFIED, AGE_S_MAX), (State.QUIET, QUIET_AGE_S_MAX)])
 def test_a_file_goes_at_its_age(state: State, age_s: int) -> None:
     assert next_to_go([file(age_s, state)]) is None
     assert next_to_go([file(0, State.QUIET), file(age_s + 1, state)]) == file(age_s + 1, state)
+
+
+def test_alarm_outlasts_every_limit_until_the_disk_is_full() -> None:
+    alarms = [file(AGE_S_MAX + 1 + number, State.MISSING, MARGIN_BYTES + number) for number in range(FILES_MAX + 1)]
+
+    assert next_to_go(alarms, MARGIN_BYTES, next_bytes=PLENTY) is None
+    assert next_to_go(alarms, MARGIN_BYTES - 1) == alarms[0]
 
 
 def test_many_small_files_do_not_displace_an_older_full_one() -> None:
@@ -81,7 +88,7 @@ def test_the_space_that_a_save_takes_for_a_moment_displaces_no_file() -> None:
 
 
 def test_a_warning_goes_before_a_smaller_alarm() -> None:
-    assert next_to_go([file(1, size_bytes=1), file(0, State.UNVERIFIED)], 0) == file(0, State.UNVERIFIED)
+    assert next_to_go([file(1, State.MISSING, 1), file(0, State.UNVERIFIED)], 0) == file(0, State.UNVERIFIED)
 
 
 def test_an_alarm_of_release_0_3_stays_unless_its_file_was_deleted(tmp_path: Path) -> None:

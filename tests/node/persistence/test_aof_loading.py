@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.errors import ConfigError
+from cluster.native.rdb_strings import encode_length
 from cluster.node.persistence.aof_loading import LoadResult, load_slices
 from cluster.persistence.aof_manifest import Manifest
 from tests.support.examples import examples
@@ -126,6 +127,39 @@ def test_a_truncated_file(loader: ServerHarness, cut: int, truncated: bool) -> N
     else:
         assert result is LoadResult.FAILED
         assert left == WHOLE[:cut]
+
+
+@pytest.mark.parametrize("zeros", [1, 70_000])
+@pytest.mark.parametrize("into_command", [0, 2, len(encode(*COMMANDS[3])) - 3])
+def test_aof_that_ends_in_zeros_counts_as_truncated_and_no_value_gets_them(
+    loader: ServerHarness, into_command: int, zeros: int
+) -> None:
+    data = WHOLE[: ENDS[3] + into_command] + bytes(zeros)
+
+    assert load(loader, data, truncated=False) == (LoadResult.FAILED, data)
+    assert load(loader, data, truncated=True) == (LoadResult.TRUNCATED, WHOLE[: ENDS[3]])
+    assert loader.connect().ask("GET", "a") == b"$1\r\n1\r\n"
+
+
+def test_zeros_before_further_commands_of_the_aof_are_damage(loader: ServerHarness) -> None:
+    data = WHOLE[: ENDS[3]] + bytes(100) + WHOLE[ENDS[3] :]
+    assert load(loader, data, truncated=True) == (LoadResult.FAILED, data)
+
+
+def test_zeros_in_place_of_the_checksum_of_a_snapshot_in_the_aof_stay(loader: ServerHarness) -> None:
+    data = b"REDIS0010\xff" + bytes(8)
+    assert load(loader, data, truncated=False) == (LoadResult.OK, data)
+
+
+@pytest.mark.parametrize(
+    ("fields", "result"),
+    [(b"\x02\x00", LoadResult.OK), (b"\x02\x01", LoadResult.FAILED), (b"\x05\x01x", LoadResult.FAILED)],
+)
+def test_auxiliary_data_of_an_unknown_module_is_refused_unless_it_is_empty(
+    loader: ServerHarness, fields: bytes, result: LoadResult
+) -> None:
+    data = b"REDIS0010\xf7" + encode_length(1 << 63) + b"\x02\x01" + fields + b"\x00\xff" + bytes(8)
+    assert load(loader, data, truncated=True)[0] is result
 
 
 @pytest.mark.slow

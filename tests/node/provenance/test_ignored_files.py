@@ -11,6 +11,7 @@ from typing import Any
 import attrs
 import pytest
 
+from cluster.native.listpack_entries import encode_listpack
 from cluster.node.provenance import ignored_files
 from cluster.node.provenance.ignored_files import (
     Directory,
@@ -20,11 +21,14 @@ from cluster.node.provenance.ignored_files import (
     Note,
     evidence_for_snapshot,
 )
+from cluster.persistence.rdb_format import RdbType
 from cluster.recovery import safety_snapshots, sidecars
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.durability.harness import ShardHarness
+from tests.persistence.compact_samples import stored
+from tests.persistence.rdb_samples import rdb
 from tests.support.servers import OurNode, RealRedis, StartFailure
 
 DUMP = f"{DIR}/dump.rdb"
@@ -252,6 +256,78 @@ def test_the_new_aof_has_the_ledger_of_the_snapshot() -> None:
     assert target.command("GET", "b") == b"moved"
 
 
+# The newer of two files ------------------------------------------------------------------------------------------
+
+
+@pytest.mark.ci
+def test_snapshot_saved_after_config_set_appendonly_no_wins_against_the_configured_aof() -> None:
+    story = Story()
+    story.send("SET job 1", "RPUSH queue a", "CONFIG SET appendonly no", "DEL job", "SET later 1")
+    story.restart()
+    story.send("SET last 1")
+    story.restart("cut_power")
+    assert (story.data(), story.kept()) == ([b"last", b"later", b"queue"], [])
+    assert story.node.command("LLEN", "queue") == 1
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("requests", [(), ("SAVE",), ("SAVE", "BGREWRITEAOF")])
+def test_aof_turned_on_by_config_set_wins_against_an_older_snapshot_until_the_next_save(
+    requests: tuple[str, ...],
+) -> None:
+    story = Story(appendonly=False)
+    story.send("SET job 1", "CONFIG SET appendonly yes", *requests, "DEL job", "SET later 1")
+    for _ in range(2):
+        story.restart("kill")
+        assert story.data() == [b"later"]
+        assert story.node.command("CONFIG", "GET", "appendonly")[1] == b"no"
+    story.send("SET last 1", "SAVE")
+    story.restart("kill")
+    assert (story.data(), story.kept()) == ([b"last", b"later"], [])
+
+
+@pytest.mark.ci
+def test_snapshot_that_an_operator_puts_back_wins_against_an_aof_turned_on_by_config_set() -> None:
+    story = Story(appendonly=False)
+    story.send("CONFIG SET appendonly yes", "SET job 1", "SAVE")
+    backup = story.node.disk.read(DUMP)
+    story.send("DEL job")
+    story.stop()
+    story.node.disk.write(DUMP, backup)
+    story.start()
+    assert story.data() == [b"job"]
+
+
+@pytest.mark.ci
+def test_empty_snapshot_of_a_mistaken_start_without_the_aof_does_not_win() -> None:
+    story = Story()
+    story.send("SET order paid")
+    story.restart("kill", appendonly=False)
+    story.restart()
+    story.restart(appendonly=True)
+    assert story.data() == [b"order"]
+
+
+@pytest.mark.slow
+def test_aof_that_a_cache_has_turned_on_and_off_brings_no_stale_keys_back() -> None:
+    story = Story(appendonly=False, save="")
+    story.send("SET stale 1", "CONFIG SET appendonly yes", "CONFIG SET appendonly no", "DEL stale")
+    story.restart("kill")
+    assert story.data() == []
+
+
+@pytest.mark.ci
+def test_snapshot_with_a_corrupt_value_is_kept_after_its_repair() -> None:
+    node = encode_listpack([b"aa", b"bb", b"cc"]).replace(b"\x82bb", b"\xbfbb")
+    snapshot = rdb(b"%c%b\x01\x02%b" % (RdbType.LIST_QUICKLIST_2, stored(b"list"), stored(node)))
+    story = Story(appendonly=False)
+    story.stop("kill")
+    story.node.disk.write(DUMP, snapshot)
+    story.start()
+    story.restart()
+    assert (story.node.command("LRANGE", "list", 0, -1), story.kept(node)) == ([b"aa"], ["rdb"])
+
+
 # Ignored files ----------------------------------------------------------------------------------------------------
 
 
@@ -328,7 +404,7 @@ def put_an_own_backup_back(story: Story) -> None:
     "cause", [run_without_aof, turn_the_aof_off, put_a_foreign_snapshot_in, put_an_own_backup_back]
 )
 @pytest.mark.slow
-def test_a_snapshot_with_keys_that_the_aof_never_had_is_kept_once(
+def test_a_snapshot_with_keys_that_the_aof_never_had_is_loaded_or_kept_once(
     cause: Callable[[Story], None], has_note: bool
 ) -> None:
     foreign_snapshot()
@@ -340,20 +416,21 @@ def test_a_snapshot_with_keys_that_the_aof_never_had_is_kept_once(
     story.start(appendonly=True)
     story.restart("kill")
     story.restart()
-    assert b"only-copy" not in story.data()
-    assert story.kept() == story.kept(b"only-copy") == ["rdb"]
+    is_newer = has_note and cause in (run_without_aof, turn_the_aof_off)
+    assert (b"only-copy" in story.data()) is is_newer
+    assert story.kept() == story.kept(b"only-copy") == ([] if is_newer else ["rdb"])
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("has_note", [True, False], ids=["own folder", "folder of 0.2"])
 @pytest.mark.parametrize("save", ["PING", "SAVE"])
-def test_an_aof_that_is_newer_than_the_loaded_snapshot_is_kept_once(save: str, has_note: bool) -> None:
-    story = Story(appendonly=False)
-    story.send("SET order paid", "CONFIG SET appendonly yes", save, "SET only-copy 1")
+def test_an_aof_that_an_edit_to_appendonly_no_leaves_out_is_kept_once(save: str, has_note: bool) -> None:
+    story = Story()
+    story.send("SET order paid", save, "SET only-copy 1")
     story.stop("kill")
     if not has_note:
         story.node.disk.write(NOTE, None)
-    story.start()
+    story.start(appendonly=False)
     story.restart("kill")
     story.send("CONFIG SET appendonly yes")
     assert story.kept() == story.kept(b"only-copy") == ["aof"]
