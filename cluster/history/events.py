@@ -39,6 +39,7 @@ class EventKind(enum.Enum):
     STARTED = "started"
     STOPPED = "stopped"
     KEPT = "kept"
+    REFILLED = "refilled"
 
 
 class Party(NamedTuple):
@@ -60,7 +61,7 @@ class Event:
     node: Party
     """The node concerned: the new master, or the new owner of slots."""
     former: Party | None = None
-    """The former master, or the former owner of slots."""
+    """The former master, the former owner of slots, or the source of a refill."""
     until_ms: int = 0
     """The time of the last migration, if slots moved in several steps."""
     cause: Cause = Cause.UNKNOWN
@@ -81,7 +82,7 @@ class Event:
     """The number of lost writes that the former master has found after its return."""
     has_more_lost: bool = False
     file: str = ""
-    """The name of a safety snapshot that has raised an alarm."""
+    """The name of a safety snapshot that has raised an alarm, or that a refill has left."""
     missing_keys: int = 0
     """Their number; 0 if the node cannot count them."""
 

@@ -52,6 +52,9 @@ def headline(event: Event) -> str:
     if event.kind is EventKind.SLOTS:
         move = f"moved from {event.former}" if event.former else "assigned"
         return f"{_counted(event.slot_count, 'slot')} {move} to {event.node}: {event.slots}"
+    if event.kind is EventKind.REFILLED:
+        kept = f", and keeps its own in {event.file}" if event.file else ""
+        return f"{event.node} started with the data of its replica {event.former}{kept}"
     if event.kind is EventKind.KEPT:
         keys = f"{_counted(event.missing_keys, 'key')} that the cluster lacks"
         return f"{event.node} keeps {keys if event.missing_keys else 'writes that the cluster lacks'} in {event.file}"

@@ -59,6 +59,7 @@ SAVED_POSITION_FIELD: Final = b"durable-bookmark"
 HISTORY_FIELD: Final = b"hashslot-origin"
 FAILED_COMMAND_FIELD: Final = b"hashslot-failed-command"
 """The command of its master that has failed on the replica that saves the snapshot."""
+MISSED_DATA_FIELD: Final = b"hashslot-missed-data"
 LEDGER_FIELD: Final = b"hashslot-moves"
 SAVE_FIELD: Final = b"hashslot-save"
 AOF_FIELD: Final = b"hashslot-aof"
@@ -153,6 +154,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield b"repl-offset", b"%d" % save_info.offset
         if save_info.failed_command:
             yield FAILED_COMMAND_FIELD, save_info.failed_command
+        if save_info.has_missed_data:
+            yield MISSED_DATA_FIELD, b"1"
         if save_info.open_slots:
             yield save_info.open_slots_field, save_info.open_slots.encode()
     if options.saved_position:

@@ -20,6 +20,8 @@ from cluster.replication.history import Order, ReplicationHistory, Span, compare
 
 ABSENT_MS: Final = 10_000
 """How long a master without data waits for a replica that does not answer."""
+STARTING_MS: Final = 2000
+"""The same for a master with an old snapshot. After a power failure, its replica may start a moment later."""
 RETRY_MS: Final = 30_000
 """How long a master waits for a replica that is ahead, but does not deliver. In a cluster, it is elected meanwhile."""
 Address: TypeAlias = tuple[str, int]
@@ -36,6 +38,8 @@ class Report(NamedTuple):
     is_offered: bool = True
     """False if the data is incomplete, or has not come from the master that the replica follows."""
     can_deliver: bool = False
+    is_refused: bool = False
+    """True if it tells nothing, because this master cannot log in."""
     node_id: str = ""
     master_id: str = ""
 
@@ -92,9 +96,19 @@ class Search:
             ahead = {each: report for each, report in ahead.items() if report.can_deliver and not self._failures[each]}
         if sources := [address for address in _furthest(ahead) if ahead[address].can_deliver]:
             return min(sources, key=self._failures.__getitem__)
-        is_empty = self.files.history is None or (self.files.is_empty and not self.files.is_current)
-        waits_for_absent = is_patient or (is_empty and now_ms - self.started_ms < ABSENT_MS)
+        waits_for_absent = is_patient or now_ms - self.started_ms < self._absence_ms()
         return Verdict.WAIT if ahead or (is_any_absent and waits_for_absent) else Verdict.SERVE
+
+    @property
+    def has_given_up(self) -> bool:
+        """After SERVE: True if a replica was ahead."""
+        return self._retry_until_ms is not None
+
+    def _absence_ms(self) -> int:
+        files = self.files
+        if files.history is None or (files.is_empty and not files.is_current):
+            return ABSENT_MS
+        return 0 if files.is_current or files.is_aof else STARTING_MS
 
     def note_failure(self, source: Address) -> None:
         self._failures[source] += 1
@@ -121,9 +135,13 @@ class Search:
     def _is_ahead(self, report: Report) -> bool:
         own = self.files.history
         if own is None:
-            return report.has_keys and self._has_seen_stream(report.history)
+            return (
+                bool(self.node_id) if report.is_refused else report.has_keys and self._has_seen_stream(report.history)
+            )
         if not report.can_deliver and (self.files.is_aof or self.files.is_current):
             return False  # Redis's offset also counts the pings that the files have missed.
+        if report.is_refused:
+            return bool(self.node_id)  # Only a cluster can elect it.
         # The end of an AOF that has outgrown its record is estimated from its size. Outside a cluster, that proves
         # nothing, because the stream also carries PUBLISH, which the file does not.
         if not self.node_id and own.position is not None and 0 < own.position.offset < own.position.reach:

@@ -47,6 +47,8 @@ class SaveInfo:
     open_slots: str = ""
     """The slots that the shard imports or migrates at this position. Only snapshots for replicas have them."""
     open_slots_field: bytes = OPEN_SLOTS_FIELD
+    has_missed_data: bool = False
+    """True if the master has started without data, and has given up on a replica that may have had some."""
     failed_command: bytes = b""
     """The command before this position that has failed on the saving replica, if any."""
 

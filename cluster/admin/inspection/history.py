@@ -138,6 +138,8 @@ def _as_json(event: Event) -> dict[str, object]:
     if event.kind in (EventKind.FAILOVER, EventKind.SLOTS):
         former = None if event.former is None else _party(event.former)
         fields |= {"from": former, "slots": printable_name(event.slots), "slot_count": event.slot_count}
+    if event.kind is EventKind.REFILLED and event.former is not None:
+        fields |= {"from": _party(event.former), "file": printable_name(event.file) or None}
     if event.kind is EventKind.KEPT:
         fields |= {"file": printable_name(event.file), "missing_keys": event.missing_keys or None}
     if event.kind is EventKind.SLOTS:

@@ -22,6 +22,7 @@ from cluster.history.events import Event, EventKind, Party, decode_all
 SKEW_MS: Final = 1000
 TIMELY_MS: Final = 5000
 """A witness that notes a failover this long after the first one was away at the time."""
+_OWN_KINDS: Final = (EventKind.STARTED, EventKind.STOPPED, EventKind.KEPT, EventKind.REFILLED)
 _OPPOSITES: Final = {
     EventKind.JOINED: EventKind.LEFT,
     EventKind.LEFT: EventKind.JOINED,
@@ -66,7 +67,7 @@ def merge(event_reports: Sequence[EventReport]) -> list[Event]:
     seen = [_Seen(_located(event, one), one.node.node_id) for one in event_reports for event in one.events]
     seen.sort(key=lambda one: one.event.at_ms)
     events = [
-        *(one.event for one in seen if one.event.kind in (EventKind.STARTED, EventKind.STOPPED, EventKind.KEPT)),
+        *(one.event for one in seen if one.event.kind in _OWN_KINDS),
         *_changes_of_nodes([one for one in seen if one.event.kind in _OPPOSITES]),
         *map(_failover, _views_by_failover([one for one in seen if one.event.kind is EventKind.FAILOVER])),
         *_moves(seen),

@@ -70,6 +70,15 @@ class Scene:
             server.shut_down()
         self.until(lambda: not any(server.is_running for server in servers))
 
+    def start_without_refill(self, master: Node) -> None:
+        """Start a master that cannot reach its replicas before it serves."""
+        pairs = {(master.ip, server.ip): True for server in self.shard if server is not master}
+        self.world.network.rejected |= pairs
+        master.start()
+        self.until(lambda: master.is_ready)
+        for pair in pairs:
+            del self.world.network.rejected[pair]
+
     def is_in_sync(self) -> bool:
         running = [server for server in self.shard if server.is_running]
         replicas = [server for server in running if not server.serves(SLOT)]

@@ -185,7 +185,7 @@ def test_a_master_that_turns_the_aof_on_does_not_take_its_own_snapshot_for_a_bac
 
 
 @pytest.mark.ci
-def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() -> None:
+def test_a_master_without_save_points_refills_if_it_has_only_an_old_snapshot() -> None:
     world = World(1, appendonly=False, save="", cluster_node_timeout=5000, cluster_crash_timeout=0)
     world.start_cluster(3, 1)
     master, replica = world.nodes[0], world.nodes[3]
@@ -196,7 +196,7 @@ def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() ->
     master.directives["appendonly"] = True
     master.start()
     world.run(8000)
-    assert replica.state.myself.is_master and replica.command("GET", "b") == b"new"
+    assert master.command("GET", "b") == b"new" and replica.replication.state.link_up
 
 
 @pytest.mark.ci
@@ -215,7 +215,7 @@ def test_a_master_that_ignores_its_aof_does_not_give_its_replica_an_old_snapshot
         replica.start()
     master.start()
     world.run(8000)
-    assert replica.state.myself.is_master and replica.command("GET", "b") == b"new"
+    assert master.command("GET", "b") == b"new" and replica.replication.state.link_up
 
 
 @pytest.mark.ci
