@@ -146,7 +146,13 @@ class Search:
         # nothing, because the stream also carries PUBLISH, which the file does not.
         if not self.node_id and own.position is not None and 0 < own.position.offset < own.position.reach:
             return False
-        return contains(report.history, own) is True and contains(own, report.history) is False
+        if compare(report.history, own) is not Order.AHEAD:
+            return False
+        # The last write of a truncated AOF is unknown, but the file has a lower bound.
+        is_longer = any(
+            (its := report.history.span_of(mine.replid)) and its.offset > mine.reach for mine in own.ancestors[:1]
+        )
+        return is_longer or contains(own, report.history) is False
 
     def _has_seen_stream(self, history: ReplicationHistory) -> bool:
         """Return False for the data of another master, and for data that would undo a flush."""
