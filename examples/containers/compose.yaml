@@ -34,4 +34,4 @@ services: # Only the ports for standalone clients (plain-port) are published: th
 volumes: {data-0: {}, data-1: {}, data-2: {}}
 
 secrets:
-  hashslot.conf: {file: secrets/hashslot.conf} # cluster-token, requirepass and masterauth
+  hashslot.conf: {file: secrets/hashslot.conf} # requirepass and masterauth

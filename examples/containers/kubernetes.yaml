@@ -56,7 +56,7 @@ spec:
             - name: ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           args:
-            - --include /secrets/hashslot.conf # cluster-token, requirepass and masterauth
+            - --include /secrets/hashslot.conf # requirepass and masterauth
             - >-
               --cluster-members hashslot-0.hashslot:6379 hashslot-1.hashslot:6379 hashslot-2.hashslot:6379
               hashslot-3.hashslot:6379 hashslot-4.hashslot:6379 hashslot-5.hashslot:6379

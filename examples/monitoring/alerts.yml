@@ -107,4 +107,4 @@ groups:
         expr: increase(redis_cluster_token_refusals[10m]) > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "A peer has a different cluster-token, or none. The log names its address."}
+        annotations: {summary: "A peer lacks the password or the cluster-token. The log names its address."}

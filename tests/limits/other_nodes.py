@@ -15,7 +15,9 @@ import pytest
 
 from cluster.errors import BusError, CommandError, ConfigError
 from cluster.gossip.effects import CloseLink
+from cluster.gossip.state import new_state
 from cluster.gossip.transport.listener import BusListener
+from cluster.gossip.transport.member_keys import MemberKeys
 from cluster.gossip.transport.message_auth import MessageAuthenticator
 from cluster.gossip.transport.token_handshake import Outcome
 from cluster.gossip.wire.codec import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
@@ -73,6 +75,14 @@ def _unproven_connections() -> None:
         bus_listener.pump()
     capped(bus_listener.pump)
     assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
+
+
+@row("passwords from which the bus derives keys")
+def _bus_keys() -> None:
+    with TemporaryDirectory() as directory:
+        keys = MemberKeys(new_state(PEER, 1), Settings(dir=directory), Mock())
+        capped(lambda: keys.follow_passwords([b"%d" % number for number in range(10_000)]))
+    assert len(keys.current) == 32
 
 
 @raises("record on a link with a token", BusError)

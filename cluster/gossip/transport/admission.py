@@ -177,8 +177,18 @@ class Admission:
 
     def _answers_strangers(self) -> bool:
         """An empty node with ``cluster-members`` does so too, since it may have to rejoin a cluster of release 0.8."""
-        is_seeking = bool(self._settings.cluster_members) and len(self._state.nodes) == 1
-        return is_seeking or any(self._unproven())
+        return self._is_seeking or any(self._unproven())
+
+    @property
+    def _is_seeking(self) -> bool:
+        return bool(self._settings.cluster_members) and len(self._state.nodes) == 1
+
+    def tolerates_other_password(self, link: Link, peer: Credentials) -> bool:
+        """Return whether a link may go on without a key after a failed handshake, if it may have none at all.
+
+        An empty node must not join a cluster with another password, to which a stale DNS record may lead.
+        """
+        return link.node is not None or not self._is_seeking or self.is_open_to(peer)
 
     # -- members --------------------------------------------------------------------------------------------------
 

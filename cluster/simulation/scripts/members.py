@@ -178,6 +178,11 @@ SCENARIOS: Final = {
         _UPDATES,
         beginning="set appendfsync always; set cluster-node-timeout 2000",
     ),
+    "password-rotations": Scenario(
+        "the password that protects the bus changes by commands or by restarts, amid random faults",
+        only="lone-third one-durable-shard listed-durable listed-ordinary password password-rotation "
+        "new-password-by-update",
+    ),
     "shared-users": Scenario(
         "users and libraries change on several nodes, which crash, are partitioned or lose their records",
         _SHARED,
