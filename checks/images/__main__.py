@@ -140,7 +140,8 @@ def cluster_serves_the_compose_example(engine: Engine) -> None:
 
 
 def cluster_with_an_empty_password_needs_none_and_warns(engine: Engine) -> None:
-    with engine.container(TEST_CLUSTER, [], {"HASHSLOT_PASSWORD": ""}) as container, running(container) as log:
+    variables = {"HASHSLOT_PASSWORD": "", "HASHSLOT_ANNOUNCE": "127.0.0.1"}
+    with engine.container(TEST_CLUSTER, [], variables) as container, running(container) as log:
         eventually(lambda: _NO_PASSWORD_WARNING in log.read_text())
         use_cluster(container, "127.0.0.1", None)
 

@@ -39,7 +39,6 @@ FROM installed AS test-cluster
 USER 999:999
 COPY --chown=999:999 examples/containers/test-cluster.sh /
 COPY --chown=999:999 examples/containers/test-cluster.py /
-ENV HASHSLOT_ANNOUNCE=127.0.0.1
 EXPOSE 7000-7005 7100
 # The control port opens when the cluster is ready, and stays open whatever faults a test injects.
 HEALTHCHECK --interval=3s --start-period=2m CMD ["bash", "-c", ": </dev/tcp/127.0.0.1/7100"]

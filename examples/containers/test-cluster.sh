@@ -1,7 +1,7 @@
 #!/bin/sh
 # The command of the image test-cluster: six nodes on the ports 7000 to 7005, and their control port on 7100.
 #   HASHSLOT_PASSWORD   the password of all these ports. It must be set; if it is empty, they need none
-#   HASHSLOT_ANNOUNCE   the name or address under which clients reach the container, or "later"
+#   HASHSLOT_ANNOUNCE   the name or address under which clients reach the container, or "later". It must be set
 #
 # A container cannot see the numbers under which its ports are published. If they differ, as with Testcontainers, set
 # HASHSLOT_ANNOUNCE=later. No port then opens until this command names the published port of each node:
@@ -13,7 +13,7 @@ set -eu
 announcement=${TMPDIR:-/tmp}/test-cluster.announce
 helper=$(dirname "$0")/test-cluster.py
 first_port=${INITIAL_PORT:-7000} masters=${MASTERS:-3} replicas=${SLAVES_PER_MASTER:-1}
-announce=${HASHSLOT_ANNOUNCE:-127.0.0.1}
+announce=${HASHSLOT_ANNOUNCE:-}
 
 fail() { echo "[ERR] $*" >&2; exit 1; }
 ignore() { echo "[WARNING] The variable $1 is ignored: $2." >&2; }
@@ -44,8 +44,13 @@ else
 fi
 
 case $announce,${IP:-} in
-*, | 127.0.0.1,0.0.0.0) ;; # With IP=0.0.0.0, grokzen's nodes announce 127.0.0.1 too.
-127.0.0.1,*) announce=$IP ;;
+,) # With a default, remapped ports would send clients to whatever listens on the host's ports of these numbers.
+    fail "Set HASHSLOT_ANNOUNCE: to 127.0.0.1 if the ports are published under their own numbers, to later if they" \
+        "get other numbers, or to the container's name for clients in its network."
+    ;;
+,0.0.0.0) announce=127.0.0.1 ;; # As grokzen's nodes do.
+,*) announce=$IP ;;
+*, | 127.0.0.1,0.0.0.0) ;;
 *) ignore IP "HASHSLOT_ANNOUNCE is set" ;;
 esac
 [ "${BIND_ADDRESS:-0.0.0.0}" = 0.0.0.0 ] || ignore BIND_ADDRESS "the nodes listen on all IPv4 addresses"

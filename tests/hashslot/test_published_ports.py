@@ -84,8 +84,8 @@ def run_script(directory: Path, *words: str, **variables: str) -> subprocess.Com
     [
         ({}, "--port 7000 --masters 3 --replicas 1 "),
         ({"INITIAL_PORT": "8000", "MASTERS": "5", "SLAVES_PER_MASTER": "0"}, "--port 8000 --masters 5 --replicas 0 "),
-        ({"IP": "0.0.0.0", "SENTINEL": "false"}, "--announce 127.0.0.1 "),
-        ({"IP": "10.0.0.5", "HASHSLOT_ANNOUNCE": "127.0.0.1"}, "--announce 10.0.0.5 "),
+        ({"IP": "0.0.0.0", "HASHSLOT_ANNOUNCE": "", "SENTINEL": "false"}, "--announce 127.0.0.1 "),
+        ({"IP": "10.0.0.5", "HASHSLOT_ANNOUNCE": ""}, "--announce 10.0.0.5 "),
         ({"PASSWORD": "secret"}, "--password=secret "),
         ({"IP": "10.0.0.5", "HASHSLOT_ANNOUNCE": "redis"}, "variable IP is ignored"),
         ({"PASSWORD": "a", "HASHSLOT_PASSWORD": "b"}, "variable PASSWORD is ignored"),
@@ -96,9 +96,16 @@ def run_script(directory: Path, *words: str, **variables: str) -> subprocess.Com
     ],
 )
 def test_a_variable_of_grokzen_works_or_gets_a_warning(tmp_path: Path, variables: dict[str, str], effect: str) -> None:
-    done = run_script(tmp_path, **{"HASHSLOT_PASSWORD": "", **variables})
+    done = run_script(tmp_path, **{"HASHSLOT_PASSWORD": "", "HASHSLOT_ANNOUNCE": "127.0.0.1", **variables})
     assert (done.returncode, bool(done.stderr)) == (0, "ignored" in effect)
     assert effect in done.stdout + done.stderr
+
+
+@pytest.mark.ci
+def test_the_image_does_not_start_without_an_address_to_announce(tmp_path: Path) -> None:
+    done = run_script(tmp_path, HASHSLOT_PASSWORD="")
+    assert (done.returncode, done.stdout) == (1, "") and "Set HASHSLOT_ANNOUNCE" in done.stderr
+    assert "HASHSLOT_ANNOUNCE" not in SCRIPT.with_name("Dockerfile").read_text()
 
 
 @pytest.mark.slow
