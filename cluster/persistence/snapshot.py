@@ -15,7 +15,7 @@ See rdbSave, rdbSaveRio, rdbLoad in rdb.c. Log texts are Redis's.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote_from_bytes, unquote_to_bytes
@@ -165,8 +165,13 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
     if options.ledger and options.include_keys:
         yield LEDGER_FIELD, "\n".join(map(format_entry, options.ledger)).encode()
     if options.indexes and options.include_keys:
-        yield INDEXES_FIELD, "\n".join(" ".join(map(quote_from_bytes, words)) for words in options.indexes).encode()
+        yield INDEXES_FIELD, encode_indexes(options.indexes)
     yield b"aof-base", b"%d" % options.is_aof_base
+
+
+def encode_indexes(commands: Iterable[Iterable[bytes]]) -> bytes:
+    """Return the value of INDEXES_FIELD."""
+    return "\n".join(" ".join(map(quote_from_bytes, words)) for words in commands).encode()
 
 
 def index_commands(aux: Mapping[bytes, bytes]) -> list[list[bytes]]:

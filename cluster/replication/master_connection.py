@@ -18,7 +18,7 @@ from __future__ import annotations
 from cluster.replication.effects import Effect, Log
 from cluster.replication.link import Action, ContinueStream, ExpectSnapshot, GiveUp, HandshakeOptions, MasterHandshake
 from cluster.replication.manager import Replication
-from cluster.replication.replica import NODE_ID_PREFIX, RUN_ID_PREFIX
+from cluster.replication.replica import NODE_ID_PREFIX, RUN_ID_PREFIX, SKIPS_PUBLISH
 from cluster.replication.state import NO_OFFSET, FailoverState, LinkState
 from cluster.replication.whole_stream import SOURCE_PORT_PREFIX
 
@@ -50,7 +50,7 @@ class MasterConnection:
         settings, state = self._replication.settings, self._replication.state
         cached = state.cached_master
         node_id = self._replication.state.node_id
-        names = [NODE_ID_PREFIX + node_id.encode()] if node_id else []
+        names = [NODE_ID_PREFIX + node_id.encode(), SKIPS_PUBLISH] if node_id else []
         names += [RUN_ID_PREFIX + b"%d" % state.run_id] if state.run_id else []
         names += [SOURCE_PORT_PREFIX + b"%d" % source_port] if source_port else []
         self.handshake = MasterHandshake(

@@ -24,7 +24,7 @@ import attrs
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node
 from cluster.gossip.state import ClusterState
 from cluster.sharing.messages import SharingMessage
-from cluster.sharing.records import PROPOSED, Changes, Records, SharedRecord
+from cluster.sharing.records import PROPOSED, Changes, Records, SharedRecord, Version
 
 RETRY_MS: Final = 500
 UNRESPONSIVE_PEER_MS: Final = 1000
@@ -48,7 +48,9 @@ class Peer:
     """False after it has answered that it does not share this kind."""
     key: str = ""
     has_revision: int = 0
-    """The latest revision of this node's records that the peer has."""
+    """The latest revision of this node's records at which the two have had the same ones."""
+    empty_revision: int = 0
+    """The revision of the request that it has answered last, if it had no keys then."""
     stored_revision: int = 0
     """The latest one that it has on its disk."""
     copied_ms: int = 0
@@ -75,6 +77,10 @@ class SharingEngine:
         """True after this process has caught up with at least one peer."""
         self.lines: Mapping[bytes, bool] | None = None
         """The value of ``SharingMessage.lines`` for this node's messages."""
+        self.has_no_keys = False
+        """The same for ``SharingMessage.has_no_keys``."""
+        self.beaten: dict[bytes, Version] = {}
+        """The latest of this node's versions of each name that has lost against a concurrent change."""
         self._invites = False
         self._answers: list[tuple[Link, SharingMessage]] = []
         self._offers: dict[str, tuple[Mapping[bytes, SharedRecord], tuple[bytes, ...]]] = {}
@@ -100,6 +106,16 @@ class SharingEngine:
             earlier, wanted = self._offers.get(node.node_id, ({}, ()))
             self._offers[node.node_id] = ({**earlier, **records}, wanted)
 
+    def poll(self) -> None:
+        """Ask all peers for an answer, as if the records had changed."""
+        self.stored_revision += self.stored_revision == self.records.revision
+        self.records.revision += 1
+        self.publish({})
+
+    def are_others_empty(self, revision: int) -> bool:
+        """Return whether each other master with slots has had no keys at a time after a revision."""
+        return all(peer.empty_revision >= revision for node, peer in self._sharing_peers() if node.slot_count)
+
     def leave_cluster(self) -> None:
         """Turn all records into proposals if this node is in no cluster, so that they replace none of the next one."""
         if self._is_alone():
@@ -110,7 +126,7 @@ class SharingEngine:
         return len(self._state.nodes) == 1 and not self._state.myself.slot_count
 
     def has_spread(self, revision: int) -> bool:
-        """Return whether all peers that this node can reach have a revision."""
+        """Return whether all peers that this node can reach have a revision, and it has their changes."""
         return all(peer.has_revision >= revision or _is_down(node) for node, peer in self._sharing_peers())
 
     def is_stored_by_majority(self, revision: int, members: tuple[str, ...]) -> bool:
@@ -197,6 +213,10 @@ class SharingEngine:
         peer.is_shared, peer.key = bool(message.digest), message.key
         peer.lines, peer.digest = message.lines, message.digest
         news = {name: one for name, one in message.records.items() if records.lacks(name, one.version)}
+        for name in news.keys() & records.by_name.keys():
+            old, new, my_id = records.by_name[name].version, news[name].version, self._state.myself.node_id
+            if old[:2] == new[:2] and old.origin == my_id and not new.origin.startswith(my_id):
+                self.beaten[name] = old
         records.put(news)
         if not message.is_answer:
             self._answers.append((link, message))
@@ -208,9 +228,11 @@ class SharingEngine:
         records = self.records
         lacking = {} if message.versions is None else records.newer_than(message.versions)
         wanted = tuple(name for name, version in (message.versions or {}).items() if records.lacks(name, version))
+        peer.empty_revision = message.revision if message.has_no_keys else 0
         if not lacking:
             revision = message.revision if message.versions is None else records.revision
-            peer.has_revision = max(peer.has_revision, revision)
+            if not wanted:
+                peer.has_revision = max(peer.has_revision, revision)
             if message.is_stored:
                 peer.stored_revision = max(peer.stored_revision, revision)
         if not wanted:
@@ -292,6 +314,7 @@ class SharingEngine:
             records={name: records.by_name[name] for name in request.wanted if name in records.by_name},
             versions=None if request.digest == records.digest else records.versions(),
             lines=self.lines,
+            has_no_keys=self.has_no_keys,
         )
 
 

@@ -36,6 +36,8 @@ class SharingMessage:
     """All versions of a node that answers, if its digest differs from that of the request."""
     lines: Mapping[bytes, bool] | None = None
     """The names in the sender's configuration, each with whether its value is the record's. None: not reported."""
+    has_no_keys: bool = False
+    """True if database 0 of a node that answers is empty."""
 
 
 def encode_message(message: SharingMessage) -> bytes:
@@ -43,14 +45,16 @@ def encode_message(message: SharingMessage) -> bytes:
     versions = None if message.versions is None else [[_text(name), *one] for name, one in message.versions.items()]
     head = [message.is_answer, message.asked_ms, message.revision, message.digest, message.key, message.is_stored]
     lines = None if message.lines is None else [[_text(name), is_same] for name, is_same in message.lines.items()]
-    return json.dumps([head, _rows(message.records), list(map(_text, message.wanted)), versions, lines]).encode()
+    return json.dumps(
+        [head, _rows(message.records), list(map(_text, message.wanted)), versions, lines, message.has_no_keys]
+    ).encode()
 
 
 def decode_message(payload: bytes) -> SharingMessage:
     """Parse a payload. Raises ValueError. Later releases may append fields."""
     try:
         fields: list[Any] = json.loads(payload)
-        head, rows, wanted, listed, lines, *_ = fields
+        head, rows, wanted, listed, lines, *later = fields
         is_answer, asked_ms, revision, digest, key, is_stored, *_ = head
         return SharingMessage(
             *(_checked(is_answer, bool), _number(asked_ms), _number(revision)),
@@ -59,6 +63,7 @@ def decode_message(payload: bytes) -> SharingMessage:
             wanted=tuple(map(_bytes, wanted)),
             versions=None if listed is None else {_bytes(name): _version(*rest) for name, *rest in listed},
             lines=None if lines is None else {_bytes(name): _checked(is_same, bool) for name, is_same in lines},
+            has_no_keys=later[:1] == [True],
         )
     except _MISTAKES as mistake:
         raise ValueError("the note is malformed") from mistake

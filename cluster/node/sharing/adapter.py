@@ -48,6 +48,8 @@ _PROBES: Final = frozenset({b"ping", b"info"})
 _NOT_COMMITTED: Final = (
     b"NOREPLICAS The change is not committed: no majority of this shard has stored it. It may still take effect."
 )
+_REPEAT: Final = b""
+"""In place of a reply: the client's command must run again."""
 _IN_TRANSACTION: Final = b"ERR In a durable shard, a transaction cannot change shared users, functions or indexes"
 
 
@@ -196,25 +198,43 @@ class Sharing:
         return self._confirm(client, indexes, reply)
 
     def data_flushed(self, client: Session) -> bytes | None:
-        """Drop the indexes on all nodes after a client's flush of database 0. Return OK, or block the client.
+        """Drop the indexes after a client's flush of database 0, unless another shard has keys there.
 
-        An operator also flushes a master that has started empty, or that has no slots. That drops nothing.
+        Return OK, or block the client. Clients flush one master after the other, so the last flush drops the indexes.
         """
         indexes, state = self.indexes, self._ctx.state
         if indexes is None or self._server.loader.is_loading:
             return OK
-        is_outside = not state.myself.slot_count and any(node.slot_count for node in state.nodes.values())
         if client.is_master_link:  # The records may be ahead of the stream, or behind it.
             self._step_soon()
             return OK
-        if is_outside:
-            indexes.reconcile()
+        engine = indexes.engine
+        records = {name: one for name, one in engine.records.by_name.items() if one.value is not None}
+
+        def drop() -> bool:
+            with contextlib.suppress(CommandError):  # The keys are gone in any case, and the replicas must get that.
+                if names := [name for name, one in records.items() if indexes.engine.records.by_name.get(name) == one]:
+                    indexes.commit(dict.fromkeys(names))
+                    return True
+            return False
+
+        if not any(node.slot_count and not node.is_myself for node in state.nodes.values()):
+            return self._confirm(client, indexes, OK) if drop() else OK
+        indexes.reconcile()
+        if not (records and state.myself.slot_count and may_block(client)):
             return OK
-        with contextlib.suppress(CommandError):  # The keys are gone in any case, and the replicas must get that.
-            if names := indexes.engine.records.values():
-                indexes.commit(dict.fromkeys(names))
-                return self._confirm(client, indexes, OK)
-        return OK
+        engine.poll()
+        revision, end_ms = engine.records.revision, clock.monotonic_ms() + SPREAD_MS
+
+        def answer(now_ms: int) -> bytes | None:
+            if engine.are_others_empty(revision) and drop():
+                self._waiting[client] = self._wait_for_spread(client, indexes, OK)
+                return None
+            return OK if now_ms >= end_ms or engine.has_spread(revision) else None
+
+        self._step_soon()
+        self._block(client, answer)
+        return None
 
     def _refuse_uncommitted(self, client: Session) -> None:
         if self._server.shard.voters() and not may_block(client):
@@ -223,21 +243,32 @@ class Sharing:
             raise CommandError(errors.LOADING)
 
     def _confirm(self, client: Session, kind: SharedKind, reply: bytes) -> bytes | None:
-        """Let the reply wait for the reachable nodes, and in a durable shard for a majority of its members."""
-        self._step_soon()
+        """Return the reply to a change, or block the client until the change has spread."""
+        answer = self._wait_for_spread(client, kind, reply)
         if not may_block(client):
             return reply
+        self._block(client, answer)
+        return None
+
+    def _wait_for_spread(self, client: Session, kind: SharedKind, reply: bytes) -> Callable[[int], bytes | None]:
+        """Return a wait for the reachable nodes, and in a durable shard for a majority of its members.
+
+        Suppose that masters A and B each add a field to an index at the same moment, and that B's record wins. A learns
+        that while it waits, and runs its client's command again, on top of B's definition.
+        """
+        self._step_soon()
         engine, revision, members = kind.engine, kind.engine.records.revision, self._server.shard.voters()
-        end_ms = clock.monotonic_ms() + SPREAD_MS
+        end_ms, committed, kind.committed = clock.monotonic_ms() + SPREAD_MS, kind.committed, {}
 
         def answer(now_ms: int) -> bytes | None:
+            if client not in self._leaving and any(kind.is_overwritten(*item) for item in committed.items()):
+                return _REPEAT
             if members and not engine.is_stored_by_majority(revision, members):
                 return error(_NOT_COMMITTED) if now_ms >= end_ms else None
             is_known = engine.has_spread(revision) and not engine.awaits_invited_peers(now_ms)
             return reply if now_ms >= end_ms or is_known else None
 
-        self._block(client, answer)
-        return None
+        return answer
 
     def is_login_of_node(self, client: Session, name: bytes) -> bool:
         """Return whether AUTH with this name is for :meth:`log_node_in`."""
@@ -292,7 +323,10 @@ class Sharing:
                 del self._waiting[client]
                 if reply.startswith(b"-"):
                     server.statistics.count_error(reply[1:-2])
-                server.sessions.unblock(client, reply)
+                if reply == _REPEAT:
+                    assert client.request is not None
+                    client.queued.appendleft(client.request)
+                server.sessions.unblock(client, reply or None)
                 if client in self._leaving:
                     self._leaving.remove(client)
                     server.sessions.close(client, after_reply=True)
@@ -395,5 +429,6 @@ class Sharing:
                 kind.engine.tick()
             kind.reconcile()
             kind.save(tries_again=is_tick)
+            kind.engine.has_no_keys = not (self._server.loader.is_loading or len(self._server.keyspace.databases[0]))
             for link, message in kind.engine.take_messages(now_ms, is_tick=is_tick):
                 self._send(link, kind.number, message)

@@ -1,26 +1,38 @@
 """The definitions and aliases of search indexes as shared records. A value has the words of the command that makes it.
 
-Every node puts the records into effect itself, also a replica. So the stream has no command for them, and a replica
-without search can follow.
+Every node puts the records into effect itself, also a replica. So the stream has no FT command for them, and a
+replica without search can follow.
+
+A replica outside the cluster has no records. While one is connected, the master adds all definitions to the stream
+after each change, as further arguments of a REPLCONF GETACK, which other servers ignore.
 
 The records are authoritative. An index without a record, as from a data file, is proposed as a new record.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from cluster.errors import CommandError
+from cluster.keyspace.effects import ReplicasOnly
 from cluster.node.sharing import INDEXES_NAME, INDEXES_NUMBER
 from cluster.node.sharing.kind import SharedKind
+from cluster.persistence.rdb_imports import INDEXES_FIELD
+from cluster.persistence.snapshot import encode_indexes
 from cluster.search.catalog import catalog_of
 from cluster.sharing.engine import SharingEngine
+from cluster.sharing.records import SharedRecord
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
+
+
+def _words_of(value: bytes) -> list[bytes]:
+    return msgspec.msgpack.decode(value, type=list[bytes])
 
 
 class SharedIndexes(SharedKind):
@@ -34,6 +46,8 @@ class SharedIndexes(SharedKind):
         self.engine.invite()
         self._in_effect: object = None
         """The revision of the records and the version of the catalog, when they last agreed."""
+        self._in_stream: object = None
+        """The version of the catalog and the replicas outside the cluster, when the stream has last got them."""
 
     def present(self) -> dict[bytes, bytes]:
         """Return the values for the indexes and aliases that the server has."""
@@ -52,6 +66,18 @@ class SharedIndexes(SharedKind):
             self._apply_records()
             raise
 
+    def is_overwritten(self, name: bytes, mine: SharedRecord) -> bool:
+        """FT.ALTER only appends words, so a definition that builds on ``mine`` begins with its words."""
+        now = self.engine.records.by_name.get(name, mine)
+        if mine.value is None or now.value is None or now.version.generation != mine.version.generation:
+            return False  # A deletion wins, as if it had come later.
+        if not name.startswith(b"FT.CREATE "):
+            return super().is_overwritten(name, mine)
+        with contextlib.suppress(msgspec.DecodeError):
+            words = _words_of(mine.value)
+            return _words_of(now.value)[: len(words)] != words
+        return False
+
     def forget(self) -> None:
         """Drop all indexes on this node alone, which has left its cluster."""
         assert self._server.cluster is not None
@@ -67,6 +93,20 @@ class SharedIndexes(SharedKind):
         if not self._server.loader.is_loading and self._in_effect != self._versions():
             self.engine.propose(self.present())
             self._apply_records()
+        self._replicate_outside()
+
+    def _replicate_outside(self) -> None:
+        server, catalog = self._server, catalog_of(self._server)
+        outside = [
+            link.session.id
+            for link in server.replication.feed.replicas
+            if link.announced.reads_any_family and not link.announced.node_id
+        ]
+        if outside and self._in_stream != (catalog.version, outside) and self._may_write():
+            self._in_stream = catalog.version, outside
+            command = [b"REPLCONF", b"GETACK", b"*", INDEXES_FIELD, encode_indexes(catalog.commands())]
+            server.keyspace.propagate(0, ReplicasOnly(command))
+            self._end_writes()
 
     def _versions(self) -> object:
         return self.engine.records.revision, catalog_of(self._server).version
@@ -74,7 +114,7 @@ class SharedIndexes(SharedKind):
     def _apply_records(self) -> None:
         try:
             values = sorted(self.engine.records.values().items())
-            catalog_of(self._server).replace(msgspec.msgpack.decode(value, type=list[bytes]) for _name, value in values)
+            catalog_of(self._server).replace(_words_of(value) for _name, value in values)
         except msgspec.DecodeError as failure:
             self._server.log.warning(f"The shared indexes are not in effect here, because one is damaged: {failure}")
         self._in_effect = self._versions()

@@ -32,6 +32,8 @@ class SharedKind(ABC):
         assert server.cluster is not None
         self._server = server
         self.engine = SharingEngine(server.cluster, key)
+        self.committed: dict[bytes, SharedRecord] = {}
+        """The records of the last change, until its client waits for the other nodes."""
         self._cannot_save = False
         try:
             with MACHINE.files.open_file(self.path, "rb") as file:
@@ -92,7 +94,34 @@ class SharedKind(ABC):
             engine.stored_revision = 0  # The new file may be in place.
             raise CommandError(f"MISCONF Can't save the shared {self.name}: {reason_of(failure)}".encode()) from None
         engine.publish(records)
+        self.committed = records
         engine.stored_revision = engine.records.revision
+
+    def is_overwritten(self, name: bytes, mine: SharedRecord) -> bool:
+        """Return whether a concurrent change on another node has replaced a record of this node."""
+        return self.engine.beaten.get(name) == mine.version and self.engine.records.by_name[name].value != mine.value
+
+    def _may_write(self) -> bool:
+        """Return whether this node is a master that can add to the replication stream now."""
+        server, state = self._server, self._server.replication.state
+        assert server.cluster is not None
+        return not (
+            state.is_replica
+            or server.cluster.myself.is_replica
+            or state.awaits_election
+            or server.conditions.refuses_data
+            or server.loader.is_loading
+            or server.scripting.is_busy
+            or server.pauses.holds_writes()
+            or server.pauses.paused_slots
+        )
+
+    def _end_writes(self) -> None:
+        """Send on the effects that this kind has propagated outside of a command."""
+        server = self._server
+        if server.keyspace.effects and not server.dispatcher.is_in_transaction:
+            server.dispatcher.end_unit()
+        server.reactor.request_flush()
 
     def save(self, *, tries_again: bool) -> None:
         """Save the records if they have changed. After a failure, only a call with ``tries_again`` does so."""
