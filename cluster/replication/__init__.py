@@ -5,6 +5,6 @@
 * Synchronising a replica: requests.py, psync.py, full_sync.py, replica.py.
 * Sending the stream: feed.py, feed_cron.py, backlog.py, unit_encoding.py, waits.py, foreign_commands.py.
 * The replica's side: link.py, master_connection.py, stream.py, resume_points.py.
-* Data loss: empty_master_guard.py, data_files.py, history.py, lost_writes.py, stream_metadata.py.
+* Data loss: refill.py, empty_master_guard.py, data_files.py, history.py, lost_writes.py, stream_metadata.py.
 * Status: info.py for INFO, status.py for the cluster engine.
 """

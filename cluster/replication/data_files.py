@@ -33,16 +33,14 @@ class DataFiles:
     provenance: Provenance = Provenance.OWN
     is_current: bool = False
     """True if the files have the data with which the node stops, or has stopped."""
-    lacks_later_writes: bool = False
-    """A snapshot that the node does not keep current, because it has no save points or has used an append-only file."""
     was_copied: bool = False
     """The files have another inode or modification time than the node has left. That never decides whose data wins."""
+    is_aof: bool = False
     was_stopped: bool = False
     """A shutdown has left files, and not a crash. They may be gone by now."""
     is_empty: bool = False
-    is_aof: bool = False
     history: ReplicationHistory | None = None
-    """The replication history of the files, or None if it does not tell which writes they have."""
+    """The history, or None if they have never had data. Only OwnFiles.preview sets the last three fields."""
 
     @property
     def is_declared(self) -> bool:
@@ -63,8 +61,7 @@ class DataFiles:
 
         Having no keys is not the same as having lost them. Suppose that replica B crashes, and that its master A gets
         FLUSHALL and restarts. B's append-only file gives only a range of offsets, so A cannot prove that B is stale,
-        but a yield would undo the flush. So, like a master with keys, A yields only to a replica that is provably
-        ahead, provided that its files can be compared with that replica.
+        but B's keys are no loss. So they count only if B is provably ahead, or cannot be compared with A's files.
         """
         if contains(history, replica):
             return True

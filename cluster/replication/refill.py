@@ -96,7 +96,7 @@ class Search:
             ahead = {each: report for each, report in ahead.items() if report.can_deliver and not self._failures[each]}
         if sources := [address for address in _furthest(ahead) if ahead[address].can_deliver]:
             return min(sources, key=self._failures.__getitem__)
-        waits_for_absent = is_patient or now_ms - self.started_ms < self._absence_ms()
+        waits_for_absent = is_patient or now_ms - self.started_ms < self.absence_ms
         return Verdict.WAIT if ahead or (is_any_absent and waits_for_absent) else Verdict.SERVE
 
     @property
@@ -104,7 +104,9 @@ class Search:
         """After SERVE: True if a replica was ahead."""
         return self._retry_until_ms is not None
 
-    def _absence_ms(self) -> int:
+    @property
+    def absence_ms(self) -> int:
+        """How long the master waits for a replica that does not answer."""
         files = self.files
         if files.history is None or (files.is_empty and not files.is_current):
             return ABSENT_MS
