@@ -35,7 +35,9 @@ class LargeWorld:
     def __init__(self, seed: int, masters: int, node_timeout_ms: int, delay_ms_max: int = DELAY_MS_MAX) -> None:
         self.rng = random.Random(seed)
         self.scheduler = Scheduler()
-        self.settings = Settings(cluster_enabled=True, port=PORT, cluster_node_timeout=node_timeout_ms)
+        self.settings = Settings(
+            cluster_enabled=True, port=PORT, cluster_node_timeout=node_timeout_ms, failover_behavior="hashslot"
+        )
         self.carry: Callable[[Message], Message] = lambda message: message
         """Called with each message that leaves a node. It returns the message that arrives."""
         self.delay_ms_max = delay_ms_max

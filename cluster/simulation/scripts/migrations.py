@@ -78,7 +78,7 @@ _STORIES: Final = (
     f"""# So does a source that returns from its own older snapshot.
     {_SAVED}; {_MOVE}; expect-moved; {_CRASH.format("node0")}""",
     f"""# A source whose snapshot is older than its grant asks the target.
-    {_SAVED}; {_MOVE}; until-move import:confirming; {_CRASH.format("source")}; expect-moved
+    {_SAVED}; {_MOVE}; until-move import:confirming; {_CRASH.format("node0 node3")}; expect-moved
     expect-log node0 "Asking the target whether it has the keys" 0""",
     f"""# The source takes the slots back if the target has lost the keys, also from an older snapshot.
     {_SAVED}; {_MOVE}; until-move import:confirming; {_CRASH.format("target")}; until-move export:resuming
