@@ -31,6 +31,7 @@ PARTS: Final = {
     "testcontainers": random_ports.two_clusters_under_testcontainers,
     "cli": clusters.cli_through_published_ports,
     "six-node": clusters.six_nodes_through_faults,
+    "six-node-password": clusters.six_nodes_with_a_password_through_faults,
     "durable": clusters.durable_shard_through_faults,
 }
 

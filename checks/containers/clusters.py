@@ -39,7 +39,11 @@ class Cluster:
         The former network outlasts `down`. Otherwise, the nodes would try their old addresses on the host's networks.
         """
         self.network = self.space.network()
-        self._override.write_text(json.dumps({"networks": {"default": {"name": self.network, "external": True}}}))
+        override: dict[str, object] = {"networks": {"default": {"name": self.network, "external": True}}}
+        if self.password and self.file == SIX_NODES:
+            commands = (f"--port {port} --requirepass {self.password}" for port in self.ports)
+            override["services"] = {f"node-{number}": {"command": each} for number, each in enumerate(commands)}
+        self._override.write_text(json.dumps(override))
         self.compose("up", "--wait")
 
     def compose(self, *words: str) -> str:
@@ -196,6 +200,13 @@ def _started(space: Workspace, file: str, ports: range, password: str | None = N
 def six_nodes_through_faults(space: Workspace) -> Iterator[str]:
     with _started(space, SIX_NODES, range(7000, 7006)) as cluster:
         yield from _count_writes_through_faults(cluster)
+
+
+def six_nodes_with_a_password_through_faults(space: Workspace) -> Iterator[str]:
+    with _started(space, SIX_NODES, range(7000, 7006), "a-password") as cluster:
+        yield from _count_writes_through_faults(cluster)
+        for port in cluster.ports:
+            assert "cluster_unproven_nodes:0" in cluster.cli(port, "CLUSTER", "INFO"), f"the bus of {port} is open"
 
 
 def durable_shard_through_faults(space: Workspace) -> Iterator[str]:

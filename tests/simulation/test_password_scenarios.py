@@ -95,6 +95,17 @@ def test_meet_with_the_password_is_admitted() -> None:
     assert [(unproven(node, OLD), refusals(node)) for node in world.nodes] == [(0, [])] * 4
 
 
+def test_rotation_by_restarts_keeps_a_member_that_only_gossip_has_added() -> None:
+    world = started(OLD)
+    assert joins(world, OLD, world.nodes[0])
+    world.run(2500)
+
+    for node in world.nodes[:3]:
+        restart(node, NEW)
+        assert world.nodes[3].node_id in node.state.nodes
+        assert is_meshed(world.nodes)
+
+
 def test_rotation_keeps_a_member_that_was_down_and_admits_no_newcomer_with_the_old_password() -> None:
     world = started(OLD)
     *running, down = members = list(world.nodes)
