@@ -19,7 +19,7 @@ from typing import Final
 import attrs
 
 from cluster.recovery.lost_writes_file import PREFIX
-from cluster.shell_commands import cli_command
+from cluster.shell_commands import cli_command, shell_command
 
 SNAPSHOT_SUFFIX: Final = ".rdb"
 AOF_SUFFIX: Final = ".aof"
@@ -39,6 +39,7 @@ class Reason(enum.Enum):
     NOSAVE = "shutdown-nosave"
     YIELDED = "yielded"
     BACKUP = "backup"
+    DELETED = "deleted-files"
     REPAIRED = "repaired"
     UNKNOWN = "unknown"
 
@@ -56,6 +57,7 @@ _REASONS: Final = {
     Reason.NOSAVE: "from its last snapshot before SHUTDOWN NOSAVE",
     Reason.YIELDED: "as loaded at startup, before newer data replaced them",
     Reason.BACKUP: "as loaded at startup, before another node's data replaced them",
+    Reason.DELETED: "in place of its deleted files, before a replica refilled it",
     Reason.REPAIRED: "as loaded at startup, before corrupt values were repaired",
     Reason.UNKNOWN: "before the node erased them",
 }
@@ -105,6 +107,8 @@ class SafetySnapshot:
             return "the file is only a precaution"
         if self.state is State.UNCHECKED:
             return "the node has not checked them yet"
+        if self.reason is Reason.DELETED:
+            return "the files may have been deleted to empty the shard, but its keys are back"
         if self.reason is Reason.BACKUP:
             return "they may be a backup, which was not applied at startup"
         if self.is_proven:
@@ -147,6 +151,11 @@ def restore_command(address: str, path: str, slots: str) -> str:
     """Return the command that replaces the keys of some slots, or all keys, by those of a file."""
     selection = ["--slots", slots] if slots else []
     return cli_command("restore", address, path, *selection, "--replace")
+
+
+def flush_command(host: str, port: int) -> str:
+    """Return the command that applies the empty snapshot of Reason.DELETED, which ``restore`` would refuse."""
+    return shell_command("redis-cli", "-h", host, "-p", port, "FLUSHALL")
 
 
 def listed_in(info: str) -> list[SafetySnapshot]:

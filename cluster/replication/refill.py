@@ -23,7 +23,7 @@ ABSENT_MS: Final = 10_000
 STARTING_MS: Final = 2000
 """The same for a master with an old snapshot. After a power failure, its replica may start a moment later."""
 RETRY_MS: Final = 30_000
-"""How long a master waits for a replica that is ahead, but does not deliver. In a cluster, it is elected meanwhile."""
+"""How long a master waits for a replica that is ahead, but does not deliver. It may be elected meanwhile."""
 Address: TypeAlias = tuple[str, int]
 
 
@@ -80,11 +80,14 @@ class Search:
     node_id: str = ""
     """Empty outside a cluster."""
     election_ms: int = 0
+    needs_election: bool = False
+    """True if the last decision has found replicas that are ahead, but no source."""
     _failures: Counter[Address] = attrs.field(factory=Counter)
     _retry_until_ms: int | None = None
 
     def decide(self, reports: Mapping[Address, Report], now_ms: int, *, is_any_absent: bool) -> Address | Verdict:
         """Return the replica to download from. If that fails, call :meth:`note_failure`."""
+        self.needs_election = False
         own = {address: report for address, report in reports.items() if self._is_own_replica(report)}
         if any(report.is_loading and self._may_turn_out_ahead(report) for report in own.values()):
             return Verdict.WAIT
@@ -96,6 +99,7 @@ class Search:
             ahead = {each: report for each, report in ahead.items() if report.can_deliver and not self._failures[each]}
         if sources := [address for address in _furthest(ahead) if ahead[address].can_deliver]:
             return min(sources, key=self._failures.__getitem__)
+        self.needs_election = bool(ahead)
         waits_for_absent = is_patient or now_ms - self.started_ms < self.absence_ms
         return Verdict.WAIT if ahead or (is_any_absent and waits_for_absent) else Verdict.SERVE
 
