@@ -76,11 +76,13 @@ class Admission:
         """Forget the proofs that members cannot repeat with the present settings, and save the others."""
         self.refresh()
         keys = self._keys
+        if not keys.is_review_due(now_ms):
+            return
         if self.requires_token:
             keys.proven.clear()
         elif not self._uses_certificates and any(map(_is_certificate, set(keys.proven.values()))):
             keys.proven = {node_id: last for node_id, last in keys.proven.items() if not _is_certificate(last)}
-        keys.tick(now_ms)
+        keys.review()
 
     # -- handshakes -----------------------------------------------------------------------------------------------
 

@@ -294,8 +294,10 @@ def decode(packet: bytes) -> Message | Discarded:
 
 def first_header(data: bytes) -> Header | None:
     """Return the header with which a stream begins, or None if its first HEADER_BYTES are none."""
-    found = _decode_header(data) if data.startswith(SIGNATURE) and len(data) >= HEADER_BYTES else None
-    return found[0] if isinstance(found, tuple) else None
+    if not data.startswith(SIGNATURE) or len(data) < HEADER_BYTES:
+        return None
+    found = _decode_header(data)
+    return None if isinstance(found, Discarded) else found[0]
 
 
 def _with_body(packet: bytes, header: Header, counts: tuple[int, int]) -> Message | Discarded:
