@@ -6,5 +6,6 @@
 * Sending the stream: feed.py, feed_cron.py, backlog.py, unit_encoding.py, waits.py, foreign_commands.py.
 * The replica's side: link.py, master_connection.py, stream.py, resume_points.py.
 * Data loss: refill.py, empty_master_guard.py, data_files.py, history.py, lost_writes.py, stream_metadata.py.
+* The proof that a replica has every write: whole_stream.py.
 * Status: info.py for INFO, status.py for the cluster engine.
 """

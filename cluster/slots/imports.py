@@ -267,7 +267,7 @@ class Import(Job):
             # Also without a link, the job stays until the save, because nodes.conf repeats its claim only that long.
             if not ((self.link is None or self._is_stored()) and self._check_save()):
                 return
-            self._send(wire.DONE, *[wire.KEYS_LOST] * self.has_only_new_keys)
+            self._send(*((wire.DONE, wire.KEYS_LOST) if self.has_only_new_keys else (wire.DONE,)))
         elif self.link is not None and self._age_ms() < self._ctx.settings.cluster_node_timeout:
             return  # Valkey takes a link that ends before the claim arrives for a failure. It closes the link itself.
         self._end()
