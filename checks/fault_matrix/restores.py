@@ -3,8 +3,8 @@
 One key has the value ``old`` in an older backup, ``saved`` in the last snapshots of ``a`` and its replica ``b``, and
 ``new`` in their memory and append-only files. In the backup of another server, it is ``foreign``. The outcome is the
 value that the shard serves in the end, ``empty``, or ``DOWN``. It has the suffix ``+kept`` if the data that has lost is
-in a file that no node overwrites, and ``+alarm`` if the files of ``a`` have lost and its log speaks of a backup,
-in a cluster ``doctor`` too.
+in a file that no node overwrites, and ``+alarm`` if the files of ``a`` have lost and its log speaks of a backup
+or tells how to apply them, in a cluster ``doctor`` too.
 
 :meth:`Case.accepts` states the rules of docs/how-it-works/master-restart.md. It uses nothing of their implementation.
 """
@@ -29,6 +29,8 @@ Files = dict[str, bytes]
 KEY: Final = tag_of(0)
 PREFIX: Final = "value:"
 """It makes a value easy to find in a file."""
+UNDO: Final = "To go back to them"
+"""The words with which the log of a refill names the command that applies the old files."""
 PAUSE_MS: Final = 1500
 """The time that the operator takes. Only ``failover-behavior hashslot`` replaces a master sooner."""
 RECORD_MS: Final = 200
@@ -164,7 +166,7 @@ class Case(NamedTuple):
         servers.wait(1200)  # A node takes up to a second to keep its files after a partial resync.
         spare = [data for name in "ab" for data in _without(servers.read(name), _DATA).values()]
         is_kept = any(f"{PREFIX}{loser}".encode() in data for data in spare)
-        has_alarm = loser == self.loaded and all("backup" in text for text in servers.reports())
+        has_alarm = loser == self.loaded and all("backup" in text or UNDO in text for text in servers.reports())
         return served + "+kept" * is_kept + "+alarm" * has_alarm
 
     def _write_and_back_up(self, servers: Deployment) -> dict[str, Files]:
