@@ -12,13 +12,12 @@ from cluster.role_gate import DISABLED, Change, Facts, objection
 BEHAVIORS = ("hashslot", "no-handover", "redis")
 FLAGS = Facts._fields[1:]
 ALL_FACTS = [Facts(*each) for each in itertools.product(BEHAVIORS, *[(False, True)] * len(FLAGS))]
-SUCCESSOR = "persists_as_well has_memory"
-EXPECTED = {
-    # The change: its behaviours, and the facts that it needs.
-    Change.HANDOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}"),
-    Change.STEP_DOWN: ("hashslot no-handover", f"can_complete is_candidate {SUCCESSOR}"),
-    Change.EARLY_FAILOVER: ("hashslot", f"can_complete is_candidate {SUCCESSOR}"),
-    Change.LATE_FAILOVER: ("hashslot", "can_complete"),
+REQUIRED = {"can_complete", "is_candidate", "persists_as_well", "has_memory"}
+ENABLED_BY = {
+    Change.HANDOVER: ["hashslot"],
+    Change.STEP_DOWN: ["hashslot", "no-handover"],
+    Change.EARLY_FAILOVER: ["hashslot"],
+    Change.LATE_FAILOVER: ["hashslot"],
 }
 
 
@@ -28,11 +27,10 @@ def test_the_gate_knows_every_failover_behavior() -> None:
 
 @pytest.mark.parametrize("change", Change, ids=lambda change: change.name)
 def test_role_change_is_allowed_exactly_if_it_is_enabled_and_its_requirements_hold(change: Change) -> None:
-    behaviors, always = (set(words.split()) for words in EXPECTED[change])
     for facts in ALL_FACTS:
         true = {name for name, value in zip(FLAGS, facts[1:], strict=True) if value}
-        is_enabled = facts.is_requested or facts.behavior in behaviors
-        is_allowed = is_enabled and always <= true
+        is_enabled = facts.is_requested or facts.behavior in ENABLED_BY[change]
+        is_allowed = is_enabled and true >= REQUIRED
 
         answer = objection(change, facts)
 
