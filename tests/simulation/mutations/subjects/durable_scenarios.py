@@ -201,8 +201,8 @@ MUTATIONS = [
     Mutation(
         "durable-shard-is-secret",
         "cluster/gossip/outgoing.py",
-        "condition |= Condition.IS_DURABLE",
-        "pass",
+        "Condition.IS_DURABLE if state.durable_members else NO_CONDITION",
+        "NO_CONDITION",
         "a master does not tell the other masters that its shard is durable",
         "durable-switch-missed",
     ),
