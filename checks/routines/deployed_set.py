@@ -100,6 +100,7 @@ class DeployedSet(OperatedSet):
             server.directives["dir"] = str(self._directories[server])
             if server.cluster:
                 server.directives["cluster-config-file"] = f"nodes-{server.port}.conf"
+                server.directives["dbfilename"] = f"dump-{server.port}.rdb"  # Hashslot refuses to share it.
 
     def _start_clients(self) -> Clients:
         routine = self._routine

@@ -391,14 +391,18 @@ class OperatedSet:
         for server in servers:
             directory = self._directories[server] = server.directory / "moved"
             directory.mkdir()
+            has_aof = self._info(server)["aof_enabled"] == "1"
+            self._send([server], *[("CONFIG", "SET", "appendonly", "no")] * has_aof)
             self._send([server], ("CONFIG", "SET", "dir", str(directory)), ("SAVE",))
-            if self._info(server)["aof_enabled"] == "1":
-                self._send([server], ("BGREWRITEAOF",))
+            if has_aof:
+                self._send([server], ("CONFIG", "SET", "appendonly", "yes"))
                 self._await_files([server])
             self._send([server], *[("CLUSTER", "SAVECONFIG")] * self._routine.scenario.is_cluster, REWRITE)
 
     def _save_elsewhere(self, servers: Sequence[Server]) -> None:
         for server in servers:
+            if self._info(server)["aof_enabled"] == "1":  # Hashslot refuses to leave its AOF behind.
+                continue
             directory = server.directory / "backup"
             directory.mkdir()
             self._send([server], ("CONFIG", "SET", "dir", str(directory)), ("SAVE",))

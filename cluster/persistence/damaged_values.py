@@ -102,7 +102,7 @@ def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes]:
 
 def _read_zset_listpack(cursor: Cursor) -> dict[bytes, float]:
     complaint = "Zset listpack integrity check failed."
-    return _scores(cursor, _first_pairs(cursor, readable_entries(cursor, cursor.string(), complaint), complaint))
+    return _scores(cursor, _first_pairs(cursor, readable_entries(cursor, cursor.string(), complaint, 2), complaint))
 
 
 def _read_zset_ziplist(cursor: Cursor) -> dict[bytes, float]:

@@ -18,6 +18,7 @@ from cluster.errors import DeepDamage, RdbError
 from cluster.native.listpack_entries import COUNT_UNKNOWN, END, HEADER, INTEGER_WIDTHS, encode_back_length, read_entries
 
 PORTION: Final = 1024
+_BACK_LENGTH_BYTES_MAX: Final = 5
 
 
 def decode(data: bytes) -> list[bytes]:
@@ -50,26 +51,43 @@ def portions(data: bytes) -> Iterator[list[bytes]]:
         yield entries
 
 
-def repair(data: bytes) -> tuple[bytes, bool]:
+def repair(data: bytes, element_entries: int = 0) -> tuple[bytes, bool]:
     """Build a valid listpack from the readable entries of a damaged one. Its header and end mark must be right.
 
-    Returns it, and True if entries were lost. Reading stops at the first invalid entry.
+    Returns it, and True if entries were lost. Reading stops at the first invalid entry. Redis also reads lists and
+    sorted sets from their end, so for those, ``element_entries`` is the number of entries in each element.
     """
     last = len(data) - 1
     position = HEADER.size
-    body = bytearray()
-    count = 0
+    entries: list[bytes] = []
     while position < last:
         size = _entry_bytes(data, position)
         if size == 0 or position + size > last:
             break
-        back_length = encode_back_length(size)
-        body += data[position : position + size]
-        body += back_length
-        position += size + len(back_length)
-        count += 1
-    header = HEADER.pack(HEADER.size + len(body) + 1, min(count, COUNT_UNKNOWN))
+        entries.append(data[position : position + size] + encode_back_length(size))
+        position += len(entries[-1])
+    if element_entries and (tail := _entries_after(data, position)):
+        entries[len(entries) - len(entries) % element_entries :] = tail[len(tail) % element_entries :]
+    body = b"".join(entries)
+    header = HEADER.pack(HEADER.size + len(body) + 1, min(len(entries), COUNT_UNKNOWN))
     return b"".join((header, body, b"\xff")), position != last
+
+
+def _entries_after(data: bytes, damage: int) -> list[bytes]:
+    """Return the entries behind the position of a damage that can be read backwards from the end."""
+    entries: list[bytes] = []
+    end = len(data) - 1
+    while end > damage:
+        size = width = 0
+        while width < _BACK_LENGTH_BYTES_MAX and (not width or data[end - width] & 0x80):
+            size |= (data[end - width - 1] & 0x7F) << 7 * width
+            width += 1
+        start = end - width - size
+        if not size or start <= damage or _entry_bytes(data, start) != size:
+            break
+        entries.append(data[start : start + size] + encode_back_length(size))
+        end = start
+    return entries[::-1]
 
 
 def _entry_bytes(data: bytes, position: int) -> int:

@@ -67,7 +67,7 @@ class EmptyValue(Exception):
 PACKED_NODE: Final = 2
 PLAIN_NODE: Final = 1
 
-LOST_ENTRIES: Final = "damaged listpack; the entries after the damage are lost"
+LOST_ENTRIES: Final = "damaged listpack; the unreadable entries are lost"
 WRONG_LENGTHS: Final = "listpack with wrong lengths or a wrong count"
 _DAMAGED_LIST_NODE: Final = "Listpack integrity check failed."
 
@@ -121,12 +121,12 @@ def _entries(cursor: Cursor, portions: Iterator[list[bytes]], complaint: str) ->
         raise cursor.error(complaint) from damage
 
 
-def readable_entries(cursor: Cursor, blob: bytes, complaint: str) -> list[bytes]:
-    """Return the entries of a listpack, and repair it if the cursor accepts damage."""
+def readable_entries(cursor: Cursor, blob: bytes, complaint: str, element_entries: int = 0) -> list[bytes]:
+    """Return the entries of a listpack, and repair it if the cursor accepts damage. See ``listpack.repair``."""
     try:
         return listpack.decode(blob)
     except DeepDamage:
-        repaired, is_cut = listpack.repair(blob)
+        repaired, is_cut = listpack.repair(blob, element_entries)
         cursor.forgive(complaint, LOST_ENTRIES if is_cut else WRONG_LENGTHS)
         return listpack.decode(repaired)
     except RdbError as damage:
@@ -219,7 +219,7 @@ def _append_node(elements: ListValue, cursor: Cursor) -> None:
         _append_blob(elements, blob, cursor, listpack.portions, _DAMAGED_LIST_NODE)
     except RdbError:
         elements.drop_right(len(elements) - size)
-        elements.push_right(readable_entries(cursor, blob, _DAMAGED_LIST_NODE))
+        elements.push_right(readable_entries(cursor, blob, _DAMAGED_LIST_NODE, 1))
 
 
 # Sets ---------------------------------------------------------------------------------------------------------

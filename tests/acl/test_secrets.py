@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 from cluster.acl.passwords import concealed, hash_password
 from cluster.admin.nodes.user_rules import differ
 from cluster.resp.encode import OK
+from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient, ServerHarness
 
 SECRET = "s3cr3t-of-the-admin"
@@ -126,3 +128,15 @@ def test_config_rewrite_keeps_a_password_removed_that_acl_setuser_has_removed(tm
         assert client.ask("ACL", "SETUSER", "default", "nopass") == client.ask("CONFIG", "REWRITE") == OK
     with ServerHarness(str(path)) as bench:
         assert bench.connect().ask("PING") == b"+PONG\r\n"
+
+
+@pytest.mark.ci
+def test_aof_and_its_directory_are_closed_to_other_local_users() -> None:
+    before = os.umask(0)
+    try:
+        with OurNode(appendonly="yes") as node:
+            directory = node.directory / "appendonlydir"
+            paths = [directory, *directory.glob("*.rdb"), *directory.glob("*.aof")]
+            assert [path.stat().st_mode & 0o777 for path in paths] == [0o770, 0o660, 0o660]
+    finally:
+        os.umask(before)

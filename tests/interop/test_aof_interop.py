@@ -183,7 +183,7 @@ DAMAGES: dict[str, Callable[[bytes], bytes]] = {
     "text instead of a command": lambda data: data.replace(b"*3", b"!!!", 1),
     "a header without a number": lambda data: data.replace(b"*3\r\n", b"*x\r\n", 1),
     "an unknown command": lambda data: data + b"*2\r\n$3\r\nbla\r\n$1\r\nx\r\n",
-    "zeros at the end": lambda data: data + b"\0" * 100,
+    "zeros before the last line end": lambda data: data + b"\0" * 100 + b"\r\n",
     "a blank line at the end": lambda data: data + b"\r\n",
     "a header that goes on behind its number": lambda data: data.replace(b"$5\r\n", b"$5x\r\n", 1),
     "no line end behind a word": lambda data: data.replace(b"key:0\r\n", b"key:0xx", 1),

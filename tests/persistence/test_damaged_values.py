@@ -16,7 +16,7 @@ from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length
-from cluster.persistence import damaged_values, rdb_values, stream_layout
+from cluster.persistence import damaged_values, listpack, rdb_values, stream_layout
 from cluster.persistence.dump_payload import dump, restore
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
@@ -185,6 +185,13 @@ def test_damage_inside_is_repaired_and_logged(name: str) -> None:
     assert plain(value(keyspace)) == expected
     assert value(keyspace, b"next") == b"v"
     assert warnings == [f"RDB: repaired {what}. Keys: 1 ('k')"]
+
+
+@pytest.mark.parametrize("damaged", [b"\x82bb", b"\x832.5"])
+def test_repair_keeps_the_members_that_redis_reads_from_the_end_of_a_sorted_set(damaged: bytes) -> None:
+    members = [b"aa", b"1.5", b"bb", b"2.5", b"c" * 200, b"3.5"]
+    blob = encode_listpack(members).replace(damaged, b"\xf5" + damaged[1:])
+    assert listpack.decode(listpack.repair(blob, 2)[0]) == members[:2] + members[4:]
 
 
 @pytest.mark.slow

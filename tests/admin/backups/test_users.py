@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.acl.passwords import hash_password
 from tests.support.clusters import ClusterFixture
+from tests.support.servers import OurNode
 from tools.redis_cluster_cli import main
 
 
@@ -36,3 +38,16 @@ def test_users_that_the_backup_lacks_are_named(tmp_path: Path, capsys: pytest.Ca
             master.call("ACL", "SETUSER", "lua", "+@all", "-eval", "+eval|local a\nreturn a", "-flushall")
         assert left_out("line break") == ["app", "lua", "reader"]
         assert b"lua" not in (tmp_path / "line break" / "users.acl").read_bytes()
+
+
+@pytest.mark.slow
+def test_backup_by_a_user_without_acl_setuser_has_no_hash_of_an_administrator_and_restores_it(tmp_path: Path) -> None:
+    with OurNode() as source, OurNode() as target:
+        source.call("ACL", "SETUSER", "root", "on", ">root-secret", "+@all")
+        source.call("ACL", "SETUSER", "saver", "on", ">secret", "~*", "+@all", "-acl|setuser")
+
+        assert main(["backup", source.address, str(tmp_path / "backup"), "--user", "saver", "-a", "secret"]) == 0
+        assert main(["restore", target.address, str(tmp_path / "backup")]) == 0
+
+        assert hash_password(b"root-secret") not in (tmp_path / "backup" / "users.acl").read_bytes()
+        assert target.call("AUTH", "root", "root-secret") == b"OK"

@@ -7,9 +7,12 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.errors import Refused
+from cluster.native.rdb_strings import encode_length
 from cluster.slots.hashing import key_slot
+from tests.persistence.rdb_samples import rdb
 from tests.support.loading import saved, tool
 from tests.support.servers import OurNode
+from tools.redis_cluster_cli import main
 
 pytestmark = pytest.mark.slow
 
@@ -120,3 +123,19 @@ def test_another_name_of_the_snapshot_must_be_given(backups: Path, tmp_path: Pat
     tool("restore", "--offline", tmp_path, backups / "all.rdb", "--dbfilename", "redis.rdb")
 
     assert (tmp_path / "redis.rdb.files").read_text() == "restore\n"
+
+
+@pytest.mark.ci
+def test_restore_names_the_auxiliary_data_of_a_module_and_offline_refuses_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "module.rdb"
+    file.write_bytes(rdb(b"\xf7" + encode_length(1 << 63) + b"\x02\x01\x05\x04data\x00", b"\x00\x01k\x01v"))
+    (directory := tmp_path / "stopped").mkdir()
+
+    with pytest.raises(Refused, match="No node starts with the data of gAAAAAAAA"):
+        tool("restore", "--offline", directory, file)
+    with OurNode() as server:
+        assert main(["restore", server.address, str(file)]) == 1
+        assert server.call("GET", "k") == b"v"
+    assert "gAAAAAAAA" in "".join(capsys.readouterr())

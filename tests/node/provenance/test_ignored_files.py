@@ -325,7 +325,7 @@ def test_snapshot_with_a_corrupt_value_is_kept_after_its_repair() -> None:
     story.node.disk.write(DUMP, snapshot)
     story.start()
     story.restart()
-    assert (story.node.command("LRANGE", "list", 0, -1), story.kept(node)) == ([b"aa"], ["rdb"])
+    assert (story.node.command("LRANGE", "list", 0, -1), story.kept(node)) == ([b"aa", b"cc"], ["rdb"])
 
 
 # Ignored files ----------------------------------------------------------------------------------------------------
