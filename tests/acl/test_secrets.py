@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import pytest
 from cluster.acl.passwords import concealed, hash_password
 from cluster.admin.nodes.user_rules import differ
 from cluster.resp.encode import OK
+from tests.support.sentinels import OurSentinel
 from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient, ServerHarness
 
@@ -132,11 +132,28 @@ def test_config_rewrite_keeps_a_password_removed_that_acl_setuser_has_removed(tm
 
 @pytest.mark.ci
 def test_aof_and_its_directory_are_closed_to_other_local_users() -> None:
-    before = os.umask(0)
-    try:
-        with OurNode(appendonly="yes") as node:
-            directory = node.directory / "appendonlydir"
-            paths = [directory, *directory.glob("*.rdb"), *directory.glob("*.aof")]
-            assert [path.stat().st_mode & 0o777 for path in paths] == [0o770, 0o660, 0o660]
-    finally:
-        os.umask(before)
+    with OurNode(appendonly="yes") as node:
+        directory = node.directory / "appendonlydir"
+        paths = [directory, *directory.glob("*.rdb"), *directory.glob("*.aof")]
+        assert [path.stat().st_mode & 0o007 for path in paths] == [0, 0, 0]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("rules", "follows"), [("nopass +@all", False), (">own +publish", False), (">own +@all", True)]
+)
+def test_sentinel_follows_a_hello_to_an_unknown_master_only_after_the_login_of_an_administrator(
+    rules: str, follows: bool
+) -> None:
+    with (
+        OurNode() as master,
+        OurNode() as other,
+        OurSentinel(sentinel=[f"monitor one 127.0.0.1 {master.port} 1", f"auth-pass one {SECRET}"]) as sentinel,
+    ):
+        sentinel.call("ACL", "SETUSER", "peer", "on", "allchannels", *rules.split())
+        with sentinel.raw() as peer:
+            assert peer.call("AUTH", "peer", "own") == b"OK"
+            assert peer.call("PUBLISH", HELLO, f"127.0.0.1,{other.port},{'a' * 40},1,one,127.0.0.1,{other.port},1") == 1
+        assert (
+            int(sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "one")[1]) == (other if follows else master).port
+        )

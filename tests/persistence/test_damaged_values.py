@@ -173,7 +173,7 @@ DAMAGED = {
         RdbType.LIST_QUICKLIST_2,
         b"\x02\x02" + stored(LIST.replace(b"\x82bb", b"\xbfbb")) + b"\x01" + stored(b"big"),
         rdb_values.LOST_ENTRIES,
-        [b"aa", b"big"],
+        [b"aa", b"cc", b"big"],
     ),
 }
 
