@@ -26,8 +26,9 @@ def test_sentinels_replace_a_full_master_and_demote_it_after_heal(server):
         servers.wait_for_replicas()
         servers.out_of_memory(full)
         assert servers.fail_over().call("INCR", "key") == 2
-        with pytest.raises(TimeoutError, match="active faults: out_of_memory on master"):
-            servers.wait_until_ok()
+        if server == "redis-server":  # Hashslot's Sentinels demote it with FAILOVER, which needs no memory.
+            with pytest.raises(TimeoutError, match="active faults: out_of_memory on master"):
+                servers.wait_until_ok()
         servers.heal()
         assert full.call("GET", "key") == b"2"
 

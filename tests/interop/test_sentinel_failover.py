@@ -38,7 +38,7 @@ def test_a_killed_master_is_replaced_and_comes_back_as_a_replica(sentinels: list
 
 
 @pytest.mark.parametrize("nodes", ["ours", pytest.param("real", marks=pytest.mark.real_redis)])
-def test_a_coordinated_failover_loses_no_write(nodes: Kind) -> None:
+def test_sentinel_failover_loses_no_write(nodes: Kind) -> None:
     with SentinelGroup(sentinels=["ours"] * 3, nodes=[nodes] * 3, sentinel_lines=[LONG_DOWN_AFTER]) as group:
         old = group.master
         is_over = threading.Event()
@@ -59,7 +59,7 @@ def test_a_coordinated_failover_loses_no_write(nodes: Kind) -> None:
         writer.start()
         try:
             eventually(lambda: acknowledged > 100)
-            assert group.sentinels[0].call("SENTINEL", "FAILOVER", NAME, "COORDINATED") == b"OK"
+            assert group.sentinels[0].call("SENTINEL", "FAILOVER", NAME) == b"OK"
             new = group.await_new_master(old)
             before = acknowledged
             eventually(lambda: acknowledged > before + 100)

@@ -132,7 +132,14 @@ def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
     """Replace a master without waiting for its last writes."""
     world = hit.world
     if world.sentinels:
+        # Hashslot's Sentinels would wait for those writes, but an application may run under redis-sentinel.
+        contexts = [each.sentinel_engine.ctx for each in world.sentinels if each.is_ready]
+        changed = [ctx for ctx in contexts if not ctx.fails_over_like_redis]
+        for ctx in changed:
+            ctx.fails_over_like_redis = True
         yield from begin_step(world, f"send any-sentinel SENTINEL FAILOVER {MASTER}")
+        for ctx in changed:
+            ctx.fails_over_like_redis = False
     elif world.provider is None:
         yield from begin_step(world, f"send replica-of-{victim} CLUSTER FAILOVER FORCE")
     elif successors := [node for node in world.nodes if node.is_awake and node.is_ready and not node.is_master]:
