@@ -335,25 +335,24 @@ def _restore(*, replaces: bool) -> Callable[[Site], Task]:
     return prepare
 
 
-def _import(*, copies: bool) -> Callable[[Site], Task]:
-    def prepare(site: Site) -> Task:
-        contact = _filled(site)
-        site.has_databases = site.rng.random() < 0.2  # A single server's database 1 is not imported, which is an error.
-        data = _fill_source(site)
+def _import(site: Site) -> Task:
+    contact = _filled(site)
+    site.has_databases = site.rng.random() < 0.2  # A single server's database 1 is not imported, which is an error.
+    data = _fill_source(site)
 
-        def is_done() -> list[str]:
-            problems = differences("the source", data.keys if copies else {}, _keys(site, "source", data.keys))
-            return problems + _holds(site, site.data | attrs.evolve(data, users={})) + _copies(site)
+    def source_problems() -> list[str]:
+        return differences("the source", data.keys, _keys(site, "source", data.keys))
 
-        def is_kept() -> list[str]:
-            expected, left = (site.data | data).keys, _keys(site, "source", data.keys)
-            problems = differences("source and cluster", expected, _keys(site, "second", expected) | left)
-            return problems + differences("the source", data.keys if copies else left, left) + _extras(site, site.data)
+    def is_done() -> list[str]:
+        return source_problems() + _holds(site, site.data | attrs.evolve(data, users={})) + _copies(site)
 
-        words = ["import", contact, "--from", site.address("source"), *["--copy"] * copies]
-        return Task(words, is_done, is_kept, refusal="database|DB 1" * site.has_databases)
+    def is_kept() -> list[str]:
+        found = _keys(site, "second", (site.data | data).keys)
+        expected = {**site.data.keys, **{key: entry for key, entry in data.keys.items() if key in found}}
+        return source_problems() + differences("the cluster", expected, found) + _extras(site, site.data)
 
-    return prepare
+    words = ["import", contact, "--from", site.address("source")]
+    return Task(words, is_done, is_kept, refusal="database|DB 1" * site.has_databases)
 
 
 _WITH_NEW: Final = (*CLUSTER, "new")
@@ -382,7 +381,6 @@ JOBS: Final = {
     "backup": Job(_backup, 6, (*CLUSTER, "spare"), bystanders=("spare",)),
     "restore": Job(_restore(replaces=False), 12, _WITH_SOURCE, bystanders=("source",)),
     "restore --replace": Job(_restore(replaces=True), 14, _WITH_SOURCE, bystanders=("source",)),
-    "import": Job(_import(copies=False), 8, _WITH_SOURCE),
-    "import --copy": Job(_import(copies=True), 5, _WITH_SOURCE),
+    "import": Job(_import, 5, _WITH_SOURCE),
 }
 """The jobs by their names. The first word of a name is the command."""

@@ -12,7 +12,16 @@ from typing import Final, TypeVar
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.connection import CONNECT_TIMEOUT_S, Connection, Credentials, Link, call, connect
+from cluster.admin.connection import (
+    CONNECT_TIMEOUT_S,
+    Connection,
+    Credentials,
+    Link,
+    call,
+    connect,
+    read_node_id,
+    require_node,
+)
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError, ReplyError
 from cluster.clock import monotonic_ms, stand_still
@@ -43,13 +52,19 @@ class Context:
     """True: the connections of :meth:`connect` wait for a node that loads its data."""
     _links: list[Link] = attrs.field(factory=list)
 
-    def connect(self, address: Address) -> Link:
-        """Connect to a node and log in. ``close`` closes the connection."""
+    def connect(self, address: Address, node_id: str = "") -> Link:
+        """Connect to a node and log in. With ``node_id``, no other node may answer. ``close`` closes the connection."""
         link = self.open_link(address, self.credentials)
         self._links.append(link)
         if self.waits_for_loads and isinstance(link, Connection):
             link.repeat_while_loading(self._wait_for_load)
             _greet(link)
+        if node_id:
+            try:
+                require_node(address, read_node_id(link), {node_id})
+            except AdminError:
+                self._links.pop().close()
+                raise
         return link
 
     def _wait_for_load(self, address: Address, has_loaded: Callable[[], bool]) -> None:

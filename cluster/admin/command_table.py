@@ -278,7 +278,7 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
 def _import_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--from", dest="from_", metavar="SOURCE", help="a server or a node of a cluster: host:port or a URL")
-    add("--copy", action="store_true", help="keep the keys at the source")
+    add("--copy", action="store_true", help="no effect: the source always keeps its keys")
     add("--replace", action="store_true", help="overwrite keys that have a different value on the target")
     add("--from-user", metavar="NAME", help="ACL user at the source")
     add("--from-pass", metavar="PASSWORD", help="password of the source")
@@ -582,11 +582,11 @@ COMMANDS: dict[str, Command] = {
     ),
     "import": Command(
         _CONTACT,
-        "move or copy the keys of another server or cluster here",
+        "copy the keys of another server or cluster here",
         at_most=2,
         add_options=_import_options,
-        example="import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy",
-        more="Without --copy, each key is deleted at the source once the target and its replicas have it.",
+        example="import 127.0.0.1:7000 --from 127.0.0.1:6379",
+        more="The source keeps its keys, unlike with redis-cli.",
     ),
     "set-timeout": Command(
         "host:port milliseconds",

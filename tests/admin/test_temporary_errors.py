@@ -295,7 +295,7 @@ CHECKS: list[tuple[str, Callable[[ClusterView, ClusterNode], object]]] = [
     ("CLUSTER INFO", lambda _, node: durable_shards.wait_for_change(None, node, set(), set())),
     ("CLUSTER INFO", lambda _, node: durable_shards.check_key_by_key(node, "", "")),
     ("CLUSTER INFO", lambda _, node: router_of(node).stale_check._has_stepped_down(node.address)),
-    ("PUBSUB", lambda _, node: router_of(node).stale_check._require_sentinel_confirmation()),
+    ("PUBSUB", lambda _, node: router_of(node).stale_check.require_confirmation()),
     *((start, find_expiring_field) for start in ("SCAN", "HSCAN", "HPTTL")),
     *((start, find_unknown_type) for start in ("MODULE", "TYPE")),
 ]

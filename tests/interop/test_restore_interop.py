@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -121,9 +123,9 @@ def test_from_newer_servers(
     with pytest.raises(Refused, match=r"'fields:\w+' is a hash with expiring fields \(such keys: 2\)"):
         tool("restore", old.address, file)
     assert old.call("DBSIZE") == 0
-    with pytest.raises(Refused, match=r"still at the source.*: 2"):
+    with pytest.raises(Refused, match="Keys that were skipped: 2"):
         tool("import", old.address, "--from", source.address)
-    assert data([old]) | data([source]) == expected
+    assert data([source]) == expected and len(data([old])) == len(expected) - 2
 
 
 def test_types_that_only_some_servers_hold(singles: dict[Kind, Server], tmp_path: Path) -> None:
@@ -155,9 +157,11 @@ def test_other_servers_get_no_group_for_idempotent_producers(
     source.call("XNACK", "s", "g", "FAIL", "IDS", 1, entry)
     file = saved(source, tmp_path / "stream.rdb")
     for words in (("restore", target.address, file),) * 2 + (("import", target.address, "--from", source.address),):
-        output = tool(*words)
-        assert "'s' lose the records" in output
-        assert "'s' get the consumer hashslot:released" in output
+        output = io.StringIO()
+        with pytest.raises(Refused) if words[0] == "import" else contextlib.nullcontext():
+            tool(*words, out=output, leaves_out=True)
+        assert "Left out: key s: The stream arrives, but without the records" in output.getvalue()
+        assert "with the consumer hashslot:released" in output.getvalue()
         assert [row[1] for row in target.call("XINFO", "GROUPS", "s")] == [b"g"]
         assert target.call("XPENDING", "s", "g")[0] == 1
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, cast
 
@@ -21,6 +22,7 @@ from cluster.admin.backups.manifest import (
     File,
     Manifest,
     ShardFile,
+    SingleServer,
     manifest_text,
 )
 from cluster.admin.backups.plan import ShardPlan
@@ -39,6 +41,7 @@ from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import read_nodes
 from cluster.clock import stand_still
 from cluster.machine import MACHINE
+from cluster.persistence.snapshot_head import parse_head
 from cluster.shell_commands import as_argument, cli_command
 
 _POLL_S: Final = 0.01
@@ -84,7 +87,7 @@ def _save(
         console.info(f">>> Taking a point-in-time backup of {contact}")
         moment = capture_point_in_time(context, contact, pause_ms)
         try:
-            links = [context.connect(source.address) for _, source in moment.shards]
+            links = [context.connect(source.address, plan.node_id) for plan, source in moment.shards]
             functions = _save_functions(context, links, directory)
             saved_users = _users_of_masters(context, links) if with_users else {}
         except NodeError as failure:
@@ -95,9 +98,10 @@ def _save(
         users = directory.write(USERS_NAME, lines) if lines else None
         files = _transfer(context, moment, directory)
         shards = tuple(_describe(plan, file) for (plan, _), file in zip(moment.shards, files, strict=True))
+        server = None if shards[0].node_id else _identify(moment, directory.read_start(files[0]))
         node_ids = tuple(sorted({row.node_id for plan, _ in moment.shards for row in plan.state.rows}))
         manifest = Manifest(
-            FORMAT_VERSION, moment.unix_ms, shards, functions, users, node_ids, allows_shrinking, has_exact_users=True
+            FORMAT_VERSION, moment.unix_ms, shards, functions, users, node_ids, allows_shrinking, True, server
         )
         directory.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
         directory.publish()
@@ -129,6 +133,16 @@ def _report(context: Context, contact: Address, path: str, moment: PointInTime, 
         "pause_ms": moment.pause_ms,
     }
     console.result({**totals, **attrs.asdict(manifest)})
+
+
+def _identify(moment: PointInTime, snapshot_start: bytes) -> SingleServer:
+    """Return the identity of a server outside a cluster. Hashslot's snapshots name its former replication ids."""
+    from cluster.persistence.snapshot import HISTORY_FIELD  # noqa: PLC0415 - It is slow to import.
+
+    info = moment.shards[0][0].state.info
+    former = re.findall(r"[0-9a-f]{40}", parse_head(snapshot_start).aux.get(HISTORY_FIELD, b"").decode("latin-1"))
+    started_ms = moment.unix_ms - 1000 * (int(info.get("uptime_in_seconds", 0)) - 1)
+    return SingleServer(info.get("run_id", ""), started_ms, info.get("master_replid", ""), tuple(dict.fromkeys(former)))
 
 
 def _describe(plan: ShardPlan, file: File) -> ShardFile:
@@ -210,7 +224,7 @@ def _name_users_of_other_nodes(context: Context, moment: PointInTime, saved: Map
             continue
         address = row.address
         with contextlib.suppress(NodeError):
-            for name in call(context.connect(address), "ACL", "USERS", timeout_s=2):
+            for name in call(context.connect(address, row.node_id), "ACL", "USERS", timeout_s=2):
                 if name.decode("utf-8", "surrogateescape") not in saved:
                     reason = f"{address} has it, but no master that serves slots does"
                     context.console.left_out("user", name.decode("utf-8", "replace"), reason)

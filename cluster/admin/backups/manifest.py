@@ -60,6 +60,16 @@ class ShardFile:
 
 
 @attrs.frozen
+class SingleServer:
+    """The identity of a server outside a cluster, which has no node id."""
+
+    run_id: str
+    started_unix_ms: int
+    replid: str
+    history: tuple[str, ...]  # The replication ids from which its data descends.
+
+
+@attrs.frozen
 class Manifest:
     """The description of a whole backup."""
 
@@ -71,6 +81,7 @@ class Manifest:
     node_ids: tuple[str, ...] = ()  # Of all nodes. Empty for a single server, and in backups of 0.2.
     allows_shrinking: bool = False  # The operator has accepted that older backups have far more keys.
     has_exact_users: bool = False  # Users with ambiguous lines were left out. Before 0.5, ``restore`` must check that.
+    server: SingleServer | None = None  # None for a cluster, and before 0.9.
 
     @property
     def files(self) -> list[File]:
@@ -139,7 +150,16 @@ def _manifest(value: object) -> Manifest:
     allows_shrinking = _typed(fields.get("allows_shrinking", False), bool)
     has_exact_users = _typed(fields.get("has_exact_users", False), bool)
     created_unix_ms = _count(fields["created_unix_ms"])
-    return Manifest(version, created_unix_ms, shards, functions, users, node_ids, allows_shrinking, has_exact_users)
+    server = None if fields.get("server") is None else _server(_typed(fields["server"], dict))
+    return Manifest(
+        version, created_unix_ms, shards, functions, users, node_ids, allows_shrinking, has_exact_users, server
+    )
+
+
+def _server(fields: Mapping[str, object]) -> SingleServer:
+    history = tuple(_typed(replid, str) for replid in _typed(fields["history"], list))
+    run_id, replid = _typed(fields["run_id"], str), _typed(fields["replid"], str)
+    return SingleServer(run_id, _typed(fields["started_unix_ms"], int), replid, history)
 
 
 def _shard(value: object) -> ShardFile:

@@ -58,13 +58,28 @@ def decide_retention(new: Backup, older: Sequence[Backup], keep: int) -> Iterato
 def is_same_cluster(older: Manifest, newer: Manifest) -> bool:
     """Return whether most masters or most nodes of the older backup are nodes of the newer one.
 
-    One common node is no proof, because a node keeps its id when it goes to another cluster. A single server has only
-    its address.
+    One common node is no proof, because a node keeps its id when it goes to another cluster.
     """
     if not (_masters(older) and _masters(newer)):
-        return _masters(older) == _masters(newer) and older.shards[0].address == newer.shards[0].address
+        return _is_same_server(older, newer)
     present = _masters(newer).union(newer.node_ids)
     return any(2 * len(ids & present) > len(ids) for ids in (_masters(older), set(older.node_ids)))
+
+
+def _is_same_server(older: Manifest, newer: Manifest) -> bool:
+    """Return whether two backups are from one process, or the newer one's process has continued the older one's data.
+
+    An address is no proof, because each machine has its own 127.0.0.1:6379. A process that already ran during the older
+    backup has only started from a copy of the same data.
+    """
+    if older.server is None or newer.server is None or not older.server.run_id:
+        return False
+    if older.server.run_id == newer.server.run_id:
+        return True
+    is_later = older.created_unix_ms <= newer.server.started_unix_ms
+    return (
+        is_later and older.server.replid in newer.server.history and older.shards[0].address == newer.shards[0].address
+    )
 
 
 def is_much_fuller(older: Manifest, newer: Manifest) -> bool:

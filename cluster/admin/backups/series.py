@@ -99,7 +99,7 @@ class Series:
             name, path = backup.name, self._at(backup.name)
             if verdict is Verdict.FOREIGN:
                 foreign.append(name)
-                console.line(f"{path} was not deleted: it is not a backup of this cluster")
+                console.line(f"{path} was not deleted: it is not known to be a backup of this cluster")
             elif verdict is Verdict.DISPLACED and in_use is None:
                 deleted += [name] * self._delete_old(console, name)
             elif backup.counts:
@@ -131,7 +131,7 @@ class Series:
         """Tell the operator of a new backup that does not continue the series."""
         if verdicts and all(verdict is Verdict.FOREIGN for _, verdict in verdicts):
             console.warn(
-                f"*** WARNING: The earlier backups in {self._path} are from other nodes. "
+                f"*** WARNING: The earlier backups in {self._path} may be from other nodes. "
                 "They are kept until you delete them."
             )
         fuller = [backup for backup, verdict in verdicts if verdict is Verdict.FULLER]

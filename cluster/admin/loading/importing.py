@@ -1,7 +1,6 @@
-"""``import``: move or copy the keys of a running server or cluster to another one.
+"""``import``: copy the keys of a running server or cluster to another one.
 
-A key is deleted at the source only when the target's master and its replicas have it, and only if its value and expiry
-time are still those that were sent. A key that has changed meanwhile is sent again. No key is deleted at the target.
+The source keeps its keys, because they may be the only saved copy. No key is deleted at the target either.
 
 Based on clusterManagerCommandImport in redis-cli.c, which lets the source send each key with MIGRATE. Here the keys
 pass through this program, which converts them for the target.
@@ -11,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import hashlib
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -21,11 +19,11 @@ import attrs
 
 from cluster.admin.address import Address, Url, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Credentials, ErrorReply, Reply, call, call_optional, call_text
+from cluster.admin.connection import Credentials, ErrorReply, Reply, call_optional, call_text
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.loading.key_loader import KeyLoader, Presence, ReadAhead, bounded, key_name, key_text, require_loaded
-from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
+from cluster.admin.loading.key_router import KeyRouter, Request, Work
 from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, entry_of, shape_of
 from cluster.admin.loading.replicas import open_target
@@ -44,19 +42,10 @@ from cluster.persistence.rdb_format import describe_newer, is_newer
 from cluster.slots.hashing import key_slot
 
 _TRIES: Final = 10
-_NAMED_KEYS: Final = 10
 _GUESSED_BYTES: Final = 1 << 14
 """The size of a key at a source that refuses MEMORY USAGE."""
 _TTL_ERROR_MS: Final = 2000
 """The error of an expiry time from a source before Redis 7.0, which tells only the time that is left."""
-_DELETE_IF_SAME: Final = b"""if redis.replicate_commands then redis.replicate_commands() end
-local payload = redis.call('DUMP', KEYS[1])
-if not payload then return -1 end
-local time = redis.call(ARGV[2], KEYS[1])
-if redis.sha1hex(payload) ~= ARGV[1] or time < tonumber(ARGV[3]) or time > tonumber(ARGV[4]) then return 0 end
-return redis.call('DEL', KEYS[1])"""
-_GONE, _CHANGED = -1, 0
-"""The replies of that script if it deletes nothing."""
 
 
 @attrs.frozen
@@ -66,21 +55,11 @@ class ImportOptions:
     source: Address
     credentials: Credentials
     database: int = 0  # Of a single server. Its keys go to database 0. With 0, a target with a plain port gets all.
-    copy: bool = False
     replace: bool = False
     timeout_ms: int = 60_000
     names_database: bool = False  # The URL has asked for one database, so the others are not missed.
     all_databases: bool = False
     with_functions: bool = True
-
-
-@attrs.define
-class _Read:
-    """A key as it was read at the source."""
-
-    entry: Entry
-    digest: bytes  # Of the reply to DUMP.
-    time: int  # The reply to PEXPIRETIME or PTTL.
 
 
 def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportOptions:
@@ -110,7 +89,6 @@ def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportO
         url.address,
         login,
         url.database,
-        arguments.copy,
         arguments.replace,
         arguments.timeout,
         names_database,
@@ -148,7 +126,7 @@ class _Import:
         )
         is_plain = any(map(has_plain_port, loader.infos.values()))
         self._keeps_databases = source.is_cluster or options.all_databases or (is_plain and not options.database)
-        self._counts = Counter(imported=0, left_out=0, deleted_meanwhile=0)
+        self._counts = Counter(imported=0, left_out=0)
         self._newer_versions: set[int] = set()
 
     def run(self) -> bool:
@@ -178,7 +156,7 @@ class _Import:
                     self._import_database(database, counts[database], stop)
         finally:
             self._console.result({f"{name}_keys": count for name, count in self._counts.items()})
-        return self._conclude(databases, layout)
+        return self._conclude(layout)
 
     # Before and after
 
@@ -196,17 +174,7 @@ class _Import:
                 raise Refused(f"[ERR] The source {address} reports that its cluster is down, so it may lack keys.")
             if info.get("master_link_status") == "down":
                 self._console.left_out("node", str(address), "It has no link to its master, so it may lack keys.")
-            if self._options.copy:
-                continue
-            if info.get("role") != "master":
-                raise Refused(f"[ERR] The source {address} is not a master.", "--copy reads from a replica too.")
-            try:
-                call(self._source.link(address), "EVAL", "return 1", 0)
-            except ReplyError as error:
-                raise Refused(
-                    f"[ERR] Source {address} replied with error:\n{error.text}",
-                    "A script deletes each key that has not changed meanwhile. --copy needs no scripts.",
-                ) from None
+        self._loader.router.stale_check.require_confirmation()
 
     def _is_down(self, address: Address) -> bool:
         """Return whether a master serves no keys. SCAN answers even then, also while the master waits for its data."""
@@ -270,23 +238,15 @@ class _Import:
         for name, reason in create_indexes(target.context, target.link(target.masters[0]), indexes):
             self._console.left_out("index", name, reason)
 
-    def _conclude(self, databases: Sequence[int], layout: object) -> bool:
+    def _conclude(self, layout: object) -> bool:
         console, counts = self._console, self._counts
         problems = []
-        if self._options.copy:
-            if layout != self._layout():
-                problems.append("Slots were being migrated at the source, so keys may be missing. Repeat the command.")
-            if counts["left_out"]:
-                problems.append(f"Keys that were skipped: {counts['left_out']}.")
-        else:
-            self._source.refresh()
-            if left := sum(count for database, count in self._count_keys().items() if database in databases):
-                problems.append(
-                    "Keys that are still at the source, because they were skipped or written during the import: "
-                    f"{left}."
-                )
-        sources = [address for address in self._infos if self._options.copy or address in self._source.masters]
-        if changed := [str(address) for address in sources if self._has_changed(address)]:
+        self._loader.router.stale_check.require_confirmation()
+        if layout != self._layout():
+            problems.append("Slots were being migrated at the source, so keys may be missing. Repeat the command.")
+        if counts["left_out"]:
+            problems.append(f"Keys that were skipped: {counts['left_out']}.")
+        if changed := [str(address) for address in self._infos if self._has_changed(address)]:
             problems.append(f"{', '.join(changed)} has restarted or loaded other data, so keys may be missing.")
         if self._evicts and (evicted := self._loader.evicted_keys()):
             problems.append(f"The target has evicted {evicted} keys, because maxmemory is too low.")
@@ -308,18 +268,17 @@ class _Import:
         self._console.warn(f"*** Importing {total} keys from DB {database}")
         done = 0
         with self._console.progress("Importing", total) as bar:
-            batches = ReadAhead(self._read(database, keys, set()) for keys in self._batches(database))
-            for reads in batches:
+            batches = ReadAhead(self._read(database, keys) for keys in self._batches(database))
+            for entries in batches:
                 if stop.is_requested:
                     raise Refused("[ERR] Interrupted. Repeat the command to import the other keys.")
-                self._move(database, reads, batches.fetch)
-                done += len(reads)
+                self._copy(self._held(entries), batches.fetch)
+                done += len(entries)
                 bar.show(min(done, total))
 
     def _batches(self, database: int) -> Iterator[list[bytes]]:
         """Yield the keys of all masters, in batches whose values are small enough for this program's memory."""
-        # SCAN can repeat a key. Two batches in a row share none, because the second is read while the first is written.
-        # The second's older value could replace a newer value that the first has sent again and deleted at the source.
+        # SCAN can repeat a key, whose second value could be taken for a conflict with the first.
         previous: set[bytes] = set()
         for address in self._source.masters:
             for found in scan(self._source, address, database):
@@ -329,26 +288,19 @@ class _Import:
                     previous = set(batch)
                     yield batch
 
-    def _move(self, database: int, reads: list[_Read], meanwhile: Work) -> None:
+    def _copy(self, entries: list[Entry], meanwhile: Work) -> None:
         """Import some keys. Raises Refused if the target has one of them with another value."""
-        written: set[bytes] = set()  # The target's copies of these keys come from this run.
         conflicts: list[Entry] = []
-        keys: list[bytes] = []  # These must be sent again.
         for _ in range(_TRIES):
-            reads = self._held(self._read(database, keys, written) if keys else reads)
-            conflicts += self._write([read.entry for read in reads], written, meanwhile)
-            reads = [read for read in reads if read.entry.key in written]
+            conflicts += self._write(entries, meanwhile)
+            busy = {entry.key for entry in conflicts}
+            entries = [entry for entry in entries if entry.key not in busy]
             if self._loader.router.settle():
-                changed = [] if self._options.copy else self._delete(database, reads)
-                self._report_imported([read.entry for read in reads if read.entry.key not in changed])
-                keys = list(changed)
-            else:
-                keys = [read.entry.key for read in reads]
-            if not keys:
+                self._report_imported(entries)
                 break
-        for key in keys:
-            entry = next(read.entry for read in reads if read.entry.key == key)
-            self._leave_out(entry, "It changes too often, or the target's master does.")
+        else:
+            for entry in entries:
+                self._leave_out(entry, "The target's master changes too often.")
         for entry in conflicts:
             self._leave_out(entry, "The target has a different value for it.")
         if conflicts:
@@ -358,55 +310,44 @@ class _Import:
                 hint="--replace overwrites such keys.",
             )
 
-    def _read(self, database: int, keys: Sequence[bytes], written: set[bytes]) -> list[_Read]:
+    def _read(self, database: int, keys: Sequence[bytes]) -> list[Entry]:
         """Read the keys that still exist. This sends nothing to the target, so it can run during a write."""
         names = (b"DUMP", self._time_command)
         replies = self._ask(database, [(key, (name, key)) for key in keys for name in names])
         origin_ms = 0 if self._has_exact_times else unix_ms()
         target_database = database if self._keeps_databases else 0
-        reads = []
-        for key, payload, time in zip(keys, replies[::2], replies[1::2], strict=True):
-            if payload is None or time == -2:
-                if key in written:
-                    self._warn_deleted(Entry(target_database, key, b"", 0, None, 0))
-                continue
-            entry = entry_of(target_database, key, payload, None if time < 0 else origin_ms + time)
-            reads.append(_Read(entry, b"" if self._options.copy else hashlib.sha1(payload).hexdigest().encode(), time))
-        return reads
+        return [
+            entry_of(target_database, key, payload, None if time < 0 else origin_ms + time)
+            for key, payload, time in zip(keys, replies[::2], replies[1::2], strict=True)
+            if payload is not None and time != -2
+        ]
 
-    def _held(self, reads: list[_Read]) -> list[_Read]:
+    def _held(self, entries: list[Entry]) -> list[Entry]:
         """Return the keys that the target can hold, and name the others."""
-        for version in {read.entry.version for read in reads} - self._newer_versions:
+        for version in {entry.version for entry in entries} - self._newer_versions:
             if is_newer(version):
                 self._newer_versions.add(version)
                 self._console.warn(f"*** WARNING: {describe_newer(version)}")
         held = []
-        for read in reads:
-            entry = read.entry
+        for entry in entries:
             try:
                 self._loader.check(entry)
                 size = self._memory_of(entry) if self._evicts else 0
             except CannotHold as kind:
                 self._leave_out(entry, f"The target cannot hold {kind}.")
             else:
-                held.append(attrs.evolve(read, entry=entry._replace(size=size)) if size > entry.size else read)
+                held.append(entry._replace(size=size) if size > entry.size else entry)
         return held
 
-    def _write(self, entries: list[Entry], written: set[bytes], meanwhile: Work) -> list[Entry]:
-        """Write keys, and add them to ``written``. Return those for which the target has another value."""
+    def _write(self, entries: list[Entry], meanwhile: Work) -> list[Entry]:
+        """Write keys. Return those for which the target has another value."""
         loader, replace = self._loader, self._options.replace
         if self._evicts:
             self._require_capacity(entries)
-        overwriting = [entry for entry in entries if replace or entry.key in written]
-        fresh = [entry for entry in entries if not (replace or entry.key in written)]
-        busy = loader.write(fresh, replace=False, meanwhile=meanwhile)
-        conflicts: list[Entry] = []
-        for entry, state in zip(busy, loader.compare(busy, 0 if self._has_exact_times else _TTL_ERROR_MS), strict=True):
-            if state is not Presence.SAME:
-                (conflicts if state is Presence.DIFFERENT else overwriting).append(entry)
-        loader.write(overwriting, replace=True, meanwhile=meanwhile)
-        written |= {entry.key for entry in entries} - {entry.key for entry in conflicts}
-        return conflicts
+        busy = loader.write(entries, replace=replace, meanwhile=meanwhile)
+        states = list(zip(busy, loader.compare(busy, 0 if self._has_exact_times else _TTL_ERROR_MS), strict=True))
+        loader.write([entry for entry, state in states if state is Presence.ABSENT], replace=True)
+        return [entry for entry, state in states if state is Presence.DIFFERENT]
 
     def _memory_of(self, entry: Entry) -> int:
         """Return the memory that a key needs at its master. The reply to DUMP is compressed."""
@@ -414,7 +355,7 @@ class _Import:
         return memory_of(entry, shape_of(entry), costs_of(self._loader.all_infos.get(owner, {}) if owner else {}))
 
     def _require_capacity(self, entries: Sequence[Entry]) -> None:
-        """Raise Refused before the target evicts keys: its own, or those that have left the source."""
+        """Raise Refused before the target evicts keys."""
         target = self._loader.router
         needs: Counter[Address | None] = Counter()
         for entry in entries:
@@ -424,22 +365,6 @@ class _Import:
             free = free_bytes(info)
             if free is not None and needs[address] > max(free, 0):
                 raise capacity_error(address, info, needs[address], free)
-
-    def _delete(self, database: int, reads: Sequence[_Read]) -> set[bytes]:
-        """Delete the unchanged keys at the source. Return the others."""
-        now_ms, losses = unix_ms(), self._source.losses
-        replies = self._ask(database, [(read.entry.key, self._deletion(read, now_ms)) for read in reads])
-        for read, reply in zip(reads, replies, strict=True):
-            if reply == _GONE and losses == self._source.losses:  # Otherwise the script may have run twice.
-                self._warn_deleted(read.entry)
-        return {read.entry.key for read, reply in zip(reads, replies, strict=True) if reply == _CHANGED}
-
-    def _deletion(self, read: _Read, now_ms: int) -> Command:
-        entry, lowest = read.entry, read.time
-        if entry.expire_ms is not None and not self._has_exact_times:
-            lowest = max(entry.expire_ms - now_ms - _TTL_ERROR_MS, 0)
-        expected = read.digest, self._time_command, b"%d" % lowest, b"%d" % read.time
-        return b"EVAL", _DELETE_IF_SAME, b"1", entry.key, *expected
 
     def _ask(self, database: int, requests: Sequence[Request]) -> list[Reply]:
         replies = self._source.run(database, requests)
@@ -460,13 +385,3 @@ class _Import:
     def _leave_out(self, entry: Entry, reason: str) -> None:
         self._counts["left_out"] += 1
         self._console.left_out("key", key_name(entry), reason)
-
-    def _warn_deleted(self, entry: Entry) -> None:
-        if entry.expire_ms is not None and entry.expire_ms <= unix_ms():
-            return
-        self._counts["deleted_meanwhile"] += 1
-        if self._counts["deleted_meanwhile"] <= _NAMED_KEYS or self._console.is_verbose:
-            text = "was deleted at the source during its migration. The target keeps it"
-            self._console.warn(f"*** WARNING: The key {key_text(entry)} {text}.")
-        elif self._counts["deleted_meanwhile"] == _NAMED_KEYS + 1:
-            self._console.warn("*** WARNING: There are more such keys. --verbose lists them all.")

@@ -1,7 +1,7 @@
 """Writing keys to a target, and comparing them with what the target has. ``restore`` and ``import`` share this.
 
-Expiry times are absolute. A value that is sent in chunks has the expiry time ``UNFINISHED_MS`` until it is complete, so
-that a later run knows that it may overwrite the key.
+Expiry times are absolute. A value that is sent in chunks is built under a temporary name in the same slot, so that no
+client sees a part of it. That key has the expiry time ``_UNFINISHED_MS``, which shows that nothing has replaced it.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import bisect
 import contextlib
 import enum
+import hashlib
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Generic, TypeAlias, TypeVar
@@ -35,11 +36,12 @@ from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
 from cluster.machine import MACHINE
 from cluster.persistence.added_types import added_type_in, is_only_for_hashslot
+from cluster.slots.hash_tags import tag_of_slot
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 T = TypeVar("T")
 
-UNFINISHED_MS: Final = 70_368_744_177_001
+_UNFINISHED_MS: Final = 70_368_744_177_001
 BATCH_KEYS: Final = 1024
 BATCH_BYTES: Final = 1 << 20
 _SLOWEST_BYTES_PER_S: Final = 1 << 20
@@ -56,7 +58,6 @@ class Presence(enum.Enum):
 
     ABSENT = enum.auto()
     SAME = enum.auto()
-    UNFINISHED = enum.auto()
     DIFFERENT = enum.auto()
     NOT_COMPARED = enum.auto()
 
@@ -112,7 +113,7 @@ class KeyLoader:
         limits = (min(self._limit(address, name) for address in self.infos) for name in _LIMITS)
         self.format = Format.of(list(self.all_infos.values()), *limits)
         self._modules: dict[str, bool] = {}
-        self._changes: set[str] = set()
+        self._changed_keys: set[tuple[int, bytes]] = set()
 
     def _limit(self, address: Address, name: str) -> int:
         link = self.router.link(address)
@@ -126,7 +127,7 @@ class KeyLoader:
         """Raise Refused if a node lacks a database."""
         for address in self.all_infos:
             try:
-                self.router.link(address, database)
+                self.router.link(address, database, may_load=True)
             except ReplyError as error:
                 directive = "cluster-databases" if self.router.is_cluster else "databases"
                 raise Refused(
@@ -135,14 +136,14 @@ class KeyLoader:
                 ) from None
 
     def check(self, entry: Entry) -> None:
-        """Raise CannotHold unless the target can store a value. Warn once of each kind of change."""
+        """Raise CannotHold unless the target can store a value. A value that loses a part counts as left out."""
         if is_plain(entry) or self.format.is_surely_held(entry):
             return
         self.format.check(entry)
-        for change in self.format.changes(entry):
-            if change not in self._changes:
-                self._changes.add(change)
-                self.router.context.console.warn(f"*** WARNING: Streams such as {key_text(entry)} {change}.")
+        if (entry.database, entry.key) not in self._changed_keys:
+            for change in self.format.changes(entry):
+                self._changed_keys.add((entry.database, entry.key))
+                self.router.context.console.left_out("key", key_name(entry), f"The stream arrives, but {change}.")
         module = module_of(entry)
         if module is None:
             return
@@ -163,12 +164,12 @@ class KeyLoader:
         info, kind = self.all_infos[replica], added_type_in(entry.body)
         if kind is not None:
             is_readable = is_hashslot(info) or not is_only_for_hashslot(entry.body)
-            return is_readable and has_type(self.router.link(replica), info, kind)
+            return is_readable and has_type(self.router.link(replica, may_load=True), info, kind)
         master = next(iter(self.infos))
         return not is_hashslot(info) and self._module_names(replica) >= self._module_names(master)
 
     def _module_names(self, address: Address) -> set[str]:
-        return module_names(self.router.link(address), self.all_infos[address])
+        return module_names(self.router.link(address, may_load=True), self.all_infos[address])
 
     def require_writable(self) -> None:
         """Raise Refused if a master takes no keys, for another reason than its memory."""
@@ -235,10 +236,9 @@ class KeyLoader:
         small, requests, large = batch
         busy: list[Entry] = []
         for entry in large:
-            if not replace and self._run_one(entry, (b"EXISTS", entry.key)):
+            is_busy = not replace and self._run_one(entry, (b"EXISTS", entry.key))
+            if is_busy or not self._write_in_chunks(entry, replace):
                 busy.append(entry)
-            else:
-                self._write_in_chunks(entry)
         for entry, reply in zip(small, self._run(small, requests, meanwhile), strict=True):
             if reply != b"OK":
                 if not str(reply).startswith("BUSYKEY"):
@@ -248,9 +248,8 @@ class KeyLoader:
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Write the keys of a batch that the target lacks. A key that a client writes meanwhile stays."""
-        states = list(zip(entries, self.presence(entries), strict=True))
+        states = zip(entries, self.presence(entries), strict=True)
         self.write([entry for entry, state in states if state is Presence.ABSENT], replace=False)
-        self.write([entry for entry, state in states if state is Presence.UNFINISHED], replace=True)
 
     def presence(self, entries: Sequence[Entry]) -> list[Presence]:
         """Return the states of a batch at the target, without a look at the values."""
@@ -258,27 +257,50 @@ class KeyLoader:
         for entry, reply in zip(entries, replies, strict=True):
             if isinstance(reply, ErrorReply):
                 raise self._refusal(entry, reply)
-        states = {-2: Presence.ABSENT, UNFINISHED_MS: Presence.UNFINISHED}
-        return [states.get(reply, Presence.NOT_COMPARED) for reply in replies]
+        return [Presence.ABSENT if reply == -2 else Presence.NOT_COMPARED for reply in replies]
 
-    def _write_in_chunks(self, entry: Entry) -> None:
-        """Build a value with several commands. Start over after a lost connection, which may have repeated one."""
-        key, router = entry.key, self.router
-        last = (b"PERSIST", key) if entry.expire_ms is None else (b"PEXPIREAT", key, b"%d" % entry.expire_ms)
-        while True:
-            self._run_one(entry, (b"UNLINK", key))
-            losses = router.losses
-            for number, command in enumerate(self.format.chunked_commands(entry)):
-                (reply,) = router.run(entry.database, [(key, tuple(command))])
-                if router.losses != losses:
-                    break
-                if isinstance(reply, ErrorReply):
-                    raise self._refusal(entry, reply)
-                if number == 0:
-                    self._run_one(entry, (b"PEXPIREAT", key, b"%d" % UNFINISHED_MS))
+    def count_unfinished(self, entries: Sequence[Entry]) -> int:
+        """Return the number of temporary keys that a killed run has left for a batch. Writing it deletes them."""
+        large = [entry for entry in entries if not self.format.is_surely_held(entry)]
+        return sum(self._run_one(entry, (b"EXISTS", entry.key)) for entry in map(_temporary, large))
+
+    def _write_in_chunks(self, entry: Entry, replace: bool) -> bool:
+        """Build a value with several commands, and give it its name. Return False if a client has taken that name."""
+        part = _temporary(entry)
+        try:
+            while not self._build(part):
+                pass
+            if entry.expire_ms is None:
+                self._run_one(part, (b"PERSIST", part.key))
             else:
-                self._run_one(entry, last)
-                return
+                self._run_one(part, (b"PEXPIREAT", part.key, b"%d" % entry.expire_ms))
+            losses, rename = self.router.losses, (b"RENAME" if replace else b"RENAMENX", part.key, entry.key)
+            (reply,) = self.router.run(entry.database, [(entry.key, rename)])
+            # The key may have expired. After a lost connection, the caller writes the batch again.
+            is_excused = self.router.losses != losses or (entry.expire_ms is not None and "no such key" in str(reply))
+            if isinstance(reply, ErrorReply) and not is_excused:
+                raise self._refusal(entry, reply)
+            return bool(reply != 0)
+        finally:
+            with contextlib.suppress(AdminError):
+                self._run_one(part, (b"UNLINK", part.key))
+
+    def _build(self, part: Entry) -> bool:
+        """Write a value at its temporary key. Return False after a lost connection, which may repeat a command."""
+        router = self.router
+        self._run_one(part, (b"UNLINK", part.key))
+        losses = router.losses
+        for number, command in enumerate(self.format.chunked_commands(part)):
+            (reply,) = router.run(part.database, [(part.key, tuple(command))])
+            if router.losses != losses:
+                return False
+            if isinstance(reply, ErrorReply):
+                raise self._refusal(part, reply)
+            if number == 0:
+                self._run_one(part, (b"PEXPIREAT", part.key, b"%d" % _UNFINISHED_MS))
+        if self._run_one(part, (b"PEXPIRETIME", part.key)) != _UNFINISHED_MS:
+            raise self._refusal(part, "it was evicted or deleted while it was being written")
+        return True
 
     def compare(self, entries: Sequence[Entry], tolerance_ms: int = 0) -> list[Presence]:
         """Compare a batch with the keys at the target. Expiry times may differ by ``tolerance_ms``."""
@@ -291,8 +313,6 @@ class KeyLoader:
                     raise self._refusal(entry, reply)
             if payload is None or expire_ms == -2:
                 states.append(Presence.ABSENT)
-            elif expire_ms == UNFINISHED_MS:
-                states.append(Presence.UNFINISHED)
             else:
                 is_same = abs(expire_ms - (entry.expire_ms or -1)) <= tolerance_ms and is_same_value(
                     entry, entry_of(entry.database, entry.key, payload, None), now_ms
@@ -332,6 +352,12 @@ def require_loaded(address: Address, info: Mapping[str, str]) -> None:
     """Raise Refused if a node is loading. Its numbers of keys and its memory are not final then."""
     if info.get("loading") == "1":
         raise Refused(f"[ERR] {address} is loading its data.", "Nothing was changed. Repeat the command afterwards.")
+
+
+def _temporary(entry: Entry) -> Entry:
+    """Return the entry under the name at which its value is built. Each run uses the same one."""
+    digest = hashlib.sha256(entry.key).hexdigest().encode()
+    return entry._replace(key=b"{%b}unfinished-restore:%b" % (tag_of_slot(key_slot(entry.key)), digest))
 
 
 def _unused_key() -> bytes:

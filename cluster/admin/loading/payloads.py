@@ -150,9 +150,9 @@ class Format:
         value = _decoded(entry)
         groups = value.groups if isinstance(value, StreamValue) else {}
         if PRODUCERS_GROUP in groups:
-            yield "lose the records of their idempotent producers"
+            yield "without the records of its idempotent producers"
         if any(RELEASED in group.consumers and len(group.consumers[RELEASED].pending) for group in groups.values()):
-            yield f"get the consumer {RELEASED.decode()} for their released entries"
+            yield f"its released entries stay pending, with the consumer {RELEASED.decode()}"
 
     def is_surely_held(self, entry: Entry) -> bool:
         """Return whether a value has a usual type and size. Only the others need ``check``."""

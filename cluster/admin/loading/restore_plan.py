@@ -255,7 +255,7 @@ def _plan_additions(console: Console, files: RestoreFiles, plan: Plan, loader: K
     plan.needs = Needs.at(loader)
     for batch in batches(console, "Comparing (KB)", files, plan.selection):
         for entry, state in zip(batch, loader.presence(batch) if only_missing else loader.compare(batch), strict=True):
-            if state in (Presence.ABSENT, Presence.UNFINISHED):
+            if state is Presence.ABSENT:
                 if plan.needs.has_limit:
                     plan.needs.add(key_slot(entry.key), entry, shape_of(entry))
                 else:
@@ -276,6 +276,7 @@ def _require_no_foreign_keys(console: Console, files: RestoreFiles, plan: Plan, 
     own_persistent = own_expiring = 0
     # A server counts an expired key until a command asks for that key.
     for batch in batches(console, "Comparing (KB)", files, plan.selection, with_expired=True):
+        own_expiring += loader.count_unfinished(batch)
         for entry, state in zip(batch, loader.compare(batch), strict=True):
             if state is Presence.DIFFERENT:
                 raise Refused(f"{refusal}, and its key {key_text(entry)} differs from the backup.", _KEEP_HINT)

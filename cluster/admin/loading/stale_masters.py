@@ -5,7 +5,7 @@
 - A partitioned durable master marks its replicas as failed while they elect a successor, so its view of them is trusted
   only while it serves.
 - A former replica that continues the master's replication history as a master has replaced it.
-- A master without replicas may have been replaced before the CLI started, so its Sentinels must still name it. The
+- A master outside a cluster may have been replaced before the CLI started, so its Sentinels must still name it. The
   master is asked for its own address, because the user may reach it through a port forward.
 """
 
@@ -29,15 +29,13 @@ if TYPE_CHECKING:
 
 NAME_THE_MASTER: Final = "Sentinels may have replaced it, so give the current master when you repeat the command."
 _REACH_THE_MASTER: Final = (
-    "If it is the target, repeat the command from a machine that reaches this address, or when a replica is online.\n"
+    "If it is the target, repeat the command from a machine that reaches this address.\n"
     "Otherwise give the current master when you repeat the command."
 )
 _REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _HELLO_CHANNEL: Final = "__sentinel__:hello"
 _HELLO_TIMEOUT_S: Final = 5.0
 """Each Sentinel sends a hello every two seconds."""
-_HELLO_VALID_MS: Final = 1000
-"""An import does not wait for a hello after each batch."""
 
 
 def followers(info: Mapping[str, str]) -> list[Address]:
@@ -53,7 +51,6 @@ class StaleMasterCheck:
         self._router = router
         self._replicas: dict[Address, set[Address]] = defaultdict(set)
         self._linked: Counter[Address] = Counter()  # The greatest number of replicas that each master has listed.
-        self._hello_ms: int | None = None
 
     def note(self, master: Address, info: Mapping[str, str]) -> None:
         """Remember the replicas of a master with this INFO."""
@@ -89,8 +86,6 @@ class StaleMasterCheck:
             # Two links from one address may be a replica before and after a power cut, or two replicas behind NAT.
             names = ", ".join(sorted(map(str, replicas.difference(listed) or replicas)))
             return f"A replica has left {master}, may lack keys, and may replace its master: {names}"
-        if not (online or router.is_cluster or has_plain_port(router.contact_info)):
-            self._require_sentinel_confirmation()
         return ""
 
     def _has_stepped_down(self, master: Address) -> bool:
@@ -115,30 +110,34 @@ class StaleMasterCheck:
             return False
         return info.get("role") == "master" and info.get("master_replid2", "") == master_info.get("master_replid")
 
-    def _require_sentinel_confirmation(self) -> None:
-        """Raise Refused if Sentinels watch the target, and do not name it as their master."""
-        router, now_ms = self._router, self._router.context.now_ms
-        if self._hello_ms is not None and now_ms() - self._hello_ms < _HELLO_VALID_MS:
+    def require_confirmation(self) -> None:
+        """Raise Refused if Sentinels may watch the target, unless they name it as their master."""
+        router = self._router
+        if router.is_cluster or has_plain_port(router.contact_info):
             return
         match call_optional(router.link(router.contact), "PUBSUB", "NUMSUB", _HELLO_CHANNEL):
-            case [_, int(count)] if count:
-                if (named := self._master_in_next_hello()) is not None:
-                    self._require_target_at(named)
-                self._hello_ms = now_ms()
+            case [_, int(count)]:
+                is_watched = count > 0
+            case _:
+                is_watched = router.info(router.contact, "stats").get("pubsub_channels", "0") != "0"
+        if is_watched:
+            self._require_target_at(self._master_in_next_hello())
 
-    def _master_in_next_hello(self) -> Address | None:
-        """Return the master that a Sentinel announces; None if the user may not subscribe. Raises Refused."""
+    def _master_in_next_hello(self) -> Address:
+        """Return the master that a Sentinel announces. Raises Refused."""
         target = self._router.contact
         with contextlib.closing(self._router.new_link(target)) as link, contextlib.suppress(ConnectionLost):
             link.send("SUBSCRIBE", _HELLO_CHANNEL)
-            if not isinstance(link.receive(), list):
-                return None
-            match link.receive(_HELLO_TIMEOUT_S):
-                case [b"message", _, bytes(hello)] if hello.count(b",") == 7:
-                    host, port_text = hello.decode("utf-8", "replace").split(",")[5:7]
-                    if (port := parse_port(port_text)) is not None:
-                        return Address(host, port)
-        raise Refused(f"[ERR] The target {target} has no replica, and its Sentinels do not respond.", NAME_THE_MASTER)
+            if isinstance(link.receive(), list):
+                match link.receive(_HELLO_TIMEOUT_S):
+                    case [b"message", _, bytes(hello)] if hello.count(b",") == 7:
+                        host, port_text = hello.decode("utf-8", "replace").split(",")[5:7]
+                        if (port := parse_port(port_text)) is not None:
+                            return Address(host, port)
+        raise Refused(
+            f"[ERR] Sentinels may watch the target {target}, and none has confirmed that it is their master.",
+            f"{NAME_THE_MASTER}\nThe user needs PUBSUB NUMSUB, and SUBSCRIBE to {_HELLO_CHANNEL}.",
+        )
 
     def _require_target_at(self, named: Address) -> None:
         """Raise Refused unless the target has this address. The user may have named it by another one."""

@@ -15,7 +15,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Link, call_optional, call_text, info_field
+from cluster.admin.connection import Link, call_optional, call_text, info_field, require_node
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError, UnexpectedReply
 from cluster.admin.nodes.node_table import NodeRow, ownership, parse_nodes, slots_text
 from cluster.admin.nodes.published_ports import as_published, may_be_published
@@ -163,10 +163,11 @@ def load_view(context: Context, contact: Address) -> ClusterView:
     first = ClusterNode.from_row(link, next(row for row in rows if row.is_myself))
     require_open_files(len(rows))
     view, loaded_ids = ClusterView([first]), {first.node_id}
+    ids = {row.node_id for row in rows}
     for row in context.console.track("Connecting to the nodes", rows):
         if row.is_myself:
             continue
-        node = _load_other(context, view, row)
+        node = _load_other(context, view, row, ids)
         if not row.is_in_handshake and (node is None or node.node_id != row.node_id):
             view.absent.append(row)
         if node is not None and "fail" in row.flags:
@@ -203,16 +204,19 @@ def report_absent(
         context.console.result({"silent_nodes": unneeded})
 
 
-def _load_other(context: Context, view: ClusterView, row: NodeRow) -> ClusterNode | None:
-    """Connect to a node that the contact node lists. If that fails, print the reason and return None."""
+def _load_other(context: Context, view: ClusterView, row: NodeRow, ids: Set[str]) -> ClusterNode | None:
+    """Connect to a node that the contact node lists. If that fails, print the reason and return None.
+
+    Another of the cluster's ``ids`` may answer, if nodes have swapped addresses. A node in a handshake has no id yet.
+    """
     if not row.host or not row.port:
         return None
     address = row.address
     try:
         node = read_myself(context.connect(address))
-        if node.node_id == row.node_id or not row.is_published:
-            return node
-        context.console.error(f"[ERR] {address} is not the published port of {row.node_id}: another node answers.")
+        if row.is_published or not row.is_in_handshake:
+            require_node(address, node.node_id, ids)
+        return node
     except (CannotConnect, ConnectionLost) as error:
         context.console.complain(str(error))
     except AdminError as error:

@@ -15,7 +15,6 @@ from collections.abc import Callable
 
 import attrs
 
-from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_fields, read_info
 from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused, ReplyError
@@ -328,19 +327,9 @@ class AtomicMigration:
         with contextlib.suppress(NodeError):
             for row in read_nodes(witness.link, only={node.node_id}):
                 if row.node_id == node.node_id and row.host and (address := row.address) != node.address:
-                    return self._reconnect(node, address) and self._refresh(node)
+                    node.link = self.context.connect(address, node.node_id)
+                    return self._refresh(node)
         return False
-
-    def _reconnect(self, node: ClusterNode, address: Address) -> bool:
-        """Give a node a new connection, unless another node answers at that address. Raises NodeError."""
-        link = self.context.connect(address)
-        try:
-            if read_myself(link).node_id == node.node_id:
-                node.link = link
-        finally:
-            if node.link is not link:
-                link.close()
-        return node.link is link
 
     def _refresh(self, node: ClusterNode) -> bool:
         """Read the role of a node again, on a new connection if necessary. Return whether the node answers."""
@@ -350,8 +339,7 @@ class AtomicMigration:
             except ConnectionLost as error:
                 if error.reason.startswith("no answer"):
                     raise
-                if not self._reconnect(node, node.address):
-                    return False
+                node.link = self.context.connect(node.address, node.node_id)
                 found = read_myself(node.link)
         except NodeError:
             return False

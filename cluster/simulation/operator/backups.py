@@ -19,9 +19,7 @@ from cluster.simulation.operator.canary_keys import (
     differences,
     importers_of,
     joined,
-    keys_of,
     owner_of,
-    values_in,
 )
 from cluster.simulation.operator.job import Job, Words
 from cluster.simulation.operator.loading import (
@@ -239,7 +237,7 @@ def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:
 
 
 class Import(Load):
-    """``import`` from other servers. Without ``--copy``, a key leaves its source only after it has arrived."""
+    """``import`` from other servers. They keep their keys."""
 
     def __init__(self, world: World, sources: list[ExternalServer], options: Words) -> None:
         super().__init__(world, {}, "--overwrite" if "--replace" in options else "--missing")
@@ -268,30 +266,17 @@ class Import(Load):
         }
 
     def has_refused(self) -> bool:
-        """Also count a run that names the keys which it has refused to move. :meth:`ended` checks each key."""
-        texts = ("The target has a different value", "Keys that are still at the source", "A replica has left")
+        """Also count a run that names the keys which it has refused to copy. :meth:`ended` checks each key."""
+        texts = ("The target has a different value", "A replica has left")
         return any(map(self.cli.has_printed, texts)) or super().has_refused()
 
     def ended(self, *, has_succeeded: bool) -> None:
         left = content_of(self.world, self._sources)
         self.require_arrival(self.content if has_succeeded else (), "import has succeeded")
-        self.require_arrival([item for item in left if left[item] is None], "import has deleted a key at the source")
         for item, value in self.content.items():
-            if not may_vanish(self.world, value):
-                self._check_source(item, value, left[item])
+            if not may_vanish(self.world, value) and left[item] != value:
+                self.world.fail(f"import has changed {item} at the source")
         super().ended(has_succeeded=has_succeeded)
-
-    def _check_source(self, item: Item, before: Value, left: Value) -> None:
-        world, copies = self.world, "--copy" in self._options
-        if left != before and copies:
-            world.fail(f"import --copy has changed {item} at the source")
-        if left is not None and not copies and self.cli.status == 0:
-            world.fail(f"import has succeeded, but {item} is still at the source")
-        if left != before and self.is_undisturbed():
-            there = keys_of(item, values_in(world, [item])[item])
-            for old, kept, new in zip(keys_of(item, before), keys_of(item, left), there, strict=True):
-                if old not in (kept, new):
-                    world.fail(f"import has deleted {item} at the source, and the target has {short(new)}")
 
 
 def import_backup(world: World, _nodes: list[Node], count: int, *options: str) -> None:

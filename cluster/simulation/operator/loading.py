@@ -1,4 +1,4 @@
-"""The base class of jobs that write keys: ``restore``, ``import``, and reapplying lost writes.
+"""The base class of jobs that write keys: ``restore`` and ``import``.
 
 Clients pause during the command, as the manual advises, and read every item afterwards. On success, each selected item
 has exactly the value that the command specifies. It counts as arrived once its master and the connected replicas have

@@ -115,6 +115,8 @@ def test_a_former_master_that_the_contact_still_lists_is_left_out(monkeypatch: p
     monkeypatch.setattr(backup_moment, "read_nodes", Mock(return_value=state.rows))
     monkeypatch.setattr(backup_moment, "open_source", Mock(side_effect=[successor, former]))
 
+    monkeypatch.setattr("cluster.admin.cli_context.read_node_id", lambda _link: B)
+
     moment = backup_moment.capture_point_in_time(Context(Mock(), open_link=Mock(), now_ms=lambda: 0), state.address, 80)
 
     assert [source for _, source in moment.shards] == [successor]

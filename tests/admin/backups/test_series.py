@@ -99,7 +99,7 @@ def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None
     run(1)
     with OurNode() as single:
         warning = (
-            f"*** WARNING: The earlier backups in {tmp_path} are from other nodes. "
+            f"*** WARNING: The earlier backups in {tmp_path} may be from other nodes. "
             "They are kept until you delete them.\n"
         )
         assert [run(1, address=single.address) for _ in range(2)] == [(0, warning), (0, "")]

@@ -1,4 +1,4 @@
-"""The new connections of ``restore`` and ``import`` to a target without cluster mode."""
+"""The new connections of ``restore`` and ``import``."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Argument, ErrorReply, Reply
 from cluster.admin.console import Console
-from cluster.admin.errors import Refused
+from cluster.admin.errors import CannotConnect, Refused
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.replicas import open_target
+from tests.admin.decisions import SLOTS, World
 
 TARGET = Address("target.invalid", 6379)
 WRITE = [(b"a", (b"SET", b"a", b"1"))]
@@ -59,3 +60,32 @@ def test_a_plain_port_may_lead_to_another_process() -> None:
     router = after_a_lost_connection(b"run_id:1\r\nhashslot_plain_port:6379", b"run_id:2\r\nhashslot_plain_port:6379")
 
     assert router.run(0, WRITE) == [b"OK"]
+
+
+def router_of(world: World) -> KeyRouter:
+    return open_target(world.user.context, world.nodes["A"].address)
+
+
+def test_node_of_another_cluster_at_the_address_of_a_master_gets_no_command() -> None:
+    world = World(())
+    router, address = router_of(world), world.nodes["B"].address
+    world.cluster.tunnels[address] = world.nodes["X"]
+
+    with pytest.raises(CannotConnect, match="another node answers"):
+        router.link(address)
+    with pytest.raises(Refused, match="another node answers"):
+        router.run(0, [(b"c", (b"SET", b"c", b"1"))])
+    assert router.owner(SLOTS["B"][0]) == address and world.changes == []
+
+
+def test_masters_are_found_again_after_the_contact_has_swapped_addresses_with_its_replica() -> None:
+    world = World(())
+    router, master, replica = router_of(world), world.nodes["A"], world.nodes["D"]
+    master.address, replica.address = replica.address, master.address
+    router.forget(router.contact)
+
+    router.refresh(router.contact)
+    router.await_owners()
+
+    assert router.owner(0) == master.address and master.address in router.masters
+    assert replica.address not in router.masters

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import io
 import json
 import random
 from collections.abc import Iterator
@@ -17,7 +16,8 @@ from cluster.admin.command_line import parse
 from cluster.admin.connection import Credentials
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import AdminError, Refused
-from cluster.admin.loading import importing, key_router
+from cluster.admin.loading import importing, key_loader, key_router
+from cluster.admin.loading.payloads import Entry
 from cluster.admin.tls import TlsOptions
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import FAR_MS, LIBRARIES, functions, run
@@ -173,7 +173,9 @@ def test_all_checks_come_before_the_first_write(servers: Servers, file: Path, tm
     causes = {"cut": "EOF", "flipped": "CRC", "absent": "No such", "database": "database 3", "large": "would evict"}
     for name, cause in causes.items():
         with pytest.raises(Refused, match=cause):
-            tool("restore", master.address, file, tmp_path / f"{name}.rdb", "--replace")
+            tool("restore", master.address, *[file] * (name != "large"), tmp_path / f"{name}.rdb", "--replace")
+    with pytest.raises(Refused, match="different values for 1 keys"):
+        tool("restore", master.address, file, tmp_path / "large.rdb", "--replace")
     master.call("CONFIG", "SET", "maxmemory", 0, "proto-max-bulk-len", "1mb")
     with pytest.raises(Refused, match="'b' is a string larger than proto-max-bulk-len"):
         tool("restore", master.address, tmp_path / "large.rdb", "--replace")
@@ -205,11 +207,11 @@ def test_replace_works_on_a_target_above_its_maxmemory(servers: Servers, file: P
     assert functions(target) == functions(servers.source)
 
 
-@pytest.mark.slow
-def test_an_empty_file_and_the_directory_of_an_append_only_file_are_refused(file: Path) -> None:
+@pytest.mark.ci
+def test_an_empty_file_and_the_directory_of_a_server_are_refused(file: Path) -> None:
     increment = file.with_name("appendonly.aof.1.incr.aof")
     increment.touch()
-    for path, cause in ((file.parent, "has an append-only file"), (increment, "is empty")):
+    for path, cause in ((file.parent, "is not a backup"), (increment, "is empty")):
         with pytest.raises(Refused, match=cause):
             tool("restore", "--check", path)
 
@@ -261,20 +263,31 @@ def test_a_backup_of_redis_cli_needs_the_file_of_each_master(servers: Servers, t
     with pytest.raises(Refused, match="lacks the file of the master h:1"):
         tool("restore", servers.target.address, tmp_path)
     file_with(servers.source, tmp_path / "redis-node-h-1-two.rdb", b="stray", c="moved meanwhile")
-    assert "in several files: 1" in tool("restore", servers.target.address, tmp_path)
+    tool("restore", servers.target.address, tmp_path)
     assert strings(servers.target) == {"b": "own", "c": "moved meanwhile"}
 
 
-@pytest.mark.slow
-def test_a_value_above_the_limit_of_a_request_goes_in_pieces(servers: Servers, tmp_path: Path) -> None:
+@pytest.mark.ci
+def test_a_value_above_the_limit_of_a_request_appears_only_when_it_is_complete(
+    servers: Servers, tmp_path: Path
+) -> None:
     source, target, rng = servers.source, servers.target, random.Random(1)
     run(source, [("RPUSH", "list", *(rng.randbytes(9000) for _ in range(130))), ("PEXPIREAT", "list", FAR_MS)])
     source.call("SET", "text", rng.randbytes(1 << 20))
     file = saved(source, tmp_path / "large.rdb")
     target.call("CONFIG", "SET", "proto-max-bulk-len", "1mb")
+    part = key_loader._temporary(Entry(0, b"list", b"", 0, None, 0)).key
+
+    def look_and_interrupt() -> None:
+        assert (target.call("EXISTS", "list"), target.call("LLEN", part)) == (0, 64)
+        interrupt()
+
     with pytest.raises(KeyboardInterrupt):
-        tool("restore", target.address, file, before=Before(b"RPUSH", b"list", interrupt, count=2))
-    assert target.call("LLEN", "list") == 64
+        tool("restore", target.address, file, before=Before(b"RPUSH", part, look_and_interrupt, count=2))
+    assert target.call("EXISTS", "list", part) == 0
+    with pytest.raises(Refused, match="evicted or deleted"):
+        tool("restore", target.address, file, before=Before(b"RPUSH", part, lambda: target.call("DEL", part), count=2))
+    run(target, [("RPUSH", part, "left by a killed run"), ("PEXPIREAT", part, FAR_MS)])
     tool("restore", target.address, file)
     assert target.call("DEBUG", "DIGEST") == source.call("DEBUG", "DIGEST")
     assert (target.call("PEXPIRETIME", "list"), target.call("PEXPIRETIME", "text")) == (FAR_MS, -1)
@@ -345,13 +358,13 @@ def test_keys_that_a_master_loses_with_the_connection_are_sent_again(
 # import
 
 
-@pytest.mark.slow
-def test_import_moves_to_a_cluster_and_copies_from_it(servers: Servers, file: Path) -> None:
+@pytest.mark.ci
+def test_import_copies_to_a_cluster_and_from_it(servers: Servers, file: Path) -> None:
     source, target, cluster = servers
     digest = source.call("DEBUG", "DIGEST")
     output = tool("import", cluster.nodes[0].address, "--cluster-from", source.address)
     assert "*** Importing 4 keys from DB 0" in output
-    assert source.call("DBSIZE") == 0
+    assert source.call("DEBUG", "DIGEST") == digest
     tool("import", target.address, "--from", cluster.nodes[1].address, "--copy")
     assert (target.call("DEBUG", "DIGEST"), target.call("PEXPIRETIME", "c")) == (digest, FAR_MS)
     assert functions(target) == functions(source)
@@ -366,42 +379,15 @@ def test_import_warns_once_of_a_newer_version(servers: Servers, file: Path, monk
     assert target.call("DEBUG", "DIGEST") == source.call("DEBUG", "DIGEST")
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("write", [("SET", "a", "later"), ("PEXPIREAT", "a", FAR_MS)])
-def test_a_write_at_the_source_before_the_deletion_arrives(servers: Servers, write: tuple[Any, ...]) -> None:
-    source, target, _ = servers
-    source.call("SET", "a", "first")
-    tool("import", target.address, "--from", source.address, before=Before(b"EVAL", b"a", lambda: source.call(*write)))
-    expected = (b"later", -1) if write[0] == "SET" else (b"first", FAR_MS)
-    assert (target.call("GET", "a"), target.call("PEXPIRETIME", "a")) == expected
-    assert source.call("DBSIZE") == 0
-
-
 @pytest.mark.slow
-def test_a_key_that_scan_repeats_keeps_its_last_value(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_key_that_scan_repeats_is_no_conflict(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     source, target, _ = servers
     monkeypatch.setattr(importing, "scan", lambda *_: iter([[b"a", b"a"], [b"a", b"b"]]))
     source.call("MSET", "a", "first", "b", "other")
-    write = Before(b"EVAL", b"a", lambda: source.call("SET", "a", "later"))
-    output = tool("import", target.address, "--from", source.address, "--replace", before=write)
-    assert (strings(source), strings(target)) == ({}, {"a": "later", "b": "other"})
+    write = Before(b"RESTORE", b"a", lambda: source.call("SET", "a", "later"))
+    output = tool("import", target.address, "--from", source.address, before=write)
+    assert strings(target) == {"a": "first", "b": "other"}
     assert "Imported 2 keys" in output
-
-
-@pytest.mark.slow
-def test_a_key_that_is_read_ahead_arrives_with_its_last_value(
-    servers: Servers, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    source, target, _ = servers
-    monkeypatch.setattr(importing, "scan", lambda *_: iter([[b"a"], [b"b"]]))
-    run(source, [("MSET", "a", 1, "b", "first"), ("CONFIG", "RESETSTAT")])
-
-    def change() -> None:
-        assert b"cmdstat_dump:calls=2," in source.call("INFO", "commandstats")
-        source.call("SET", "b", "later")
-
-    tool("import", target.address, "--from", source.address, before=Before(b"EVAL", b"a", change))
-    assert (strings(source), strings(target)) == ({}, {"a": "1", "b": "later"})
 
 
 @pytest.mark.slow
@@ -409,20 +395,8 @@ def test_import_from_a_server_that_tells_only_the_time_left(servers: Servers, mo
     source, target, _ = servers
     monkeypatch.setattr(importing, "release", lambda _info: (6, 2))
     source.call("SET", "a", 1, "PXAT", FAR_MS)
-    shorten = Before(b"EVAL", b"PTTL", lambda: source.call("PEXPIREAT", "a", FAR_MS // 2))
-    tool("import", target.address, "--from", source.address, before=shorten)
-    assert source.call("DBSIZE") == 0
-    assert target.call("PEXPIRETIME", "a") == pytest.approx(FAR_MS // 2, abs=60_000)
-
-
-@pytest.mark.slow
-def test_import_names_what_else_happens_at_the_source(servers: Servers) -> None:
-    source, target, _ = servers
-    source.call("SET", "a", 1)
-    output, rename = io.StringIO(), Before(b"EVAL", b"a", lambda: source.call("RENAME", "a", "b"))
-    with pytest.raises(Refused, match="still at the source"):
-        tool("import", target.address, "--from", source.address, before=rename, out=output)
-    assert "'a' was deleted at the source" in output.getvalue()
+    tool("import", target.address, "--from", source.address)
+    assert target.call("PEXPIRETIME", "a") == pytest.approx(FAR_MS, abs=60_000)
 
 
 @pytest.mark.ci
@@ -432,9 +406,9 @@ def test_import_overwrites_only_with_replace(servers: Servers) -> None:
     target.call("MSET", "a", "old", "b", "same")
     with pytest.raises(Refused, match="'a': BUSYKEY"):
         tool("import", target.address, "--from", source.address)
-    assert (strings(source), strings(target)) == ({"a": "new"}, {"a": "old", "b": "same"})
+    assert strings(target) == {"a": "old", "b": "same"}
     tool("import", target.address, "--from", source.address, "--replace")
-    assert (strings(source), strings(target)) == ({}, {"a": "new", "b": "same"})
+    assert strings(source) == strings(target) == {"a": "new", "b": "same"}
     with pytest.raises(Refused, match="belongs to the source and to the target"):
         tool("import", target.address, "--from", f"localhost:{target.port}", "--replace")
 
@@ -453,9 +427,8 @@ def test_import_logs_in_and_keeps_keys_that_the_target_would_evict(servers: Serv
         tool("import", target.address, "--from", source.address, "--from-user", "app", "--from-pass", "wrong")
     url, used = f"redis://app:word@{source.address}/2", int(target.info("memory")["used_memory"])
     target.call("CONFIG", "SET", "maxmemory", used + 500_000, "maxmemory-policy", "allkeys-lru")
-    for words in ((), ("--copy",)):
-        with pytest.raises(Refused, match="would evict"):
-            tool("import", target.address, "--from", url, *words)
+    with pytest.raises(Refused, match="would evict"):
+        tool("import", target.address, "--from", url)
     target.call("CONFIG", "SET", "maxmemory", 0)
     tool("import", target.address, "--from", url)
     assert target.call("STRLEN", "a") == 3_000_000

@@ -65,12 +65,10 @@ def test_a_server_with_an_aof_starts_once_from_the_backup_and_its_former_files_s
     ("slots", "file", "advice"),
     [
         ("0-7999", "low", ""),
-        ("0-7999", "all", "--slots 8000-16383 --overwrite"),
-        ("0-16383", "low", "If they have moved here"),
         ("0-16383", "databases", "database 2"),
     ],
 )
-def test_it_says_what_to_do_about_moved_slots_and_other_databases(
+def test_offline_restore_names_other_databases(
     backups: Path, tmp_path: Path, slots: str, file: str, advice: str
 ) -> None:
     output = tool("restore", "--offline", cluster_directory(tmp_path, slots), backups / f"{file}.rdb")
@@ -88,6 +86,8 @@ def test_it_says_what_to_do_about_moved_slots_and_other_databases(
         ("0-16383", "", "cut", "Cannot use"),
         ("0-16383", "", "missing", "missing.rdb"),
         ("8000-16383", "", "low", "No key of"),
+        ("0-7999", "", "all", "had other slots"),
+        ("0-16383", "", "low", "had other slots"),
         ("0-16383", "vars durableShard x\n", "all", "durable"),
     ],
 )

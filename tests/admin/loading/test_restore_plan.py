@@ -131,7 +131,7 @@ def test_one_end_of_an_open_slot_does_not_cover_it(two: ClusterFixture, backup: 
 def test_a_skipped_bare_file_costs_no_key(two: ClusterFixture, backup: Path, words: tuple[str, ...]) -> None:
     (backup / "manifest.json").unlink()
     os.truncate(backup / "shard-2.rdb", 300)
-    tool("restore", two.nodes[0].address, backup, "--replace", "--skip-unreadable", *words)
+    tool("restore", two.nodes[0].address, *sorted(backup.glob("*.rdb")), "--replace", "--skip-unreadable", *words)
     assert texts(two) == {key: "old" if is_low(key) else "new" for key in KEYS} | {"a": "new", "b": "new"}
 
 
@@ -391,8 +391,7 @@ def test_import_refuses_a_source_whose_cluster_is_down(singles: list[Server]) ->
             tool(*words, before=Before("CLUSTER", "INFO", stop_serving))
 
 
-@pytest.mark.parametrize("words", [(), ("--copy",)], ids=["move", "copy"])
-def test_import_names_a_source_that_has_restarted(singles: list[Server], words: tuple[str, ...]) -> None:
+def test_import_names_a_source_that_has_restarted(singles: list[Server]) -> None:
     with OurNode(save="") as source:
         source.call("SET", "a", 1)
 
@@ -401,7 +400,7 @@ def test_import_names_a_source_that_has_restarted(singles: list[Server], words: 
             source.start()
 
         with pytest.raises(Refused, match=f"{source.address} has restarted"):
-            tool("import", singles[1].address, "--from", source.address, *words, before=Before(b"DUMP", b"a", crash))
+            tool("import", singles[1].address, "--from", source.address, before=Before(b"DUMP", b"a", crash))
 
 
 @pytest.mark.parametrize("command", ["restore", "import"])

@@ -1,8 +1,9 @@
-"""A master without replicas, whose Sentinels name an address that the CLI cannot reach, as behind a port forward."""
+"""A master whose Sentinels name an address that the CLI cannot reach, as behind a port forward."""
 
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Mapping
 
 import attrs
@@ -41,14 +42,17 @@ class FakeLink:
         pass
 
 
-def check_of(named: str, clients: Reply = CLIENTS, **announced: bytes) -> StaleMasterCheck:
+def check_of(
+    named: str, clients: Reply = CLIENTS, forbidden: str = "-", channels: int = 1, **announced: bytes
+) -> StaleMasterCheck:
     """Return the check of a target whose Sentinels name ``host,port``."""
     replies: dict[str, list[Reply]] = {
-        "INFO": [b"run_id:1\r\ntcp_port:6379"],
+        "INFO": [b"run_id:1\r\ntcp_port:6379\r\npubsub_channels:%d" % channels],
         "PUBSUB NUMSUB": [[b"hello", 1]],
         "SUBSCRIBE": [[b"subscribe"], [b"message", b"hello", f"10.0.0.9,26379,id,1,main,{named},1".encode()]],
         "CLIENT LIST": [clients],
     }
+    replies = {start: reply for start, reply in replies.items() if not re.search(forbidden, start)}
     for name, value in announced.items():
         replies[f"CONFIG GET replica-announce-{name}"] = [[f"replica-announce-{name}".encode(), value]]
 
@@ -63,8 +67,8 @@ def check_of(named: str, clients: Reply = CLIENTS, **announced: bytes) -> StaleM
     return KeyRouter(context, FORWARD, Credentials()).stale_check
 
 
-def reason_to_wait(named: str, clients: Reply = CLIENTS, **announced: bytes) -> str:
-    return check_of(named, clients, **announced).reason_to_wait(FORWARD, {}, 0)
+def confirm(named: str, clients: Reply = CLIENTS, **announced: bytes) -> None:
+    check_of(named, clients, "-", 1, **announced).require_confirmation()
 
 
 def test_replica_that_was_listed_twice_is_named_when_one_of_its_links_ends() -> None:
@@ -76,12 +80,12 @@ def test_replica_that_was_listed_twice_is_named_when_one_of_its_links_ends() -> 
 
 @pytest.mark.parametrize("named", ["10.0.0.1,6379", "fd00::1,6379"])
 def test_the_target_is_known_by_the_address_at_which_its_sentinels_are_connected(named: str) -> None:
-    assert reason_to_wait(named) == ""
+    confirm(named)
 
 
 def test_the_target_is_known_by_the_address_that_it_announces() -> None:
-    assert reason_to_wait("pod.invalid,6379", ip=b"pod.invalid", port=b"0") == ""
-    assert reason_to_wait("pod.invalid,7000", ip=b"pod.invalid", port=b"7000") == ""
+    confirm("pod.invalid,6379", ip=b"pod.invalid", port=b"0")
+    confirm("pod.invalid,7000", ip=b"pod.invalid", port=b"7000")
 
 
 @pytest.mark.parametrize(
@@ -90,9 +94,19 @@ def test_the_target_is_known_by_the_address_that_it_announces() -> None:
 )
 def test_an_unknown_address_that_does_not_answer_proves_no_failover(named: str, clients: Reply) -> None:
     with pytest.raises(Refused, match=r"unclear whether that is the target.*No route to host"):
-        reason_to_wait(named, clients)
+        confirm(named, clients)
 
 
 def test_another_server_at_the_named_address_has_replaced_the_target() -> None:
     with pytest.raises(Refused, match="That server may lack the keys"):
-        reason_to_wait("other.invalid,6379")
+        confirm("other.invalid,6379")
+
+
+@pytest.mark.parametrize("forbidden", ["SUBSCRIBE", "SUB"])
+def test_a_target_whose_sentinels_the_user_may_not_hear_is_refused(forbidden: str) -> None:
+    with pytest.raises(Refused, match="none has confirmed"):
+        check_of("10.0.0.1,6379", forbidden=forbidden).require_confirmation()
+
+
+def test_a_target_without_subscribers_needs_no_permission_for_pubsub() -> None:
+    check_of("10.0.0.2,6379", forbidden="SUB", channels=0).require_confirmation()

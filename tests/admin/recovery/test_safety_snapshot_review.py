@@ -145,15 +145,6 @@ def test_overwrite_takes_all_values_of_the_file_and_deletes_no_key(
     assert single.call("MGET", "both", "only-file", "only-own") == [b"file", b"file", b"own"]
 
 
-def test_the_directory_of_a_node_is_restored_without_its_safety_snapshots(
-    source: Server, single: Server, tmp_path: Path
-) -> None:
-    source.call("SET", "a", "old"), saved(source, tmp_path / NAME)
-    source.call("SET", "a", "new"), saved(source, tmp_path / "dump.rdb")
-    assert f"{NAME} is ignored" in tool("restore", single.address, tmp_path)
-    assert single.call("GET", "a") == b"new"
-
-
 def test_a_kept_append_only_file_is_compared_and_restored(
     single: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
