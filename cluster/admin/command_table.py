@@ -244,7 +244,7 @@ def _shutdown_options(parser: argparse.ArgumentParser) -> None:
 
 def _hand_over_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--allow-differences", action="store_true", help="accept lost users, weaker persistence and too little memory"
+        "--allow-differences", action="store_true", help="accept other users and settings, and too little memory"
     )
     json_option(parser)
 

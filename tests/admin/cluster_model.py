@@ -110,6 +110,9 @@ class ModelNode:
             fields |= {f"db{index}": f"keys={len(keys)},expires=0,avg_ttl=0"} if keys else {}
         return _as_info(fields | self.info)
 
+    def do_bgsave(self, _command: Sequence[bytes]) -> Reply:
+        return b"Background saving started"
+
     def do_dbsize(self, _command: Sequence[bytes]) -> Reply:
         return len(self.database)
 
@@ -273,7 +276,9 @@ class ModelNode:
         del self.known[command[2].decode()]
         return b"OK"
 
-    def do_cluster_reset(self, _command: Sequence[bytes]) -> Reply:
+    def do_cluster_reset(self, command: Sequence[bytes]) -> Reply:
+        if command[2:] == [b"PUBSUB"]:
+            return b"OK"
         self.known, self.owners, self.master_id = {self.node_id: self}, {}, None
         return b"OK"
 

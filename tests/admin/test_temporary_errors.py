@@ -283,6 +283,12 @@ def find_unknown_type(_view: ClusterView, node: ClusterNode) -> object:
     return migration_checks._key_of_unknown_type(node, {"redis_version": "8.8.0"}, set(range(16384)))
 
 
+def single_router_of(node: ClusterNode) -> KeyRouter:
+    router = router_of(node)
+    router.is_cluster = False
+    return router
+
+
 CHECKS: list[tuple[str, Callable[[ClusterView, ClusterNode], object]]] = [
     ("FT._LIST", lambda _, node: read_indexes(node.link)),
     ("CONFIG GET aclfile", lambda _, node: save_changes(node.link, has_settings=False, has_users=True)),
@@ -295,7 +301,7 @@ CHECKS: list[tuple[str, Callable[[ClusterView, ClusterNode], object]]] = [
     ("CLUSTER INFO", lambda _, node: durable_shards.wait_for_change(None, node, set(), set())),
     ("CLUSTER INFO", lambda _, node: durable_shards.check_key_by_key(node, "", "")),
     ("CLUSTER INFO", lambda _, node: router_of(node).stale_check._has_stepped_down(node.address)),
-    ("PUBSUB", lambda _, node: router_of(node).stale_check.require_confirmation()),
+    ("PUBSUB", lambda _, node: single_router_of(node).stale_check.require_confirmation()),
     *((start, find_expiring_field) for start in ("SCAN", "HSCAN", "HPTTL")),
     *((start, find_unknown_type) for start in ("MODULE", "TYPE")),
 ]

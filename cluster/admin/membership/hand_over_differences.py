@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from cluster.admin.cli_context import Context
@@ -14,6 +15,7 @@ from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
 from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
 from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_libraries_if_any, read_settings, read_users
+from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode
@@ -22,6 +24,21 @@ from cluster.admin.printable import printable_name
 T = TypeVar("T")
 Settings: TypeAlias = Mapping[str, str]
 _SYNCS: Final = {"no": 0, "everysec": 1, "always": 2}
+_ALL_EVENTS: Final = "g$lshzxetd"
+_PROTECTIONS: Final = (
+    "stop-writes-on-bgsave-error",
+    "replica-ignore-maxmemory",
+    "cluster-allow-reads-when-down",
+    "cluster-allow-pubsubshard-when-down",
+)
+
+
+def _is_on(name: str, settings: Settings) -> bool:
+    return settings[name] == "yes"
+
+
+def _number(name: str, settings: Settings) -> int:
+    return int(settings[name])
 
 
 def _never_evicts(settings: Settings) -> bool:
@@ -36,8 +53,22 @@ _SAFETY: Final[Mapping[str, Callable[[Settings], int]]] = {
     "min-replicas-to-write": lambda settings: int(settings["min-replicas-to-write"]),
     "maxmemory": _never_evicts,
     "maxmemory-policy": _never_evicts,
+    "no-appendfsync-on-rewrite": lambda settings: settings["no-appendfsync-on-rewrite"] == "no",
+    "cluster-require-full-coverage": lambda settings: settings["cluster-require-full-coverage"] == "no",
+    **{name: partial(_is_on, name) for name in _PROTECTIONS},
+    **{name: partial(_number, name) for name in ("proto-max-bulk-len", "client-query-buffer-limit")},
 }
-"""The directives that keep data. A node with a greater number loses less."""
+"""The directives that keep data or let requests succeed. A node with a greater number does that better."""
+
+
+def _changes_results(name: str, before: Settings, after: Settings) -> bool:
+    """Return whether clients lose something if a directive changes its value."""
+    if name == "notify-keyspace-events":
+        old, new = (set(settings[name].replace("A", _ALL_EVENTS)) for settings in (before, after))
+        return not old.isdisjoint("KE") and not old <= new
+    if name == "cluster-preferred-endpoint-type" or (name == "maxmemory-policy" and after.get("maxmemory") != "0"):
+        return True
+    return name in _SAFETY and _SAFETY[name](after) < _SAFETY[name](before)
 
 
 class Pair(NamedTuple):
@@ -60,11 +91,12 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
         old, new = pair.old, pair.new
         settings, users = _weaker_settings(context, old, new), _lost_users(context, old, new)
         texts = [*settings.values(), *users.values(), *_lost_code(context, pair)]
-        texts += _lost_indexes(context, pair, unproven)
+        texts += [*_lost_indexes(context, pair, unproven), *_lost_at_restart(old, new)]
+        if has_plain_port(read_info(old.link)) and not has_plain_port(read_info(new.link)):
+            texts.append("has no cluster-plain-port, so standalone clients cannot use it")
         losses += [f"{new.address} {text}" for text in texts]
         for option, names in (("--setting", settings), ("--acl-user", users)):
             commands += [copy_command(old.address, [new.address], option, names)] if any(names) else []
-        _warn_of_unsaved(context, new)
     losses = [printable_name(loss) for loss in losses]
     if losses and not allow:
         advice = "".join(f"\n  {command}" for command in commands)
@@ -90,7 +122,7 @@ def require_same_persistence(context: Context, master: ClusterNode, successor: C
 
 
 def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
-    """Return a description of each directive with which ``new`` loses more data. Warn of other differences."""
+    """Return a description of each directive with which ``new`` loses data or results. Warn of other differences."""
     before, after = _settings_of(context, old), _settings_of(context, new)
     differing = [
         setting.name
@@ -100,8 +132,8 @@ def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> di
     ]
     weaker = {
         name: f"has {name} '{after[name]}' instead of '{before[name]}'"
-        for name, safety in _SAFETY.items()
-        if name in differing and safety(after) < safety(before)
+        for name in differing
+        if _changes_results(name, before, after)
     }
     if shortage := memory_shortage(read_info(old.link, "memory"), read_info(new.link, "memory")):
         weaker["maxmemory"] = shortage
@@ -190,9 +222,13 @@ def _settings_of(context: Context, node: ClusterNode) -> Settings:
     return {name: value for name, value in shown.items() if value is not None}
 
 
-def _warn_of_unsaved(context: Context, new: ClusterNode) -> None:
-    """Warn if the new node is equal to the old one only until its next start. Only Hashslot tells that."""
-    info = read_info(new.link, "unsaved")
-    names = [name for name in info.get("unsaved_directives", "").split(",") if name in _SAFETY]
-    if names := names + ["users"] * (info.get("unsaved_users") == "1"):
-        context.console.warn(f"   [WARNING] {new.address}: a restart undoes its changes of {', '.join(names)}")
+def _lost_at_restart(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
+    """Describe what the new node has only until its next start, unlike the old one. Only Hashslot tells that."""
+    if names := _unsaved(new) - _unsaved(old):
+        yield f"would undo its changes of {', '.join(sorted(names))} at a restart, so save them in its configuration"
+
+
+def _unsaved(node: ClusterNode) -> set[str]:
+    info = read_info(node.link, "unsaved")
+    names = {name for name in info.get("unsaved_directives", "").split(",") if name in ("appendonly", "save")}
+    return names | {"users"} if info.get("unsaved_users") == "1" else names

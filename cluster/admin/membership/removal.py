@@ -15,7 +15,7 @@ from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
-from cluster.admin.membership.forget import forget
+from cluster.admin.membership.forget import end_subscriptions, forget
 from cluster.admin.membership.read_back import require_forgotten
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.lookup import find_node_id
@@ -78,6 +78,7 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     elif all(outcomes):
         console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
         call(node.link, "CLUSTER", "RESET", "SOFT")
+        end_subscriptions(context, node)
     _report_unreachable(
         context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members]
     )

@@ -23,6 +23,7 @@ from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.additions import configure_replica
 from cluster.admin.membership.data_checks import require_fit, require_no_sole_writes, require_other_copy
+from cluster.admin.membership.forget import end_subscriptions
 from cluster.admin.membership.hand_over import HandOver
 from cluster.admin.membership.hand_over_differences import require_same_persistence
 from cluster.admin.membership.removal import delete_node
@@ -261,6 +262,7 @@ class _Shrinking:
             self._wait_for_replicas(master, self._plan.shards[node.master_id or node.node_id])
         self._require_spare(node)
         call(node.link, "CLUSTER", "RESET", "SOFT")
+        end_subscriptions(self._context, node)
         self._leaving.remove(node)
         self._hand_over.nodes.remove(node)
         self._forget(node)

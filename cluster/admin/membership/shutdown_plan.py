@@ -17,6 +17,8 @@ from cluster.shell_commands import cli_command
 
 _CHOOSE_FILES: Final = frozenset({"appendonly", "dir", "dbfilename"})
 """The directives that decide which files a start loads, and that CONFIG SET can change."""
+_KEEP_DATA: Final = frozenset({"appendfsync", "save", "maxmemory", "maxmemory-policy"})
+"""The further directives whose former values can cost keys after a start."""
 _BUSY: Final = (
     ("loading", "1", "is loading its data"),
     ("async_loading", "1", "is loading its data"),
@@ -81,10 +83,10 @@ def unsaved_changes(reports: Sequence[Report]) -> Iterator[Blocker]:
     """Find the nodes whose start would load other files or other users than the present ones."""
     rewrite = cli_command("call", reports[0].address, "CONFIG", "REWRITE")
     for report in reports:
-        if names := sorted(report.unsaved & _CHOOSE_FILES):
+        if names := sorted(report.unsaved & (_CHOOSE_FILES | _KEEP_DATA)):
             yield Blocker(
-                f"a restart of {report.address} would use a different value of {' and '.join(names)}, and could load "
-                "old data",
+                f"a restart of {report.address} would use a different value of {' and '.join(names)}, and could "
+                + ("load old data" if _CHOOSE_FILES.intersection(names) else "lose keys"),
                 "Give such directives their configured values with CONFIG SET. Or save the current values, unless the "
                 "command line sets them:\n"
                 f"  {rewrite}\nOr change the configuration yourself, and add --allow-unsaved.",
@@ -113,7 +115,7 @@ def cautions(reports: Sequence[Report]) -> Iterator[str]:
         if report.migrations_error is not None:
             text = "does not let this user list atomic slot migrations, so the stop may interrupt one"
             texts.setdefault(text, []).append(report)
-        if names := sorted(report.unsaved - _CHOOSE_FILES):
+        if names := sorted(report.unsaved - _CHOOSE_FILES - _KEEP_DATA):
             texts.setdefault(f"will lose the change of {', '.join(names)}", []).append(report)
     for text, concerned in texts.items():
         if concerned:

@@ -35,7 +35,8 @@ def require_saved(context: Context, successor: ClusterNode) -> None:
         # After a full sync, the append-only file has the data only when its first rewrite is complete.
         info = _wait_until_idle(context, successor)
         has_failed = "err" in (info.get("aof_last_bgrewrite_status"), info.get("aof_last_write_status"))
-    elif read_setting(successor.link, "save") != "" and _start_snapshot(context, successor):
+    elif read_setting(successor.link, "save") != "":
+        _start_snapshot(context, successor)
         has_failed = _wait_until_idle(context, successor).get("rdb_last_bgsave_status") == "err"
     else:
         return
@@ -45,19 +46,20 @@ def require_saved(context: Context, successor: ClusterNode) -> None:
         )
 
 
-def _start_snapshot(context: Context, node: ClusterNode) -> bool:
-    """Begin a snapshot after any that is running. Warn and return False if the node does not allow BGSAVE."""
+def _start_snapshot(context: Context, node: ClusterNode) -> None:
+    """Begin a snapshot after any that is running. Raises Refused if the node does not allow BGSAVE."""
     _wait_until_idle(context, node)
     try:
         call(node.link, "BGSAVE")
     except ReplyError as error:
         if error.text.startswith(("NOPERM", "ERR unknown command")):
-            context.console.warn(f"*** {node.address} refuses BGSAVE, so its snapshot may be older than its master's.")
-            return False
+            raise Refused(
+                f"[ERR] {node.address} refuses BGSAVE, so it does not take over with an old snapshot.",
+                hint="Allow that command, or give the node an append-only file.",
+            ) from None
         if "in progress" not in error.text:  # Otherwise a save point has just begun one.
             raise
     context.console.info(f">>> Waiting until {node.address} has saved its data")
-    return True
 
 
 def _wait_until_idle(context: Context, node: ClusterNode) -> Mapping[str, str]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
 from typing import Final
 
 import attrs
@@ -17,13 +16,16 @@ from cluster.acl.passwords import hash_password, matches
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import read_info
 from cluster.admin.errors import NodeError, Refused
-from cluster.admin.nodes.node_config import read_named_settings, read_users
+from cluster.admin.nodes.node_config import read_named_settings, read_users, redis_cli
 from cluster.admin.nodes.peer_address import peer_address
 from cluster.admin.nodes.user_rules import meaning
 from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.shell_commands import Placeholder
 
 _CONNECT_TIMEOUT_MS: Final = 3000
 """A replica that can connect to its master does so within this time. It tries once a second."""
+FIRST_SYNC_MS: Final = 30_000
+"""The same for a new replica, whose master may be busy with other new ones."""
 _POLL_MS: Final = 100
 _SETTINGS: Final = ("masterauth", "masteruser", "requirepass", "tls-replication", "port", "tls-port")
 UNLISTED_SETTINGS: Final = ("cluster-share-users", "cluster-members", "tls-auth-clients-user")
@@ -95,12 +97,8 @@ def _read_access(node: ClusterNode) -> Access:
 
 def is_connected(replica: ClusterNode, master: ClusterNode) -> bool:
     """Return whether the replica is in sync, in a full sync, or waiting for one."""
-    return read_info(replica.link, "replication").get("master_sync_in_progress") == "1" or _is_accepted(replica, master)
-
-
-def _is_accepted(replica: ClusterNode, master: ClusterNode) -> bool:
-    """Return whether the replica has certainly logged in. Redis also reports a sync while it awaits the refusal."""
-    if read_info(replica.link, "replication").get("master_link_status") == "up":
+    info = read_info(replica.link, "replication")
+    if info.get("master_link_status") == "up" or info.get("master_sync_in_progress") == "1":
         return True
     # A replica that is online is another one: the nodes of several machines often have the same port.
     waiting = [text for text in read_info(master.link, "replication").values() if ",state=online" not in text]
@@ -108,11 +106,10 @@ def _is_accepted(replica: ClusterNode, master: ClusterNode) -> bool:
     return any(f",port={port}," in text for text in waiting for port in ports)
 
 
-def warn_of_obstacles(context: Context, pairs: Sequence[tuple[ClusterNode, ClusterNode]]) -> None:
-    """Warn of each replica that cannot sync from its master. ``pairs`` have the replica first.
-
-    A script may set the password afterwards, so this is no failure.
-    """
+def report_obstacles(
+    context: Context, pairs: Sequence[tuple[ClusterNode, ClusterNode]], wait_ms: int = _CONNECT_TIMEOUT_MS
+) -> list[str]:
+    """Print and return an error for each replica that cannot sync from its master. ``pairs`` have the replica first."""
     causes: dict[ClusterNode, str] = {}
     for replica, master in context.console.track("Asking the replicas", pairs):
         with contextlib.suppress(NodeError):  # The other checks report a node that fails.
@@ -129,19 +126,23 @@ def warn_of_obstacles(context: Context, pairs: Sequence[tuple[ClusterNode, Clust
         waiting[:] = filter(is_unconnected, waiting)
         return not waiting
 
-    context.wait_until(are_connected, _CONNECT_TIMEOUT_MS, _POLL_MS)
+    context.wait_until(are_connected, wait_ms, _POLL_MS)
     causes |= {replica: "it is not connected, and its log says why" for replica, _ in waiting}
-    for replica, master in pairs:
-        if cause := causes.get(replica):
-            context.console.warn(f"[WARNING] {_describe(replica, master, cause)}.")
+    errors = [f"[ERR] {_describe(*pair, cause)}." for pair in pairs if (cause := causes.get(pair[0]))]
+    for error in errors:
+        context.console.error(error)
+    return errors
 
 
-def require_no_obstacles(context: Context, pairs: Iterable[tuple[ClusterNode, ClusterNode]]) -> None:
-    """Raise Refused if a replica is unconnected and cannot connect, for a step that would wait for its sync in vain."""
+def require_no_obstacles(pairs: Iterable[tuple[ClusterNode, ClusterNode]]) -> None:
+    """Raise Refused if the settings show that a node could not sync from the master that it is to get."""
     for replica, master in pairs:
-        cause = sync_obstacle(_read_access(replica), _read_access(master))
-        if cause and not context.wait_until(partial(_is_accepted, replica, master), _CONNECT_TIMEOUT_MS, _POLL_MS):
-            raise Refused(f"[ERR] {_describe(replica, master, cause)}.")
+        if cause := sync_obstacle(_read_access(replica), _read_access(master)):
+            command = redis_cli(replica.address, "CONFIG", "SET", "masterauth", Placeholder("password"))
+            hint = f"Each node can become a replica, so set it on all, also in their files:\n  {command}"
+            raise Refused(
+                f"[ERR] {_describe(replica, master, cause)}. Nothing was changed.", hint * ("masterauth" in cause)
+            )
 
 
 def _describe(replica: ClusterNode, master: ClusterNode, cause: str) -> str:

@@ -393,25 +393,39 @@ def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|reset")
 def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
-    """Handle CLUSTER RESET [HARD|SOFT]."""
+    """Handle CLUSTER RESET [HARD|SOFT|PUBSUB]. The last is for a removed node that still redirects clients."""
     operations = cluster_operations(client)
     match [word.lower() for word in argv[2:]]:
         case [] | [b"soft"]:
             hard = False
         case [b"hard"]:
             hard = True
+        case [b"pubsub"]:
+            _end_subscriptions(client)
+            return OK
         case [_]:
             raise CommandError(errors.SYNTAX)
         case _:
             raise subcommand_syntax_error(argv)
     refuse_during_migration(client)
+    had_peers = len(cluster_state(client).nodes) > 1
     carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
+    if had_peers:
+        _end_subscriptions(client)
     client.server.ledger_records.shard_left()
     if client.server.sharing is not None:
         client.server.sharing.cluster_left()
     if client.server.events is not None:
         client.server.events.clear()
     return OK
+
+
+def _end_subscriptions(client: Session) -> None:
+    """Disconnect the subscribers of a node that has left its cluster, so that they subscribe where messages arrive."""
+    cluster_state(client).has_left_cluster = True
+    for session in list(client.server.sessions.by_id.values()):
+        if session.client_type() == "pubsub":
+            client.server.sessions.close(session, after_reply=session is client)
 
 
 # --- epochs and nodes.conf -------------------------------------------------------------------------------------------

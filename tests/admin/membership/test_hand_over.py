@@ -424,3 +424,40 @@ def test_the_new_node_with_the_lowest_priority_replaces_the_master() -> None:
     pairs = pair_nodes(old, [Newcomer("far", "a", 10), Newcomer("near", "b", 0)])
 
     assert [pair.new_id for pair in pairs] == ["near", "far"]
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new", "is_refused"),
+    [
+        ("notify-keyspace-events", "xE", "", True),
+        ("notify-keyspace-events", "xE", "AKE", False),
+        ("notify-keyspace-events", "x", "", False),
+        ("maxmemory-policy", "volatile-lru", "allkeys-lru", True),
+        ("proto-max-bulk-len", "2000000", "1999999", True),
+        ("proto-max-bulk-len", "2000000", "2000001", False),
+        ("cluster-require-full-coverage", "no", "yes", True),
+        ("cluster-allow-reads-when-down", "yes", "no", True),
+        ("cluster-preferred-endpoint-type", "hostname", "ip", True),
+        ("repl-timeout", "60", "30", False),
+    ],
+)
+def test_hand_over_refuses_settings_that_change_results(name: str, old: str, new: str, is_refused: bool) -> None:
+    cluster = six_nodes()
+    cluster.nodes[3].settings[name], cluster.nodes[9].settings[name] = old, new
+    if is_refused:
+        with pytest.raises(Refused, match=f"has {name} '{new}' instead of") as refusal:
+            run(cluster, f"{OLD[3]}={NEW[3]}")
+        assert f"copy-config {OLD[3]} {NEW[3]} --setting={name}" in refusal.value.hint
+    else:
+        assert run(cluster, f"{OLD[3]}={NEW[3]}")[0]
+
+
+@pytest.mark.parametrize(
+    ("info", "command"),
+    [({"hashslot_version": "0.9.0"}, b"CLUSTER RESET PUBSUB"), ({"pubsub_patterns": 1}, b"CLIENT KILL TYPE pubsub")],
+)
+def test_hand_over_disconnects_the_subscribers_of_an_old_node(info: dict[str, object], command: bytes) -> None:
+    cluster = six_nodes()
+    cluster.nodes[3].info, cluster.nodes[3].replies = info, {"CLIENT KILL": 1}
+    assert run(cluster, f"{OLD[3]}={NEW[3]}")[0]
+    assert (OLD[3], command.split()) in cluster.trace

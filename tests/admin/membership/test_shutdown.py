@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import signal
 from collections.abc import Callable, Sequence
 
 import attrs
@@ -49,8 +48,7 @@ class Stoppable:
             for index in range(6)
         ]
         self.on_pause: Callable[[], None] = lambda: None
-        self.on_setting: Callable[[str], None] = lambda _value: None
-        self.orders_at_first_answer = 0
+        self.orders_at_first_answer = self.saves_in_pause = 0
         execute, receive = ModelNode.execute, ModelLink.receive
 
         def receive_or_close(link: ModelLink, timeout_s: float = 1.0) -> Reply:
@@ -78,9 +76,9 @@ class Stoppable:
                 return [name.encode(), process.settings[name].encode()]
             case ["CONFIG", "SET", name, value]:
                 process.settings[name] = value
-                self.on_setting(value)
             case ["BGSAVE"]:
                 process.info["rdb_last_bgsave_status"] = "ok" if process.can_save else "err"
+                self.saves_in_pause += self.paused == [0, 1, 2]
             case ["CLIENT", order, *_]:
                 process.is_paused = order == "PAUSE"
                 self.on_pause()
@@ -174,13 +172,22 @@ def test_a_node_that_does_not_answer_is_an_obstacle(nodes: Stoppable) -> None:
     assert nodes.down == [5]
 
 
-@pytest.mark.slow
-def test_a_failed_trial_does_not_make_a_node_refuse_writes(nodes: Stoppable) -> None:
-    nodes.processes[1].can_save = False
-    with pytest.raises(Refused):
+def test_every_node_confirms_a_snapshot_while_writes_are_paused(nodes: Stoppable) -> None:
+    assert nodes.run() and nodes.saves_in_pause == 6
+
+
+@pytest.mark.parametrize("cause", ["cannot save", "keeps getting writes", "NOPERM"])
+def test_shutdown_without_a_confirmed_snapshot_stops_no_node_and_changes_no_setting(
+    nodes: Stoppable, cause: str
+) -> None:
+    process = nodes.processes[1]
+    process.can_save = cause != "cannot save"
+    process.info["rdb_changes_since_last_save"] = str(int(cause == "keeps getting writes"))
+    process.refuses = {"BGSAVE": cause} if cause == "NOPERM" else {}
+    with pytest.raises(Refused, match=cause):
         nodes.run()
-    assert [process.settings[STOPS_WRITES] for process in nodes.processes] == ["yes", "no", *["yes"] * 4]
-    assert f"redis-cli -h 10.0.0.2 -p 7000 CONFIG SET {STOPS_WRITES} yes" in nodes.person.complaints
+    assert not nodes.down and not nodes.paused
+    assert {process.settings[STOPS_WRITES] for process in nodes.processes} == {"yes"}
 
 
 def test_an_atomic_migration_is_awaited(nodes: Stoppable) -> None:
@@ -206,23 +213,6 @@ def test_ctrl_c_ends_the_pause(nodes: Stoppable) -> None:
     with pytest.raises(KeyboardInterrupt):
         nodes.run()
     assert not nodes.down and not nodes.paused
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_during_the_trial_restores_the_setting(nodes: Stoppable, number: signal.Signals) -> None:
-    def interrupt(value: str) -> None:
-        if value == "no":  # The CLI has not read the reply yet.
-            signal.raise_signal(number)
-
-    nodes.on_setting = interrupt
-    previous = signal.signal(number, lambda *_: None)
-    try:
-        with pytest.raises(KeyboardInterrupt):
-            nodes.run()
-    finally:
-        signal.signal(number, previous)
-    assert not nodes.down and {process.settings[STOPS_WRITES] for process in nodes.processes} == {"yes"}
 
 
 @pytest.mark.slow

@@ -7,7 +7,6 @@ from hashlib import sha256
 import pytest
 
 from tests.admin.decisions import (
-    ANY,
     MEMBERS,
     Row,
     State,
@@ -71,34 +70,15 @@ def doctor(*states: State, contact: str = "A") -> tuple[int, str]:
     return world.run(f"doctor {contact}"), world.output
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 @pytest.mark.parametrize("cause", OBSTACLES)
 def test_every_command_names_a_replica_that_cannot_sync_and_the_cause(cause: str) -> None:
     state, down_links = OBSTACLES[cause], unsynced(EVERYONE)
     for row in (
-        succeeds(
-            "",
-            "create A B C D E F --replicas 1 --yes",
-            apart,
-            state,
-            down_links,
-            sends=ANY,
-            says=["slots covered", "E cannot sync from A: ", cause, "cannot sync"],
-            waits_s=0,
-        ),
-        succeeds("", "check A", state, down_links, says=["D cannot sync from A: ", cause], waits_s=0),
-        succeeds(
-            "", "add-node X A --slave", state, down_links, sends=ANY, says=["X cannot sync from B: ", cause], waits_s=0
-        ),
-        fails(
-            "",
-            "replicate E B",
-            state,
-            down_links,
-            sends="E REPLICATE #B",
-            says=["E cannot sync from B: ", cause],
-            waits_s=3,
-        ),
+        fails("", "create A B C D E F --replicas 1 --yes", apart, state, says=["E cannot sync from A: ", cause]),
+        fails("", "check A", state, down_links, says=["D cannot sync from A: ", cause], waits_s=0),
+        fails("", "add-node X A --slave", state, says=["X cannot sync from B: ", cause]),
+        fails("", "replicate E B", state, says=["E cannot sync from B: ", cause]),
     ):
         row.verify()
     status, output = doctor(state)
@@ -116,53 +96,41 @@ FORGOTTEN = OBSTACLES["masterauth is not set"]
 
 
 @table(
-    succeeds(
-        "password was set later", "replicate D A", FORGOTTEN, sends="D REPLICATE #A", says="masterauth is not set"
-    ),
+    fails("password was set later", "check A", FORGOTTEN, says="masterauth is not set"),
     fails(
-        "Redis reports a sync until it is refused",
-        "replicate E B",
-        FORGOTTEN,
-        unsynced("E"),
-        on("E", info={"master_sync_in_progress": 1}),
-        sends="E REPLICATE #B",
-        says="masterauth is not set",
-        waits_s=3,
-    ),
-    succeeds(
         "only the master shares users",
         "check A",
         FORGOTTEN,
         on("A", settings={"cluster-share-users": "yes"}),
         says="masterauth is not set",
     ),
-    succeeds(
+    fails(
         "only the replica shares users",
         "check A",
         FORGOTTEN,
         on("D", settings={"cluster-share-users": "yes"}),
         says="masterauth is not set",
     ),
-    succeeds(
+    fails(
         "no cluster-members",
         "check A",
         login({"default": SECRET}, cluster_share_users="auto"),
         says="masterauth is not set",
     ),
-    succeeds(
+    fails(
         "certificates name users, but replication has no TLS",
         "check A",
         login({"default": SECRET}, tls_replication="no", tls_auth_clients_user="CN"),
         says="masterauth is not set",
     ),
-    succeeds(
+    fails(
         "certificates name no users",
         "check A",
         login({"default": SECRET}, tls_replication="yes", tls_auth_clients_user="off"),
         says="masterauth is not set",
     ),
     succeeds("only the master lacks masterauth", "check A", FORGOTTEN, on("D", settings={"masterauth": "secret"})),
-    succeeds("unknown cause", "check A", unsynced("D"), says="D cannot sync from A: it is not connected", waits_s=3),
+    fails("unknown cause", "check A", unsynced("D"), says="D cannot sync from A: it is not connected", waits_s=3),
     succeeds(
         "replica connects in time",
         "check A",
