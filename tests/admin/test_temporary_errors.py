@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import math
 from collections.abc import Callable, Iterator, Sequence
@@ -210,13 +211,13 @@ def test_no_slot_moves_while_the_source_does_not_tell_its_libraries(answer: Answ
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 1])
-def test_a_reshard_reports_libraries_that_its_user_may_not_list(answer: Answer, count: int) -> None:
+def test_a_reshard_refuses_libraries_that_its_user_may_not_list(answer: Answer, count: int) -> None:
     scene = Scene.make()
     answer(scene.nodes[0], "FUNCTION", FORBIDDEN)
     answer(scene.nodes[0], "INFO memory", b"number_of_libraries:%d\r\n" % count)
-    scene.reshard()
 
-    assert scene.person.context.console.has_left_out == bool(count)
+    with pytest.raises(Refused, match="does not list its libraries") if count else contextlib.nullcontext():
+        assert scene.reshard()
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -45,6 +46,7 @@ def test_a_durable_master_without_its_data_gives_no_backup(tmp_path: Path) -> No
             if node is not master:
                 node.kill9()
         master.kill9()
+        shutil.rmtree(master.directory / "appendonlydir")
         master.start()
         assert master.call("DBSIZE") == 0
         with pytest.raises(Refused, match=r"No backup.*no elected master"):

@@ -147,8 +147,8 @@ OBSTACLES: dict[str, Callable[[Stoppable], object]] = {
     "cannot write its append-only": lambda n: n.processes[1].info.update(aof_enabled="1", aof_last_write_status="err"),
     r"slots are open: \[7\]": _open_a_slot,
     "slots are open": lambda n: setattr(n, "on_pause", lambda: _open_a_slot(n)),
-    "10.0.0.2:7001 is rewriting": lambda n: setattr(
-        n, "on_pause", lambda: n.processes[4].info.update(aof_rewrite_in_progress="1")
+    "10.0.0.2:7001 is about to rewrite": lambda n: setattr(
+        n, "on_pause", lambda: n.processes[4].info.update(aof_rewrite_scheduled="1")
     ),
     "atomic slot migration.*--wait": lambda n: setattr(n.cluster.nodes[0], "atomic_migrations", [MOVE]),
     "10.0.0.1:7000 does not list its atomic.*--wait": lambda n: n.processes[0].refuses.update({"CLUSTER GET": "BUSY"}),

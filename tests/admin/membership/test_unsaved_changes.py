@@ -97,7 +97,7 @@ def test_a_hand_over_does_not_pass_what_it_may_not_compare() -> None:
         with pytest.raises(Refused, match=r"(?s)appendonly 'no' instead.*may lack users") as refusal:
             tool("hand-over", cluster.nodes[0].address, new.address, "--yes", out=out)
         assert "--acl-user" not in refusal.value.hint
-        assert "a restart undoes its changes of users" in out.getvalue()
+        assert "would undo its changes of users" in str(refusal.value)
 
 
 @pytest.mark.slow
