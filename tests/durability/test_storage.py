@@ -185,6 +185,19 @@ def test_no_history_names_a_data_set_with_a_gap() -> None:
 
 
 @pytest.mark.ci
+def test_short_reads_of_a_slow_disk_do_not_truncate_the_aof() -> None:
+    shard = ShardHarness()
+    replica = shard.nodes[1]
+    shard.write(shard.nodes[0], 1)
+    shard.settle()
+    shard.cut(replica)
+    replica.disk.load_ms = 100
+    restart(shard, replica)
+    shard.until(lambda: replica.shard.has_data)
+    assert shard.values(replica) == [1] and not replica.server.aof.was_truncated
+
+
+@pytest.mark.ci
 def test_a_truncated_file_counts_as_not_synced() -> None:
     shard = ShardHarness(appendfsync="always")
     replica = shard.nodes[1]

@@ -261,7 +261,10 @@ def _end_of_data(file: BinaryIO, size: int) -> int:
     while end and not block:
         start = max(end - _ZEROS_AT_ONCE, 0)
         file.seek(start)
-        block = file.read(end - start).rstrip(b"\0")
+        block = b""
+        while len(block) < end - start and (part := file.read(end - start - len(block))):  # A read can be short.
+            block += part
+        block = block.rstrip(b"\0")
         end = start + len(block)
     file.seek(0)
     return end
