@@ -24,7 +24,7 @@ import attrs
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node
 from cluster.gossip.state import ClusterState
 from cluster.sharing.messages import SharingMessage
-from cluster.sharing.records import PROPOSED, Changes, Records, SharedRecord, Version
+from cluster.sharing.records import PROPOSED, Changes, Records, SharedRecord
 
 RETRY_MS: Final = 500
 UNRESPONSIVE_PEER_MS: Final = 1000
@@ -79,8 +79,6 @@ class SharingEngine:
         """The value of ``SharingMessage.lines`` for this node's messages."""
         self.has_no_keys = False
         """The same for ``SharingMessage.has_no_keys``."""
-        self.beaten: dict[bytes, Version] = {}
-        """The latest of this node's versions of each name that has lost against a concurrent change."""
         self._invites = False
         self._answers: list[tuple[Link, SharingMessage]] = []
         self._offers: dict[str, tuple[Mapping[bytes, SharedRecord], tuple[bytes, ...]]] = {}
@@ -213,10 +211,6 @@ class SharingEngine:
         peer.is_shared, peer.key = bool(message.digest), message.key
         peer.lines, peer.digest = message.lines, message.digest
         news = {name: one for name, one in message.records.items() if records.lacks(name, one.version)}
-        for name in news.keys() & records.by_name.keys():
-            old, new, my_id = records.by_name[name].version, news[name].version, self._state.myself.node_id
-            if old[:2] == new[:2] and old.origin == my_id and not new.origin.startswith(my_id):
-                self.beaten[name] = old
         records.put(news)
         if not message.is_answer:
             self._answers.append((link, message))

@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 SPREAD_MS: Final = 2000
 """The longest time for which the reply to a change waits for other nodes."""
+REPEAT_MS: Final = 4000
+"""The time for which a change is repeated if concurrent ones replace it."""
 PAUSE_MS: Final = 1000
 """A process that was stalled for this long may have missed a change. Ticks come twice in this time."""
 BUSY_TICK_MS: Final = 50
@@ -50,6 +52,7 @@ _NOT_COMMITTED: Final = (
 )
 _REPEAT: Final = b""
 """In place of a reply: the client's command must run again."""
+_OVERWRITTEN: Final = b"TRYAGAIN Concurrent changes on other nodes keep replacing this one"
 _IN_TRANSACTION: Final = b"ERR In a durable shard, a transaction cannot change shared users, functions or indexes"
 
 
@@ -74,6 +77,8 @@ class Sharing:
         """The blocked clients. Each function gets the time, and returns the reply when the wait is over."""
         self._leaving: set[Session] = set()
         """Those of them that are disconnected after their reply."""
+        self._repeated: dict[Session, tuple[list[bytes] | None, int]] = {}
+        """The requests that run again, each with the time of its first run."""
         self._changing: Session | None = None
         self._alive_ms = 0
         """The last time at which the process ran; 0: its data is not loaded yet."""
@@ -259,14 +264,22 @@ class Sharing:
         self._step_soon()
         engine, revision, members = kind.engine, kind.engine.records.revision, self._server.shard.voters()
         end_ms, committed, kind.committed = clock.monotonic_ms() + SPREAD_MS, kind.committed, {}
+        request, first_ms = self._repeated.pop(client, (None, 0))
+        first_ms = first_ms if request is not None and request is client.request else clock.monotonic_ms()
 
         def answer(now_ms: int) -> bytes | None:
-            if client not in self._leaving and any(kind.is_overwritten(*item) for item in committed.items()):
-                return _REPEAT
             if members and not engine.is_stored_by_majority(revision, members):
                 return error(_NOT_COMMITTED) if now_ms >= end_ms else None
             is_known = engine.has_spread(revision) and not engine.awaits_invited_peers(now_ms)
-            return reply if now_ms >= end_ms or is_known else None
+            if now_ms < end_ms and not is_known:
+                return None
+            if client in self._leaving or not any(kind.is_overwritten(*item) for item in committed.items()):
+                return reply
+            if now_ms - first_ms >= REPEAT_MS:
+                return error(_OVERWRITTEN)
+            self._repeated = {one: times for one, times in self._repeated.items() if now_ms - times[1] < 2 * REPEAT_MS}
+            self._repeated[client] = client.request, first_ms
+            return _REPEAT
 
         return answer
 

@@ -25,7 +25,6 @@ from cluster.persistence.rdb_imports import INDEXES_FIELD
 from cluster.persistence.snapshot import encode_indexes
 from cluster.search.catalog import catalog_of
 from cluster.sharing.engine import SharingEngine
-from cluster.sharing.records import SharedRecord
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -66,16 +65,11 @@ class SharedIndexes(SharedKind):
             self._apply_records()
             raise
 
-    def is_overwritten(self, name: bytes, mine: SharedRecord) -> bool:
-        """FT.ALTER only appends words, so a definition that builds on ``mine`` begins with its words."""
-        now = self.engine.records.by_name.get(name, mine)
-        if mine.value is None or now.value is None or now.version.generation != mine.version.generation:
-            return False  # A deletion wins, as if it had come later.
-        if not name.startswith(b"FT.CREATE "):
-            return super().is_overwritten(name, mine)
+    def _builds_on(self, value: bytes, earlier: bytes) -> bool:
+        """FT.ALTER only appends words."""
+        words = _words_of(earlier)
         with contextlib.suppress(msgspec.DecodeError):
-            words = _words_of(mine.value)
-            return _words_of(now.value)[: len(words)] != words
+            return _words_of(value)[: len(words)] == words
         return False
 
     def forget(self) -> None:

@@ -98,8 +98,18 @@ class SharedKind(ABC):
         engine.stored_revision = engine.records.revision
 
     def is_overwritten(self, name: bytes, mine: SharedRecord) -> bool:
-        """Return whether a concurrent change on another node has replaced a record of this node."""
-        return self.engine.beaten.get(name) == mine.version and self.engine.records.by_name[name].value != mine.value
+        """Return whether another node has replaced a change of this node, and may not have built on it.
+
+        A deletion wins, as if it had come later.
+        """
+        now = self.engine.records.by_name.get(name, mine)
+        if mine.value is None or now.value is None or now.version.generation != mine.version.generation:
+            return False
+        return not self._builds_on(now.value, mine.value)
+
+    def _builds_on(self, value: bytes, earlier: bytes) -> bool:
+        """Return whether a value surely has the change that has made ``earlier``."""
+        return value == earlier
 
     def _may_write(self) -> bool:
         """Return whether this node is a master that can add to the replication stream now."""

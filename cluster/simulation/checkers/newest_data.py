@@ -54,6 +54,8 @@ class NewestData(Rule):
         files = self.world.checker.files
         if master.fails_over_like_redis or master.is_durable:
             return False
+        if master.in_cluster and not master.state.myself.slot_count:
+            return False  # It has lost its nodes.conf, and is a new node.
         if not master.key_count:
             # After a crash, the master knows only roughly where its own append-only file ends.
             return master in self.world.checker.owners.restored or not master.server.aof_adapter.has_loaded_aof
