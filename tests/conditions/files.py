@@ -37,6 +37,7 @@ TESTS: Final = {
     "cluster/durability/takeover.py": ["tests/durability/test_takeover_steps.py"],
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],
     "cluster/failover/extensions/declared_restore.py": ["tests/failover/extensions/test_declared_restore.py"],
+    "cluster/replication/refill.py": ["tests/replication/test_refill.py"],
     "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "stale_files")],
     "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "stale_files")],
 }

@@ -88,6 +88,23 @@ def test_a_discarded_backup_is_an_error_with_the_command_that_applies_it_to_its_
     assert finding.commands == (f"redis-cluster-cli restore 10.0.0.3:7001 /data/{file.name} --slots 0-5460 --replace",)
 
 
+def test_refill_after_deleted_files_is_an_error_that_names_flushall() -> None:
+    first, *others = facts_of(healthy())
+    file = SafetySnapshot("lost-writes-20270131-030000.000-7000.rdb", Reason.DELETED, State.MISSING, is_proven=True)
+
+    (finding,) = examine([with_info(first, f"kept_file0:{file.describe()}"), *others])
+
+    assert finding.severity is Severity.ERROR and finding.commands == ("redis-cli -h 10.0.0.1 -p 7000 FLUSHALL",)
+
+
+def test_refill_obstacle_of_a_master_is_a_warning() -> None:
+    first, *others = facts_of(healthy())
+
+    (finding,) = examine([with_info(first, "refill_obstacle:masterauth is not set"), *others])
+
+    assert finding.severity is Severity.WARNING and "masterauth is not set" in finding.text
+
+
 def test_replicas_without_a_majority_of_masters_are_told_to_take_over() -> None:
     replicas = [fact for fact in facts_of(healthy()) if not fact.node.is_master]
     for index, fact in enumerate(replicas):
