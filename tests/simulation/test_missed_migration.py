@@ -27,7 +27,7 @@ class Story:
 
     def __init__(self, files: str, how: str, shards: str = "2 1 1") -> None:
         self.how = how
-        self.world = world = World(1, **FILES[files])
+        self.world = world = World(1, failover_behavior="default", **FILES[files])
         perform(world, f"cluster {shards}")
         self.master, self.target, _, self.replica = world.nodes[:4]
         self.master.command("SET", MOVED_KEY, "old")
@@ -95,14 +95,14 @@ def test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys(fil
 
 
 @both_moves
-def test_a_master_that_crashes_after_a_migration_yields_and_the_moved_keys_stay_deleted(how: str) -> None:
+def test_a_master_that_crashes_after_a_migration_refills_and_the_moved_keys_stay_deleted(how: str) -> None:
     story = Story("snapshot", how)
     story.move_away_and_delete()
     story.master.kill()
 
     story.start(story.master)
 
-    story.check_return_of_slot(story.replica)
+    story.check_return_of_slot(story.master)
 
 
 def test_a_rollback_to_a_snapshot_from_before_an_atomic_migration_drops_the_moved_keys() -> None:
@@ -134,7 +134,7 @@ def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, 
 
 
 @pytest.mark.ci
-def test_moved_keys_that_a_restored_directory_loses_survive_in_a_quiet_safety_snapshot() -> None:
+def test_moved_keys_that_a_restored_directory_loses_survive_in_a_safety_snapshot() -> None:
     """The source's copy is from after the migration, with an older snapshot, and looks like the remains of a crash."""
     story = Story("snapshot", "whole")
     perform(story.world, "send node1 SAVE; copy-folder node1")
@@ -144,7 +144,7 @@ def test_moved_keys_that_a_restored_directory_loses_survive_in_a_quiet_safety_sn
     perform(story.world, "put-back node0 node1; start nodes; wait 8000")
 
     kept = kept_by(story.master)
-    assert [file.state for file in kept] == [State.QUIET, State.MISSING], "the second says that it may be a backup"
+    assert [file.state for file in kept] == [State.MISSING], "it may be a backup"
     assert all(MOVED_KEY in keys_in(story.master, file) for file in kept)
 
 
@@ -160,7 +160,6 @@ def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_
 
     for node, slot in ((source, KEPT_SLOT), (target, MOVED_SLOT)):
         story.stop(node)
-        story.world.run(50)  # A real start takes longer. The last message of the stop begins the failback window.
         node.disk.write(f"{DIR}/dump.rdb", backups[node])
         story.start(node)
         perform(story.world, f"expect-service {slot} 6000")

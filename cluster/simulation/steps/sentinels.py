@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.replication.state import FailoverState
@@ -52,15 +51,21 @@ def follow_latest(world: World, _nodes: list[Node]) -> Iterator[Wait]:
             _insist(node, "REPLICAOF", master.ip, PORT)
 
 
-def restore_snapshot(
-    world: World, masters: list[Node], pause_ms: int, *options: str, is_declared: bool = False
-) -> Iterator[Wait]:
+def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options: str) -> Iterator[Wait]:
     """Copy a master's dump.rdb, stop the master later, and start it from the copy. Expect the content of the copy.
 
     The options are those of SHUTDOWN. A data set without keys is never a backup, so the step ends early then. After a
     promotion, only a declared restore wins.
     """
-    master = masters[0]
+    yield from _restore(world, masters[0], pause_ms, options, is_declared=False)
+
+
+def declare_restore(world: World, masters: list[Node], pause_ms: int, *options: str) -> Iterator[Wait]:
+    """Do the same as ``restore-snapshot``, and declare the restore."""
+    yield from _restore(world, masters[0], pause_ms, options, is_declared=True)
+
+
+def _restore(world: World, master: Node, pause_ms: int, options: Sequence[str], *, is_declared: bool) -> Iterator[Wait]:
     world.run_until(lambda: master.try_command("SAVE"))
     backup = master.disk.read(_SNAPSHOT)
     values = {item: item.value_on(master) for item in world.clients.items if master.claims(item.slot)}
@@ -97,5 +102,5 @@ STEPS: Final[Steps] = {
     "let-in": let_in,
     "follow-latest": follow_latest,
     "restore-snapshot": restore_snapshot,
-    "declare-restore": partial(restore_snapshot, is_declared=True),
+    "declare-restore": declare_restore,
 }
