@@ -12,15 +12,13 @@ periodic jobs call :func:`attempt` for each client, replica or peer. Tests use :
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import TypeAlias, TypeVar
 
 ReportException: TypeAlias = Callable[[], None]
 """A function that is called while an unexpected exception is being handled."""
 
 _Result = TypeVar("_Result")
-_State = TypeVar("_State")
-_Event = TypeVar("_Event")
 
 
 def reraise() -> None:
@@ -37,14 +35,3 @@ def attempt(report_exception: ReportException, action: Callable[..., _Result], *
     except Exception:
         report_exception()
         return None
-
-
-def next_state(
-    transitions: Mapping[tuple[_State, _Event], _State], state: _State, event: _Event, report_exception: ReportException
-) -> _State:
-    """Return the state that follows ``event``. An unlisted pair is reported as a bug, and changes nothing."""
-    try:
-        return transitions[state, event]
-    except KeyError:
-        report_exception()
-        return state
