@@ -110,10 +110,12 @@ class PeerRequests:
 
     def _may_send_password(self, host: str, port: int) -> bool:
         settings, state, bus = self._server.settings, self._server.cluster, self._server.bus
-        if not settings.requirepass or state is None or bus is None:
+        if not settings.requirepass:
             return False
         if all(bound.removeprefix("-").startswith("127.") or bound in ("::1", "-::1") for bound in settings.bind):
             return True
+        if state is None or bus is None:
+            return False
         there = (node for node in state.nodes.values() if node.ip == host and port in (node.port, node.second_port))
         return any(bus.admission.has_proved(node.node_id) for node in there)
 

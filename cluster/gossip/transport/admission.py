@@ -183,7 +183,8 @@ class Admission:
 
     @property
     def _is_seeking(self) -> bool:
-        return bool(self._settings.cluster_members) and len(self._state.nodes) == 1
+        state = self._state
+        return bool(self._settings.cluster_members) and len(state.nodes) == 1 and not state.myself.slot_count
 
     def tolerates_other_password(self, link: Link, peer: Credentials) -> bool:
         """Return whether a link may go on without a key after a failed handshake, if it may have none at all.

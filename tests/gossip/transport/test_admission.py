@@ -95,6 +95,17 @@ def test_unknown_sender_is_answered_only_while_a_member_is_unproven(gate: Gate, 
     assert gate.refusal(PLAIN, sender, sent) is not None and not gate.dials_plainly(None)
 
 
+def test_node_with_cluster_members_answers_discovery_without_a_key_only_while_it_is_empty(gate: Gate) -> None:
+    gate.settings.cluster_members = ("node-0:6379",)
+    gate.state.remove_node(gate.member)
+    assert gate.refusal(PLAIN, "", MessageType.MODULE) is None and not gate.admits_meet(PLAIN)
+    assert not gate.admission.tolerates_other_password(Link(1, inbound=False, node=None, created_ms=1), PLAIN)
+
+    gate.state.assign_free_range(0, 0, gate.state.myself)
+
+    assert gate.refusal(PLAIN, "", MessageType.MODULE) is not None
+
+
 def test_plain_link_cannot_claim_the_id_of_the_node_itself(gate: Gate) -> None:
     assert gate.refusal(PLAIN, ME) is not None
 
