@@ -29,7 +29,7 @@ from cluster.admin.backups.plan import ShardPlan
 from cluster.admin.backups.point_in_time import PointInTime, capture_point_in_time, cause_of
 from cluster.admin.backups.series import Series
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.connection import Link, call, call_optional, call_text, info_field
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import interrupted_by_signals
 from cluster.admin.nodes.node_config import read_users
@@ -41,7 +41,6 @@ from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import read_nodes
 from cluster.clock import stand_still
 from cluster.machine import MACHINE
-from cluster.persistence.snapshot_head import parse_head
 from cluster.shell_commands import as_argument, cli_command
 
 _POLL_S: Final = 0.01
@@ -88,6 +87,7 @@ def _save(
         moment = capture_point_in_time(context, contact, pause_ms)
         try:
             links = [context.connect(source.address, plan.node_id) for plan, source in moment.shards]
+            server = None if moment.shards[0][0].node_id else _identify(moment, links[0])
             functions = _save_functions(context, links, directory)
             saved_users = _users_of_masters(context, links) if with_users else {}
         except NodeError as failure:
@@ -98,7 +98,6 @@ def _save(
         users = directory.write(USERS_NAME, lines) if lines else None
         files = _transfer(context, moment, directory)
         shards = tuple(_describe(plan, file) for (plan, _), file in zip(moment.shards, files, strict=True))
-        server = None if shards[0].node_id else _identify(moment, directory.read_start(files[0]))
         node_ids = tuple(sorted({row.node_id for plan, _ in moment.shards for row in plan.state.rows}))
         manifest = Manifest(
             FORMAT_VERSION, moment.unix_ms, shards, functions, users, node_ids, allows_shrinking, True, server
@@ -135,14 +134,12 @@ def _report(context: Context, contact: Address, path: str, moment: PointInTime, 
     console.result({**totals, **attrs.asdict(manifest)})
 
 
-def _identify(moment: PointInTime, snapshot_start: bytes) -> SingleServer:
-    """Return the identity of a server outside a cluster. Hashslot's snapshots name its former replication ids."""
-    from cluster.persistence.snapshot import HISTORY_FIELD  # noqa: PLC0415 - It is slow to import.
-
-    info = moment.shards[0][0].state.info
-    former = re.findall(r"[0-9a-f]{40}", parse_head(snapshot_start).aux.get(HISTORY_FIELD, b"").decode("latin-1"))
+def _identify(moment: PointInTime, link: Link) -> SingleServer:
+    """Return the identity of a server outside a cluster. Only Hashslot tells its history."""
+    info, reply = moment.shards[0][0].state.info, call_optional(link, "REPLCONF", "BACKUP", "HISTORY")
+    history = re.findall(r"[0-9a-f]{40}", reply.decode("latin-1")) if isinstance(reply, bytes) else []
     started_ms = moment.unix_ms - 1000 * (int(info.get("uptime_in_seconds", 0)) - 1)
-    return SingleServer(info.get("run_id", ""), started_ms, info.get("master_replid", ""), tuple(dict.fromkeys(former)))
+    return SingleServer(info.get("run_id", ""), started_ms, tuple(dict.fromkeys(history)))
 
 
 def _describe(plan: ShardPlan, file: File) -> ShardFile:

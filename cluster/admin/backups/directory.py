@@ -79,14 +79,6 @@ class NewDirectory:
             files.fsync(file.fileno())
         return File(name, size, digest.hexdigest())
 
-    def read_start(self, file: File) -> bytes:
-        """Return the first 64 KB of a file that was written."""
-        with (
-            self._translating_os_errors(),
-            MACHINE.files.open_file(os.path.join(self._temporary, file.name), "rb") as stream,
-        ):
-            return stream.read(1 << 16)
-
     def publish(self) -> None:
         """Rename the directory to its final name."""
         with self._translating_os_errors():

@@ -65,8 +65,7 @@ class SingleServer:
 
     run_id: str
     started_unix_ms: int
-    replid: str
-    history: tuple[str, ...]  # The replication ids from which its data descends.
+    history: tuple[str, ...]  # The replication ids from which its data descends, the present one first.
 
 
 @attrs.frozen
@@ -158,8 +157,7 @@ def _manifest(value: object) -> Manifest:
 
 def _server(fields: Mapping[str, object]) -> SingleServer:
     history = tuple(_typed(replid, str) for replid in _typed(fields["history"], list))
-    run_id, replid = _typed(fields["run_id"], str), _typed(fields["replid"], str)
-    return SingleServer(run_id, _typed(fields["started_unix_ms"], int), replid, history)
+    return SingleServer(_typed(fields["run_id"], str), _typed(fields["started_unix_ms"], int), history)
 
 
 def _shard(value: object) -> ShardFile:

@@ -77,9 +77,8 @@ def _is_same_server(older: Manifest, newer: Manifest) -> bool:
     if older.server.run_id == newer.server.run_id:
         return True
     is_later = older.created_unix_ms <= newer.server.started_unix_ms
-    return (
-        is_later and older.server.replid in newer.server.history and older.shards[0].address == newer.shards[0].address
-    )
+    descends = any(replid in newer.server.history for replid in older.server.history[:1])
+    return is_later and descends and older.shards[0].address == newer.shards[0].address
 
 
 def is_much_fuller(older: Manifest, newer: Manifest) -> bool:

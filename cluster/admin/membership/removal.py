@@ -25,7 +25,7 @@ from cluster.admin.passwords import without_logins
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
 from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots, share_out
-from cluster.admin.slots.transfers import describe_job
+from cluster.admin.slots.transfers import Transfers, describe_job
 from cluster.shell_commands import cli_command
 
 
@@ -124,7 +124,7 @@ def _empty(context: Context, view: ClusterView, node_id: str, options: Migration
     if not sizes:
         raise Refused(f"[ERR] No other master can take the slots of {node.address}.")
     transfers = share_out({node.node_id: len(node.slots)}, sizes)
-    execute(context, view, lowest_slots({node.node_id: node.slots}, transfers), options)
+    execute(Transfers(context, view, options), lowest_slots({node.node_id: node.slots}, transfers))
 
 
 def _members(view: ClusterView) -> tuple[dict[str, NodeRow], dict[str, ClusterNode]]:

@@ -151,9 +151,14 @@ def _checked_plan(
             limit = {"maxmemory": read_info(nodes[master_id].link, "memory").get("maxmemory", "0")}
             if not moving.may_evict and (shortage := memory_shortage(read_info(nodes[shard_id].link, "memory"), limit)):
                 raise Refused(f"[ERR] {nodes[master_id].address} {shortage}. Nothing was changed.", "Raise its limit.")
-    keepers = {shard_id: [nodes[node_id] for node_id in node_ids] for shard_id, node_ids in plan.shards.items()}
-    Transfers(context, view, moving).routes(_slots_to_move(view, plan), keepers)
+    _transfers(context, view, plan, moving).routes(_slots_to_move(view, plan))
     return plan
+
+
+def _transfers(context: Context, view: ClusterView, plan: ShrinkPlan, moving: MigrationOptions) -> Transfers:
+    nodes = {node.node_id: node for node in view.nodes}
+    keepers = {shard_id: [nodes[node_id] for node_id in node_ids] for shard_id, node_ids in plan.shards.items()}
+    return Transfers(context, view, moving, keepers=keepers)
 
 
 def _assignment_of(node: ClusterNode, host: str, *, leaves: bool) -> NodeAssignment:
@@ -200,8 +205,7 @@ class _Shrinking:
         for node in halfway:
             self._forget(node)
         if plan.transfers:
-            # The plan has checked the memory of the nodes that stay. That of the leaving replicas does not matter.
-            execute(self._context, self._view, _slots_to_move(self._view, plan), attrs.evolve(moving, may_evict=True))
+            execute(_transfers(self._context, self._view, plan, moving), _slots_to_move(self._view, plan))
         # The replicas of a dissolved shard go first, or they would lose their master when it joins another shard.
         for node in [node for node in self._leaving if node.is_replica and node.master_id not in plan.shards]:
             self._remove(node)

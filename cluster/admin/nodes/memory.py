@@ -21,6 +21,12 @@ def evicts(info: Mapping[str, str]) -> bool:
     return int(info.get("maxmemory", 0)) > 0 and info.get("maxmemory_policy", "noeviction") != "noeviction"
 
 
+def may_evict_for(target: Mapping[str, str], source: Mapping[str, str]) -> bool:
+    """Return whether slots move between caches that evict anyway."""
+    is_as_large = int(target.get("maxmemory", 0)) >= int(source.get("maxmemory", 0))
+    return evicts(target) and evicts(source) and (is_full(target) or (is_full(source) and is_as_large))
+
+
 def memory_shortage(old_info: Mapping[str, str], new_info: Mapping[str, str]) -> str:
     """Return the end of a sentence about a node whose ``maxmemory`` is too low to replace another, or nothing.
 

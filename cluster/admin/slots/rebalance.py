@@ -156,7 +156,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
         return True
     console.info(f">>> Rebalancing across {len(slots_of)} nodes. Total weight = {total_weight:.2f}")
     _show_balances(context, view, slots_of, plan)
-    execute(context, view, plan, move_options, simulate=options.simulate)
+    execute(Transfers(context, view, move_options), plan, simulate=options.simulate)
     return True
 
 
@@ -226,12 +226,11 @@ def _show_costs(
         console.line(line)
 
 
-def execute(
-    context: Context, view: ClusterView, plan: Plan, options: MigrationOptions, *, simulate: bool = False
-) -> None:
+def execute(transfers: Transfers, plan: Plan, *, simulate: bool = False) -> None:
     """Check all transfers of a plan, and then make one after the other."""
+    context = transfers.context
     console = context.console
-    transfers, mover = Transfers(context, view, options), KeyMigrator(context, view, options)
+    mover = KeyMigrator(context, transfers.view, transfers.options)
     routes = transfers.routes(plan)
     with StopAtNextStep(console) as stop:
         for route in routes:

@@ -17,7 +17,7 @@ from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.durable_shards import rules_of
-from cluster.admin.nodes.memory import evicts, is_full, used_bytes
+from cluster.admin.nodes.memory import may_evict_for, used_bytes
 from cluster.admin.nodes.node_config import read_libraries_if_any, read_setting, redis_cli
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode
@@ -28,6 +28,8 @@ from cluster.admin.slots.slot_costs import keys_by_slot, memory_by_slot
 
 _NOTHING, _SNAPSHOTS, _AOF = range(3)
 """The persistence of a node, from the weakest."""
+_BUFFER_BYTES: Final = 4 << 20
+"""The most that is allowed for the keys on their way, which are in the target's buffers."""
 _UNCHANGED: Final = "These slots have not moved."
 
 
@@ -144,7 +146,7 @@ def _libraries(context: Context, node: ClusterNode) -> dict[str, str]:
 
 
 def _require_memory(routes: Sequence[Route], keepers: Sequence[ClusterNode]) -> None:
-    """Refuse slots that take a node above ``maxmemory``. A full cache, which evicts anyway, may get those of a cache.
+    """Refuse slots that take a node above ``maxmemory``.
 
     The slots are measured only if the whole data of their sources would not fit.
     """
@@ -154,14 +156,19 @@ def _require_memory(routes: Sequence[Route], keepers: Sequence[ClusterNode]) -> 
         return
     target = read_info(routes[0].target.master.link, "memory")
     sources = [read_info(route.source.master.link, "memory") for route in routes]
-    is_cache = is_full(target) and all(map(evicts, (target, *sources)))
-    if is_cache or used_bytes(target) + sum(map(used_bytes, sources)) <= limits[node]:
+    is_cache = all(may_evict_for(target, source) for source in sources)
+    if is_cache or _need(target, sum(map(used_bytes, sources))) <= limits[node]:
         return
     gain = sum(sum(memory_by_slot(route.source.master, route.slots).values()) for route in routes)
-    if gain and (need := used_bytes(target) + gain) > limits[node]:
+    if gain and (need := _need(target, gain)) > limits[node]:
         raise Refused(
             f"[ERR] {node.address} would need about {need} bytes, and its maxmemory is {limits[node]}. "
             f"It would evict keys or refuse writes. {_UNCHANGED}",
             hint="Move fewer slots to it, or raise its limit:\n"
             f"  {redis_cli(node.address, 'CONFIG', 'SET', 'maxmemory', need + need // 4)}",
         )
+
+
+def _need(target: Mapping[str, str], gain: int) -> int:
+    """Return a target's peak memory. It adds an eighth for the error of the estimate, and room for buffers."""
+    return used_bytes(target) + gain + gain // 8 + min(gain, _BUFFER_BYTES)

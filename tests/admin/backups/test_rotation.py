@@ -73,10 +73,10 @@ def test_a_backup_without_the_ids_of_all_nodes_is_known_by_its_masters() -> None
 @pytest.mark.parametrize(
     ("server", "is_same"),
     [
-        pytest.param(SingleServer("run", 0, "new id", ()), True, id="same process"),
-        pytest.param(SingleServer("other", 200, "new id", ("id",)), True, id="restarted with its data"),
-        pytest.param(SingleServer("other", 200, "new id", ()), False, id="other data at the same address"),
-        pytest.param(SingleServer("other", 50, "new id", ("id",)), False, id="clone that ran at the same time"),
+        pytest.param(SingleServer("run", 0, ("new id",)), True, id="same process"),
+        pytest.param(SingleServer("other", 200, ("new id", "id")), True, id="restarted with its data"),
+        pytest.param(SingleServer("other", 200, ("new id",)), False, id="other data at the same address"),
+        pytest.param(SingleServer("other", 50, ("new id", "id")), False, id="clone that ran at the same time"),
         pytest.param(None, False, id="unknown"),
     ],
 )
@@ -84,5 +84,5 @@ def test_backup_of_a_single_server_is_displaced_only_by_its_own_history(
     server: SingleServer | None, is_same: bool
 ) -> None:
     plain = Manifest(1, 100, (ShardFile(File("f", 0, ""), ((0, 16383),), address="127.0.0.1:6379"),))
-    older, newer = attrs.evolve(plain, server=SingleServer("run", 0, "id", ())), attrs.evolve(plain, server=server)
+    older, newer = attrs.evolve(plain, server=SingleServer("run", 0, ("id",))), attrs.evolve(plain, server=server)
     assert fates(1, newer, older) == ("displaced" if is_same else "foreign")

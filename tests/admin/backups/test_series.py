@@ -164,3 +164,25 @@ def test_a_run_that_fails_deletes_nothing(run: Run, tmp_path: Path, monkeypatch:
         patch.setattr(NewDirectory, "publish", publish_damaged)
         assert fails("has 5 bytes") == []
     assert fails("not all users", "--user", "saver", "-a", "secret") == [".incomplete"]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("appendonly", ["no", "yes"])
+def test_keep_knows_a_single_server_after_its_restart_but_not_another_at_its_address(
+    tmp_path: Path, appendonly: str
+) -> None:
+    def count_after_backup() -> int:
+        server.call("INCR", "counter")
+        tool("backup", server.address, tmp_path, "--keep", 1, "--pause", 20_000)
+        return len(list(tmp_path.glob("backup-*")))
+
+    with OurNode(appendonly=appendonly, save="3600 1") as server:
+        assert count_after_backup() == 1
+        server.restart()
+        assert count_after_backup() == 1
+
+        server.kill9()
+        shutil.rmtree(server.directory / "appendonlydir", ignore_errors=True)
+        (server.directory / "dump.rdb").unlink()
+        server.start()
+        assert count_after_backup() == 2

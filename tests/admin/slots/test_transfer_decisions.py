@@ -27,7 +27,7 @@ from tests.admin.slots.test_reshard_decisions import ATOMIC, FALLS_BACK, ONE, SM
 VALKEY_9_1 = {"redis_version": "7.2.4", "valkey_version": "9.1.0"}
 USES_MSETEX = {"cmdstat_msetex": "calls=1"}
 SAVES, NEVER_SAVES, AOF = {"save": "3600 1"}, {"save": ""}, {"aof_enabled": 1}
-NOT_DURABLE, NO_ROOM, UNSAVED = "is not durable", "B would need about 1100 bytes", "neither a replica nor an AOF"
+NOT_DURABLE, NO_ROOM, UNSAVED = "is not durable", "B would need about 1212 bytes", "neither a replica nor an AOF"
 
 
 def memory(name: str, used: int, limit: int = 0, policy: str = "noeviction") -> State:
@@ -41,7 +41,7 @@ def library(name: str, code: bytes) -> State:
 KEYS = has("A", K0, value=bytes(100))
 OBSTACLES = {
     NOT_DURABLE: [durable("AD")],
-    NO_ROOM: [KEYS, memory("A", 5000), memory("B", 1000, 1099, "allkeys-lru")],
+    NO_ROOM: [KEYS, memory("A", 5000), memory("B", 1000, 1211, "allkeys-lru")],
     "different code in the library lib": [library("A", b"1"), library("B", b"2")],
     "Clients use MSETEX on A": [on("ABCD", info=VALKEY_9_1), on("A", info=USES_MSETEX)],
     UNSAVED: [KEYS, on("A", info=AOF), on("B", settings=NEVER_SAVES)],
@@ -64,7 +64,7 @@ def test_every_command_that_moves_slots_refuses_before_its_first_change(line: st
 @table(
     succeeds("durable target", TWO, ATOMIC, durable("AD"), durable("B"), sends=STARTS),
     succeeds("only the target is durable", TWO, ATOMIC, durable("B"), sends=STARTS),
-    succeeds("slots that just fit", TWO, ATOMIC, KEYS, memory("A", 5000), memory("B", 1000, 1100), sends=STARTS),
+    succeeds("slots that just fit", TWO, ATOMIC, KEYS, memory("A", 5000), memory("B", 1000, 1212), sends=STARTS),
     succeeds("empty slots for a full target", TWO, ATOMIC, memory("A", 5000), memory("B", 2000, 1000), sends=STARTS),
     fails(
         "two sources that fit only one by one",
@@ -74,7 +74,7 @@ def test_every_command_that_moves_slots_refuses_before_its_first_change(line: st
         has("A", K0, value=bytes(50)),
         has("C", K1, value=bytes(50)),
         memory("AC", 5000),
-        memory("B", 1000, 1099),
+        memory("B", 1000, 1211),
         says=NO_ROOM,
     ),
     fails(
@@ -85,8 +85,26 @@ def test_every_command_that_moves_slots_refuses_before_its_first_change(line: st
         follows("E", "B"),
         memory("A", 5000),
         memory("B", 1000),
-        memory("E", 0, 1099),
-        says="E would need about 1100 bytes",
+        memory("E", 0, 1211),
+        says="E would need about 1212 bytes",
+    ),
+    fails(
+        "target evicts after all",
+        TWO,
+        ATOMIC,
+        memory("B", 1000, 5000, "allkeys-lru"),
+        after(STARTS, on("B", info={"evicted_keys": 3})),
+        sends=STARTS,
+        says="B has evicted 3 keys",
+    ),
+    succeeds(
+        "a full cache and a new one of its size",
+        TWO,
+        ATOMIC,
+        KEYS,
+        memory("A", 200, 200, "allkeys-lru"),
+        memory("B", 10, 200, "allkeys-lru"),
+        sends=STARTS,
     ),
     succeeds("two full caches", TWO, ATOMIC, KEYS, memory("AB", 1000, 1000, "allkeys-lru"), sends=STARTS),
     fails(
