@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 NAME_THE_MASTER: Final = "Sentinels may have replaced it, so give the current master when you repeat the command."
 _REACH_THE_MASTER: Final = (
-    "If it is the target, repeat the command from a machine that reaches this address.\n"
+    "If it is the target, repeat the command with this address, from a machine that reaches it.\n"
     "Otherwise give the current master when you repeat the command."
 )
 _REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
@@ -140,13 +140,16 @@ class StaleMasterCheck:
         )
 
     def _require_target_at(self, named: Address) -> None:
-        """Raise Refused unless the target has this address. The user may have named it by another one."""
+        """Raise Refused unless the target has this address. The user may have named it by another one.
+
+        That address gets no password, because any client of a Redis server can publish a hello message.
+        """
         router = self._router
         if named == router.contact or named in self._own_addresses():
             return
         text = f"[ERR] The Sentinels of the target {router.contact} name {named} as the master."
         try:
-            with contextlib.closing(router.new_link(named)) as link:
+            with contextlib.closing(router.anonymous_link(named)) as link:
                 run_id = read_info(link, "server").get("run_id")
         except NodeError as error:
             text += f" It is unclear whether that is the target. {str(error).removeprefix('[ERR] ')}"

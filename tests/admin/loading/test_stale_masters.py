@@ -56,7 +56,8 @@ def check_of(
     for name, value in announced.items():
         replies[f"CONFIG GET replica-announce-{name}"] = [[f"replica-announce-{name}".encode(), value]]
 
-    def open_link(address: Address, _credentials: Credentials) -> FakeLink:
+    def open_link(address: Address, credentials: Credentials) -> FakeLink:
+        assert (credentials.password is None) is (address != FORWARD), "only the target gets the password"
         if address not in (FORWARD, OTHER):
             raise CannotConnect(address, "No route to host")
         return FakeLink(address, replies if address == FORWARD else {"INFO": [b"run_id:2"]})
@@ -64,7 +65,7 @@ def check_of(
     out = io.StringIO()
     context = Context(Console(out, out, io.StringIO(), False, has_colours=False, progress_stream=None))
     context.open_link = open_link
-    return KeyRouter(context, FORWARD, Credentials()).stale_check
+    return KeyRouter(context, FORWARD, Credentials("secret")).stale_check
 
 
 def confirm(named: str, clients: Reply = CLIENTS, **announced: bytes) -> None:
