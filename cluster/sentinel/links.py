@@ -42,8 +42,9 @@ def reconnect(ctx: Context, instance: Instance) -> None:
     link = instance.link
     if instance.address.port == 0:  # Port 0 marks an invalid address.
         return
-    if ctx.age_ms(link.last_reconnect_ms) < ctx.state.timings.ping_period and not _may_have_crashed(instance):
-        return
+    if ctx.age_ms(link.last_reconnect_ms) < ctx.state.timings.ping_period:
+        if not (_may_have_crashed(instance) or _is_about_to_be_replaced(ctx, instance)):
+            return
     link.last_reconnect_ms = ctx.now_ms
     if ctx.state.resolves_hostnames or not instance.address.ip:
         ctx.look_up(instance.address.hostname)  # The address may have changed. The next attempt uses the result.
@@ -67,6 +68,18 @@ def _may_have_crashed(instance: Instance) -> bool:
     link = instance.link
     is_open = link.has_hung_up and link.refused_since_ms is not None
     return is_open and isinstance(instance, Master) and link.refused_ms < instance.crash_timeout_ms
+
+
+def _is_about_to_be_replaced(ctx: Context, instance: Instance) -> bool:
+    """Return whether a master that refuses connections is within a ping period of ``down-after-milliseconds``.
+
+    If it returned unnoticed between two attempts to connect, it would find no replica promoted, and accept writes that
+    the failover then loses.
+    """
+    link = instance.link
+    if ctx.fails_over_like_redis or not isinstance(instance, Master) or link.refused_since_ms is None:
+        return False
+    return abs(ctx.age_ms(link.refused_since_ms) - instance.down_after_ms) <= ctx.state.timings.ping_period
 
 
 def _open(ctx: Context, instance: Instance, kind: ConnectionKind) -> Connection:
