@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import select
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -133,12 +134,13 @@ def test_on_request_holds_only_the_clients_that_ask_and_can_be_turned_off() -> N
 
 
 @pytest.mark.story
-def test_a_shard_without_files_survives_its_masters_but_not_the_loss_of_a_majority() -> None:
+def test_a_shard_that_loses_its_files_survives_its_masters_but_not_the_loss_of_a_majority() -> None:
     with DurableCluster(create="hashslot-cli", durable_writes="no", save='""') as cluster:
         first = cluster.elected()
         assert "has 3 of 3 members. It survives the failure of 1" in hashslot_cli("check", first.address).stdout
         assert first.call("INCR", "k") == 1
         first.kill9()
+        shutil.rmtree(first.directory / "appendonlydir")
         first.restart()  # It is empty, and its nodes.conf calls it master.
         second = cluster.elected()
         assert second is not first
@@ -156,6 +158,7 @@ def test_a_shard_without_files_survives_its_masters_but_not_the_loss_of_a_majori
         (survivor,) = set(cluster.running) - {third}
         third.kill9()
         for node in (second, third):
+            shutil.rmtree(node.directory / "appendonlydir")
             node.restart()
         with pytest.raises(ReplyError, match="CLUSTERDOWN"):
             third.call("GET", "k")

@@ -12,6 +12,7 @@ from cluster.admin.connection import Link, read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
+from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
 from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_libraries_if_any, read_settings, read_users
@@ -111,7 +112,7 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
 
 def require_same_persistence(context: Context, master: ClusterNode, successor: ClusterNode) -> None:
     """Raise Refused if a member of the cluster that is to replace ``master`` saves less than that node."""
-    before, after = _settings_of(context, master), _settings_of(context, successor)
+    before, after = _settings_to_compare(context, master, successor)
     known = [name for name in ("appendonly", "appendfsync", "save") if name in before and name in after]
     if weaker := [name for name in known if _SAFETY[name](after) < _SAFETY[name](before)]:
         raise Refused(
@@ -123,7 +124,7 @@ def require_same_persistence(context: Context, master: ClusterNode, successor: C
 
 def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
     """Return a description of each directive with which ``new`` loses data or results. Warn of other differences."""
-    before, after = _settings_of(context, old), _settings_of(context, new)
+    before, after = _settings_to_compare(context, old, new)
     differing = [
         setting.name
         for setting in SETTINGS
@@ -203,6 +204,13 @@ def _lost_indexes(context: Context, pair: Pair, unproven: list[ClusterNode]) -> 
             yield "may lack search indexes. To list them, the user needs +@search and %R~*"
         return
     yield from (f"would lack the search index {name.decode(errors='replace')}" for name in before if name not in after)
+
+
+def _settings_to_compare(context: Context, old: ClusterNode, new: ClusterNode) -> tuple[Settings, Settings]:
+    """Return the settings that both nodes have in the shard of ``old``. A durable one imposes its append-only file."""
+    before, after = _settings_of(context, old), _settings_of(context, new)
+    imposed = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite") if rules_of(old).is_durable else ()
+    return before, {**after, **{name: before[name] for name in imposed if name in before}}
 
 
 def _settings_of(context: Context, node: ClusterNode) -> Settings:
