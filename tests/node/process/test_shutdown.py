@@ -97,7 +97,7 @@ def test_scripts_have_no_time_limit_until_cluster_stop_wait_expires(
 def test_nosave_publishes_its_notice_only_if_a_sentinel_listens(
     bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, has_sentinel: bool
 ) -> None:
-    monkeypatch.setattr(bench.server.own_files, "can_roll_back", lambda: True)
+    monkeypatch.setattr(type(bench.server.stopping), "_keeps_role", lambda _stopping: True)
     application = bench.connect()
     application.ask("PSUBSCRIBE", "*")
     if has_sentinel:
