@@ -60,6 +60,13 @@ def _is_failover(change: Succession) -> bool:
     return has_cause and (change.has_complete_data or change.successor.is_durable) and not change.was_agreed
 
 
+def _is_lost_disk(change: Succession) -> bool:
+    """Return whether a replica with the shard's data replaces a member that has returned as an empty node."""
+    former = change.former
+    is_replacement = former.settings.cluster_members and former in change.checker.owners.restored
+    return bool(is_replacement) and not former.key_count and change.has_complete_data
+
+
 def _is_lost_cache(change: Succession) -> bool:
     """Return whether the successor has no persistence, and reaches no fully synced node of its shard with keys."""
     world, successor = change.checker.world, change.successor
@@ -77,6 +84,8 @@ AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     "backup": _is_backup,
     # The master has failed, and its last writes have not reached the successor.
     "failover": _is_failover,
+    # A master of ``cluster-members`` has lost its disk, and its last writes have not reached the successor.
+    "lost disk": _is_lost_disk,
     # Every node of a shard without persistence has lost its data.
     "lost cache": _is_lost_cache,
     # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
