@@ -49,12 +49,16 @@ class PeerConnection:
             raise
         return connection
 
-    async def ask(self, *commands: Sequence[bytes]) -> list[Reply]:
-        """Send commands and return their replies. A refused login shows in the replies to later commands."""
+    async def ask(self, *commands: Sequence[bytes], ahead: int = 0) -> list[Reply]:
+        """Send commands and return their replies. A refused login shows in the replies to later commands.
+
+        The last ``ahead`` replies are left for later calls, each of which then returns the oldest ones.
+        """
+        count = len(commands) - ahead
         unsent = memoryview(b"".join([encode_command(tuple(command)) for command in commands]))
         replies: list[Reply] = []
         received_bytes = 0
-        while len(replies) < len(commands):
+        while len(replies) < count:
             if unsent:
                 try:
                     unsent = unsent[self._socket.send(unsent[:RECEIVE_BYTES]) :]
@@ -62,11 +66,11 @@ class PeerConnection:
                 except BlockingIOError:
                     pass  # The other side may wait until its replies are read.
             try:
-                while len(replies) < len(commands) and (reply := self._reader.gets()) is not INCOMPLETE:
+                while len(replies) < count and (reply := self._reader.gets()) is not INCOMPLETE:
                     replies.append(reply)
             except InvalidReply as error:
                 raise ConnectionAbortedError(str(error)) from None
-            if len(replies) < len(commands):
+            if len(replies) < count:
                 data = await self.receive()
                 received_bytes += len(data)
                 if received_bytes > REPLY_BYTES_MAX:

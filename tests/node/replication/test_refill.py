@@ -17,6 +17,7 @@ pytestmark = pytest.mark.slow
 
 def follow(master: OurNode, replica: OurNode) -> None:
     replica.call("REPLICAOF", "127.0.0.1", master.port)
+    eventually(lambda: b"master_link_status:up" in replica.call("INFO", "replication"))
     master.call("SET", "k", "old")
     in_sync(master, replica)
 
@@ -29,6 +30,7 @@ def test_refill_with_tls_and_a_password_finds_its_replica_although_the_directory
         master.kill9()
         for path in master.directory.glob("*.replicas"):
             path.unlink()
+        master.is_forked = False  # A fork would serve within less than the replica's pause between two calls.
         master.start()
         assert master.call("GET", "k") == b"old"
         in_sync(master, replica)

@@ -14,8 +14,8 @@ MUTATIONS = [
     Mutation(
         "dropped-writes-only-warn",
         "cluster/node/erase_guard/guard.py",
-        "evidence.weight is Weight.LOSS",
-        "False",
+        "is_proven = evidence.weight is Weight.LOSS",
+        "is_proven = False",
         "rolled-back values raise no alarm",
         test=f"{_ALARM_TESTS}::test_a_rolled_back_write_raises_an_alarm_although_no_key_is_missing",
     ),
