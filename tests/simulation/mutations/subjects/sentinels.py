@@ -34,6 +34,7 @@ MUTATIONS = [
         "    crash_timeout_ms: int = 500",
         "Sentinels replace a master that only restarts",
         "sentinel-restarts",
+        1,
     ),
     Mutation(
         "sentinel-votes-twice",
