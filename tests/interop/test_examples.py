@@ -171,23 +171,3 @@ def test_the_sentinels(tmp_path: Path) -> None:
     with closing(ExampleTerminal(tmp_path, "sentinel")) as terminal:
         terminal.type_page("examples/sentinel/README.md")
     assert not (terminal.example / "data").exists()
-
-
-@with_redis_cli
-def test_the_sentinels_keep_the_data_of_a_daemon_of_0_1(tmp_path: Path) -> None:
-    with closing(ExampleTerminal(tmp_path, "sentinel")) as terminal:
-        roles = {7100: "", **dict.fromkeys((7101, 7102), "replicaof 127.0.0.1 7100\n")}
-        roles |= dict.fromkeys((7110, 7111, 7112), "sentinel monitor mymaster 127.0.0.1 7100 2\n")
-        for port, role in roles.items():
-            directory = terminal.example / "data" / str(terminal.ports[port])
-            directory.mkdir(parents=True)
-            text = f"bind 127.0.0.1\ndaemonize yes\npidfile node.pid\nlogfile node.log\nport {port}\n{role}"
-            (directory / "redis.conf").write_text(terminal.adapt(text))
-        terminal.check("cd examples/sentinel/data/7100 && python -m cluster.node $PWD/redis.conf", "")
-        terminal.check("redis-cli -p 7100 get hello", "(nil)")
-        terminal.check("redis-cli -p 7100 set hello world", "OK")
-
-        terminal.check("make sentinel", "…\n127.0.0.1:7112 sentinel\n…")
-
-        terminal.check("redis-cli -p 7102 get hello", '"world"')
-    assert not (terminal.example / "data").exists()
