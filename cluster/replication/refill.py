@@ -149,8 +149,10 @@ class Search:
         if report.is_refused:
             return bool(self.node_id)  # Only a cluster can elect it.
         # The end of an AOF that has outgrown its record is estimated from its size. Outside a cluster, that proves
-        # nothing, because the stream also carries PUBLISH, which the file does not.
-        if not self.node_id and own.position is not None and 0 < own.position.offset < own.position.reach:
+        # nothing, because the stream also carries PUBLISH, which the file does not. So the file of a crash wins. For a
+        # copy, which can be much older, the estimate counts, and the file is kept with an alarm.
+        is_estimate = own.position is not None and 0 < own.position.offset < own.position.reach
+        if is_estimate and not (self.node_id or self.files.was_copied):
             return False
         if compare(report.history, own) is not Order.AHEAD:
             return False

@@ -50,6 +50,7 @@ STREAMS = [Span.exactly(OURS, 0)]
             False,
         ),
         (DataFiles(history=at(100, reach=200), is_aof=True), replica(300), False),
+        (DataFiles(history=at(100, reach=200), is_aof=True, was_copied=True), replica(300), True),
         (DataFiles(history=at(100), is_aof=True), replica(101, can_deliver=False), False),
         (NO_FILES, replica(1), True),
         (NO_FILES, replica(1, has_keys=False), False),
