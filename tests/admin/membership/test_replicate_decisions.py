@@ -19,6 +19,7 @@ from tests.admin.decisions import (
     durable,
     fails,
     follows,
+    forgets,
     has,
     marks,
     on,
@@ -431,3 +432,7 @@ def waiting(port: int, state: str = "wait_bgsave") -> State:
 )
 def test_replicate_confirms_the_new_role(row: Row) -> None:
     row.verify()
+
+
+def test_replicate_completes_the_join_of_a_node_that_its_master_does_not_know() -> None:
+    succeeds("", "replicate E B", forgets("ABCDF", "E"), sends="E MEET B; E REPLICATE #B").verify()
