@@ -65,18 +65,20 @@ _SHRINKING: Final = tuple(
     for members, names in (("8 1", "node0|node1|node2|node6 node4|node7"), ("6 2", "node0|node3 node1|node4 node5"))
 )
 
+_NO_FILES: Final = "set appendonly no; set save ''"
+"""Only such a shard replaces its last copy without an operator."""
 _IN_TIME: Final = tuple(
     f""" # The bootstrap waits for the last member. No repair waits for the node timeout.
-    list-members {count} {replicas}; start {" ".join(f"node{index}" for index in range(count - 1))}
+    {files}list-members {count} {replicas}; start {" ".join(f"node{index}" for index in range(count - 1))}
     wait 1000..1500; start nodes; expect-whole 5000; clients strings; burst 200; wait 300
     new-address nodes; start nodes; expect-whole 5000
     name any-node =emptied; kill|cut-power emptied; erase emptied; wait 20|1000; start emptied; expect-whole 5000
     """
-    for count, replicas in ((6, 1), (3, 2), (3, 0))
+    for count, replicas, files in ((6, 1, ""), (3, 2, ""), (3, 0, f"{_NO_FILES}; "))
 )
 
-_LOST_SHARD: Final = """ # The replacements of a lost shard form one shard, although early pings lack its id.
-    form 6 1; name master0 =one; name replica0 =other; kill one other; erase one other
+_LOST_SHARD: Final = f""" # The replacements of a lost shard form one shard, although early pings lack its id.
+    {_NO_FILES}; form 6 1; name master0 =one; name replica0 =other; kill one other; erase one other
     meanwhile wait 0..400, start one; wait 0..400; start nodes; expect-whole 10000
     """
 _IN_ZONES: Final = "; ".join(f"set node{index} availability-zone zone{index // 2}" for index in range(6))
