@@ -480,9 +480,8 @@ def entry_after(node: NodeHarness, *node_infos: NodeInfo) -> str:
 @pytest.mark.parametrize(
     ("wait_ms", "node_infos", "confirmed"),
     [
-        pytest.param(PATIENCE_MS - 1, [member(ME, entry="a:1")], "", id="the record may still be stale"),
-        pytest.param(PATIENCE_MS, [member(ME, entry="a:1")], "a:1", id="the directory has moved"),
-        pytest.param(PATIENCE_MS, [], "a:1", id="the new entry no longer answers"),
+        pytest.param(100 * PATIENCE_MS, [member(ME, entry="a:1")], "", id="the record may still be stale"),
+        pytest.param(PATIENCE_MS, [], "", id="the new entry no longer answers"),
         pytest.param(1, [member(ME)], "m:1", id="its own record has expired"),
         pytest.param(1, [member("a", knows=ME)], "m:1", id="the other record has expired"),
     ],
@@ -498,6 +497,17 @@ def test_stale_dns_record_gives_a_member_no_other_entry(
 
     assert entry_after(node, *node_infos) == confirmed
     assert parse_record(node.state.members_record).entries[M] == (confirmed or "m:1")
+
+
+def test_member_takes_a_new_name_after_30_seconds_if_the_list_lacks_its_former_one() -> None:
+    node = NodeHarness(cluster_members=("a:1", "z:1"))
+    node.heard("a")
+    node.start(record_of("am"))
+    assert entry_after(node, member(ME, entry="z:1")) == ""
+
+    node.wait(PATIENCE_MS)
+
+    assert entry_after(node, member(ME, entry="z:1")) == "z:1"
 
 
 @pytest.mark.parametrize(("recorded", "name"), [("am", "10.0.0.1:1"), ("a", "m:1")], ids=["address", "first entry"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.machines.cli import contact
+from cluster.simulation.machines.node import Node
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
 
@@ -75,15 +76,38 @@ def test_shrink_is_repeated_although_the_emptied_durable_master_refuses_clients(
     tell(Story(0, steps_in(steps), {"durable_writes": "yes"}))
 
 
+def swap_behind_dns(world: World, one: Node, other: Node, meanwhile: str = "wait 0") -> None:
+    """Restart two members at each other's address, while their names keep the old ones."""
+    names = dict(world.network.names)
+    perform(world, f"swap-addresses {one} {other}; {meanwhile}; wait 10")
+    world.network.names |= names
+    perform(world, f"start {one} {other}; wait 1500")
+
+
 @pytest.mark.ci
 def test_stale_dns_records_of_swapped_members_make_shrink_wait_until_they_expire() -> None:
     world = formed(8, 1)
     one, other, *_ = [node for node in world.nodes if not node.is_master]
-    perform(world, f"swap-addresses {one} {other} 3000; start {one} {other}; wait 1500")
+    swap_behind_dns(world, one, other)
 
     assert world.cli.call("shrink", contact(world.nodes[0]), one.name, "--replicas", "0") == 1
     assert world.cli.has_printed("wait until the old DNS records expire")
 
-    perform(world, "wait 3000")
+    world.network.names |= {one.name: one.ip, other.name: other.ip}
+    perform(world, "wait 1500")
     assert world.cli.call("shrink", contact(world.nodes[0]), one.name, "--replicas", "0") == 0
+    assert (len(one.state.nodes), len(other.state.nodes)) == (1, 7)
+
+
+@pytest.mark.ci
+def test_shrink_takes_only_the_id_of_a_replacement_node_that_stale_dns_records_may_have_named() -> None:
+    world = formed(8, 1)
+    one, other, *_ = [node for node in world.nodes if not node.is_master]
+    swap_behind_dns(world, one, other, f"erase {one} {other}")
+    perform(world, "wait 2500")
+
+    assert world.cli.call("shrink", contact(world.nodes[0]), one.name, "--replicas", "0") == 1
+    assert world.cli.has_printed("Or name the node by its id")
+
+    assert world.cli.call("shrink", contact(world.nodes[0]), one.node_id, "--replicas", "0") == 0
     assert (len(one.state.nodes), len(other.state.nodes)) == (1, 7)

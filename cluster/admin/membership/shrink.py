@@ -27,7 +27,7 @@ from cluster.admin.membership.forget import end_subscriptions
 from cluster.admin.membership.hand_over import HandOver
 from cluster.admin.membership.hand_over_differences import require_same_persistence
 from cluster.admin.membership.removal import delete_node
-from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list
+from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list, without_entry
 from cluster.admin.membership.shrink_plan import NodeAssignment, ShrinkPlan, plan_shrink
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
@@ -69,6 +69,8 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
     names |= {node.node_id: entry for entry, node in entries.items() if node is not None}
     named = {entry_named(name, entries) for name in request.names}
     members = [entry for entry in read_list(view.contact) if entry not in named and entries[entry] not in leaving]
+    if any(node in leaving for node in without_entry(view, entries)):
+        members = []  # Only the operator knows which entry goes.
     console.result({"members": members})
     if leaving:
         view = attrs.evolve(view, nodes=[node for node in view.nodes if node not in halfway])

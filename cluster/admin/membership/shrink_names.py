@@ -20,22 +20,22 @@ def read_list(node: ClusterNode) -> list[str]:
 
 
 def read_entries(view: ClusterView) -> dict[str, ClusterNode | None]:
-    """Return the entries of all nodes' lists, each with its node; None for one that is not in the cluster."""
+    """Return the entries of all nodes' lists, each with its node; None for one that no node reports as its own."""
     entries: dict[str, ClusterNode | None] = {entry: None for node in view.nodes for entry in read_list(node)}
     spelled = {without_colons(entry): entry for entry in entries}
     for node in view.nodes if entries else ():
         own = info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_members_entry") or ""
-        if not own and read_list(node):
-            raise Refused(
-                f"[ERR] {node.address} has not found its entry in cluster-members. Nothing was changed.",
-                hint="If addresses have just changed, wait until the old DNS records expire, and try again.",
-            )
         entry = spelled.get(own, own.replace("/", ":"))
         if (twin := entries.get(entry)) is not None:
             raise Refused(f"[ERR] {twin.address} and {node.address} both have the entry {entry}. Nothing was changed.")
         if entry:
             entries[entry] = node
     return entries
+
+
+def without_entry(view: ClusterView, entries: Mapping[str, ClusterNode | None]) -> list[ClusterNode]:
+    """Return the nodes that have a list, and are not sure which entry they are."""
+    return [node for node in view.nodes if entries and node not in entries.values() and read_list(node)]
 
 
 def entry_named(name: str, entries: Collection[str]) -> str | None:
@@ -58,6 +58,13 @@ def node_named(
 ) -> ClusterNode | None:
     """Return the node with a name, or None if it is out of the cluster already. Raises Refused for an unknown name."""
     if (entry := entry_named(name, entries)) is not None:
+        if entries[entry] is None and (unsure := without_entry(view, entries)):
+            ids = ", ".join(f"{node.node_id} at {node.address}" for node in unsure)
+            raise Refused(
+                f"[ERR] No node is sure that it is {entry}. Nothing was changed.",
+                hint="If addresses have just changed, wait until the old DNS records expire, and try again.\n"
+                f"Or name the node by its id: {ids}",
+            )
         return entries[entry]
     if (node := find_node(context, view, name)) is not None:
         return node

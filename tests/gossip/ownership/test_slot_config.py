@@ -7,6 +7,7 @@ import pytest
 from cluster.gossip.effects import DeleteKeysInSlots, DropShardChannels, SaveConfig, Send, StartReplication
 from cluster.gossip.extensions import persistence_levels
 from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.ownership.my_role import REMEMBER_SHARD_MS
 from cluster.gossip.wire.messages import Gossip, MessageType, Update
 from cluster.slots.ranges import bitmap_to_slots, slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
@@ -644,3 +645,64 @@ def test_message_with_an_epoch_near_the_64_bit_limit_is_ignored(field: str) -> N
 
     assert bench.state.max_epoch() == 2
     assert logged(effects) == [f"Ignoring a message of {a.node_id!r} with an impossible epoch"]
+
+
+# -- a returning node remembers its shard -----------------------------------------------------------
+
+
+def announce(bench: EngineHarness, master: Node, slots: list[int], epoch: int, shard_id: str) -> None:
+    """Let a master claim slots, and name its shard."""
+    claim = {"master_id": None, "flags": NodeFlags.MASTER, "slots": slots, "config_epoch": epoch, "current_epoch": 9}
+    bench.hear(master, MessageType.PING, Gossip((), shard_id=shard_id), **claim)
+
+
+def after_following_a_foreign_master(*, is_former_member: bool = False) -> tuple[EngineHarness, Node, str]:
+    """Return a node, the master whose shard has its slots 1 and 2 or seems so, and the id of the node's own shard."""
+    bench = EngineHarness(slots=[1, 2], epoch=1, cluster_allow_replica_migration=not is_former_member)
+    home = bench.myself.shard_id
+    foreign = bench.peer("b", of=bench.myself) if is_former_member else bench.peer("b", slots=[7], epoch=2)
+    announce(bench, foreign, [1, 2, 7], 5, "f" * 40)
+    assert bench.myself.master is foreign
+    return bench, foreign, home
+
+
+@pytest.mark.parametrize("is_former_member", [False, True])
+def test_returning_master_goes_back_to_its_shard_when_it_meets_the_real_successor(is_former_member: bool) -> None:
+    bench, _, home = after_following_a_foreign_master(is_former_member=is_former_member)
+    successor = bench.peer("c")
+
+    announce(bench, successor, [8], 6, home)
+
+    assert bench.myself.master is successor and bench.state.has_foreign_data
+
+
+def test_returning_replica_goes_back_to_its_shard_if_its_master_has_moved_to_another() -> None:
+    bench = EngineHarness()
+    former, foreign, successor = (
+        bench.peer("a", slots=[1], epoch=1),
+        bench.peer("b", slots=[7], epoch=2),
+        bench.peer("c"),
+    )
+    bench.state.turn_into_replica(bench.myself)
+    bench.state.set_replica_of(bench.myself, former)
+    home = former.shard_id
+    bench.hear(former, MessageType.PING, master_id=foreign.node_id, flags=NodeFlags.SLAVE, slots=[7], config_epoch=2)
+    assert bench.myself.master is foreign
+
+    announce(bench, successor, [1], 6, home)
+
+    assert bench.myself.master is successor
+
+
+@pytest.mark.parametrize("reason", ["no slots", "too late", "CLUSTER REPLICATE"])
+def test_replica_stays_with_its_new_master_if_its_former_shard_is_over_or_an_operator_has_decided(reason: str) -> None:
+    bench, foreign, home = after_following_a_foreign_master()
+    if reason == "too late":
+        bench.state.left_shard_ms -= REMEMBER_SHARD_MS
+    if reason == "CLUSTER REPLICATE":
+        foreign = bench.peer("d", slots=[9], epoch=3)
+        bench.do(bench.engine.operations.replicate(foreign.node_id, bench.now_ms))
+
+    announce(bench, bench.peer("c"), [] if reason == "no slots" else [8], 6, home)
+
+    assert bench.myself.master is foreign

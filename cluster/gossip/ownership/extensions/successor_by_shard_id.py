@@ -1,4 +1,4 @@
-"""Uses the shard id to recognise a failover in the two cases where slot claims are ambiguous.
+"""Uses the shard id to recognise a failover in the three cases where slot claims are ambiguous.
 
 First, master A may have no slots yet, because it is importing its first ones. Its replica A1 has replaced it if A1 is
 now a master with the same shard id and a greater config epoch. A replica that was merely reset announces another id or
@@ -7,6 +7,10 @@ none, and Redis 7.0 never announces one.
 Second, a master X that A does not know as a member of its shard may claim exactly A's slots. Either X joined the shard
 and was promoted while A was down, or X was an empty master to which the slots were migrated. Redis 7.0 makes A a
 replica of X in both cases, even with ``cluster-allow-replica-migration no``; the shard id tells them apart.
+
+Third, A returns with an outdated table. Its former replica B may lead another shard by now, or a third shard may take
+A's last slot, and A follows that master. A therefore remembers its shard, and goes back when a master with slots
+announces that id. Otherwise the shard could be left without a replica.
 """
 
 from __future__ import annotations
@@ -41,3 +45,12 @@ def follow_unless_foreign(ctx: Context, sender: Node, shard_id: str) -> None:
         return
     if shard_id in ("", master.shard_id):
         my_role.follow_successor(ctx, sender, is_successor=False)
+
+
+def return_to_my_shard(ctx: Context, sender: Node, shard_id: str) -> None:
+    """Follow ``sender`` if it serves the shard that this node has just left."""
+    state = ctx.state
+    if shard_id and shard_id == my_role.remembered_shard_id(ctx) and sender.slot_count and state.myself.is_replica:
+        if sender is not state.myself.master:
+            my_role.follow_successor(ctx, sender, is_successor=False)
+        state.former_shard_id = ""
