@@ -6,6 +6,8 @@ from cluster.simulation.scenario import Scenario
 
 _STARTS: Final = """clients strings; pace 200; meanwhile change-shared 1500
     meanwhile wait 0..300, start node0; meanwhile wait 0..300, start node1; meanwhile wait 0..400, start nodes"""
+_NO_FILES: Final = "set appendonly no; set save ''"
+"""Only such a shard replaces its last copy without an operator."""
 
 _BOOTSTRAP: Final = tuple(
     story
@@ -17,7 +19,7 @@ _BOOTSTRAP: Final = tuple(
         wait 200..900; kill|cut-power node0|any-node; wait 200..800; end-faults; expect-whole
         """,
         f""" # A bootstrap restarts or continues when a member loses its disk.
-        list-members {members}; {_STARTS}
+        {f"{_NO_FILES}; " * (members == "3 0")}list-members {members}; {_STARTS}
         wait 400..1100; name node0|any-node =emptied; kill|cut-power emptied; erase emptied
         wait 20|1000; end-faults; expect-whole
         """,
@@ -41,8 +43,8 @@ _HEALING: Final = (
     name any-node =emptied; new-address emptied 0|2000; erase emptied; wait 20|1000; start emptied
     wait 0..600; kill|cut-power any-node; end-faults; expect-whole; expect-no-loss
     """,
-    """ # An empty master without a replica takes its slots again, in spite of a partition.
-    form 3 0; clients strings; meanwhile change-shared 1000; burst 300; wait 100..400
+    f""" # An empty master without a replica and persistence takes its slots again, in spite of a partition.
+    {_NO_FILES}; form 3 0; clients strings; meanwhile change-shared 1000; burst 300; wait 100..400
     meanwhile wait 0..500, partition|mute any-node, wait 200..1500, repair-network
     name any-node =emptied; kill|cut-power emptied; erase emptied; start emptied; expect-whole
     """,
@@ -65,8 +67,6 @@ _SHRINKING: Final = tuple(
     for members, names in (("8 1", "node0|node1|node2|node6 node4|node7"), ("6 2", "node0|node3 node1|node4 node5"))
 )
 
-_NO_FILES: Final = "set appendonly no; set save ''"
-"""Only such a shard replaces its last copy without an operator."""
 _IN_TIME: Final = tuple(
     f""" # The bootstrap waits for the last member. No repair waits for the node timeout.
     {files}list-members {count} {replicas}; start {" ".join(f"node{index}" for index in range(count - 1))}
