@@ -16,9 +16,7 @@ class Network:
     """The network of this process."""
 
     tells_confirmations = system.IS_LINUX
-    """True if :meth:`has_unconfirmed_bytes` works."""
-    tells_tcp_state = system.IS_LINUX
-    """True if :meth:`is_in_close_wait` works."""
+    """True if :meth:`has_unconfirmed_bytes` and :meth:`is_in_close_wait` work."""
 
     # The reactor calls these for every request, so no Python stands between it and the kernel.
     receive = staticmethod(kernel.receive)

@@ -75,6 +75,8 @@ class FeedCron:
             replica.ack_ms = max(replica.ack_ms, replica.session.last_active_ms)
             if not replica.pre_psync and now_ms - replica.ack_ms > timeout_ms:
                 self._feed.drop(replica, f"Disconnecting timedout replica (streaming sync): {replica.name}")
+            elif self._lacks_promise(replica):
+                self._feed.drop(replica, f"Disconnecting replica {replica.name} once, to enable crash detection")
         elif (
             replica.state is ReplicaState.WAIT_BGSAVE_END
             and replica.partial_write_since_ms is not None
@@ -82,6 +84,12 @@ class FeedCron:
         ):
             # This replica delays all others, because they share a stream. A replica that reads a file may be slow.
             self._feed.drop(replica, f"Disconnecting timedout replica (full sync): {replica.name}")
+
+    def _lacks_promise(self, replica: Replica) -> bool:
+        """Return whether a replica would get the promise of whole_stream.py now, and can resume without a snapshot."""
+        can_resume = replica.has_acknowledged and not replica.session.unsent
+        announced = replica.announced
+        return can_resume and announced.is_direct and not announced.has_promise and self._feed.proves_whole_stream()
 
     def _expire_backlog(self, now_ms: int) -> None:
         ttl_s = self._feed.settings.repl_backlog_ttl

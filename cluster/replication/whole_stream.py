@@ -9,6 +9,9 @@ send has consumed.
 
 The FIN of Redis or of Hashslot 0.8 proves nothing, and neither does that of a proxy, which may turn a reset into a FIN.
 B therefore names its source port in the handshake, and A promises the above only if it sees the same port.
+
+A reset discards the megabytes that the kernel would still deliver to a lagging replica. So A promises nothing unless an
+early failover is requested, by its own settings or by a Sentinel. If that happens later, B must connect again.
 """
 
 from __future__ import annotations
@@ -17,6 +20,8 @@ from typing import Final
 
 SOURCE_PORT_PREFIX: Final = b"source-port="
 """The beginning of the value of REPLCONF capa that asks for the promise."""
+SENTINEL_REQUEST: Final = "whole-stream"
+"""The section of INFO by which a Sentinel with ``crash-timeout`` requests the promise. It is empty on every server."""
 _PROMISE: Final = b"+OK whole-stream "
 
 

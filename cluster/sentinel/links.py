@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip.extensions.persistence_levels import UNKNOWN
+from cluster.replication import whole_stream
 from cluster.sentinel import hello_message
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Close, Open, Request, RequestKind, Send
@@ -188,6 +189,8 @@ def ping(ctx: Context, instance: Instance) -> None:
 
 
 def ask_info(ctx: Context, instance: DataInstance) -> None:
+    if master_of(instance).crash_timeout_ms:
+        send(ctx, instance, RequestKind.IGNORED, "INFO", whole_stream.SENTINEL_REQUEST)
     instance.info_is_pending = send(ctx, instance, RequestKind.INFO, "INFO")
 
 

@@ -11,8 +11,9 @@ import pytest
 
 from cluster import system
 from cluster.replication.link import HandshakeOptions, MasterHandshake
+from cluster.replication.whole_stream import SENTINEL_REQUEST, promise
 from tests.support.replication import fill, follow, in_sync, link_is, replication
-from tests.support.servers import OurNode
+from tests.support.servers import OurNode, eventually
 from tests.support.sessions import HarnessClient
 
 
@@ -41,22 +42,39 @@ def test_whole_stream_is_promised_only_by_a_master_that_says_so(reply: bytes, ru
     assert handshake.promising_run_id == run_id
 
 
-def test_whole_stream_is_not_promised_to_a_replica_behind_a_proxy(client: HarnessClient) -> None:
-    assert client.ask("REPLCONF", "capa", "source-port=1") == b"+OK\r\n"
+@pytest.mark.parametrize(
+    ("is_requested", "is_direct", "is_chained"),
+    [(True, True, False), (False, True, False), (True, False, False), (True, True, True)],
+)
+def test_whole_stream_is_promised_only_on_request_by_a_master_to_a_replica_without_a_proxy(
+    client: HarnessClient, is_requested: bool, is_direct: bool, is_chained: bool
+) -> None:
+    client.session.address = "127.0.0.1:5000"
+    client.ask("INFO", SENTINEL_REQUEST if is_requested else "server")
+    client.session.server.replication.state.master_host = "master" if is_chained else None
+
+    reply = client.ask("REPLCONF", "capa", f"source-port={5000 if is_direct else 5001}")
+
+    assert reply == (promise(0) if is_requested and is_direct and not is_chained else b"+OK\r\n")
 
 
 @pytest.mark.ci
 @pytest.mark.linux
-def test_stalled_replica_of_a_killed_master_has_no_proof_of_a_whole_stream() -> None:
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_killed_master_resets_a_stalled_replica_only_if_an_early_failover_is_requested(is_requested: bool) -> None:
     with OurNode(repl_diskless_sync_delay=0) as master, OurNode() as replica:
         follow(replica, master)
         fill(master, 1)
         in_sync(master, replica)
+        if is_requested:
+            master.call("INFO", SENTINEL_REQUEST)
+            eventually(lambda: master.info("stats")["sync_partial_ok"] == "1")
+            in_sync(master, replica)
         replica.pause()
         fill(master, 200, 100_000)
         master.kill9()
         replica.resume()
         link_is(replica, "down")
 
-        assert replica.call("DBSIZE") < 200
-        assert "It is whole: False" in replica.log_text() and "replica_has_whole_stream" not in replication(replica)
+        assert replica.call("DBSIZE") < 200 and "replica_has_whole_stream" not in replication(replica)
+        assert ("It is whole: False" in replica.log_text()) is is_requested

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.replication import whole_stream
 from cluster.resp.encode import OK, bulk, bulk_array
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
@@ -22,6 +23,8 @@ _REDIS_SHUTDOWN: Final = {b"save", b"nosave", b"now", b"force", b"failover", b"a
 @command("info", Flag.REPORTS_MEMORY)
 def info(client: Session, argv: list[bytes]) -> bytes:
     server, wanted = client.server, {word.lower() for word in argv[1:]}
+    if server.cluster is None and whole_stream.SENTINEL_REQUEST.encode() in wanted:
+        server.replication.state.has_watchful_sentinel = True
     if client.is_plain and server.plain is not None:
         return client.encoder.verbatim(server.plain.info(client, wanted))
     return client.encoder.verbatim(server.info(wanted))

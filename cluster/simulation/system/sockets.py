@@ -132,7 +132,7 @@ class SimulatedSocket:
 class SimulatedNetwork(Network):
     """The network of one process."""
 
-    tells_confirmations = tells_tcp_state = True
+    tells_confirmations = True
 
     def __init__(self, process: SimulatedProcess) -> None:
         self._process = process
