@@ -10,8 +10,9 @@ send has consumed.
 The FIN of Redis or of Hashslot 0.8 proves nothing, and neither does that of a proxy, which may turn a reset into a FIN.
 B therefore names its source port in the handshake, and A promises the above only if it sees the same port.
 
-A reset discards the megabytes that the kernel would still deliver to a lagging replica. So A promises nothing unless an
-early failover is requested, by its own settings or by a Sentinel. If that happens later, B must connect again.
+A reset discards the megabytes that the kernel would still deliver to a lagging replica. So A omits it if those end
+within a command, which B cannot apply. And A promises nothing unless an early failover is requested, by its own
+settings or by a Sentinel. If that happens later, B must connect again.
 """
 
 from __future__ import annotations

@@ -10,6 +10,7 @@ import struct
 import pytest
 
 from cluster import system
+from cluster.node.clients import output
 from cluster.replication.link import HandshakeOptions, MasterHandshake
 from cluster.replication.whole_stream import SENTINEL_REQUEST, promise
 from tests.support.replication import fill, follow, in_sync, link_is, replication
@@ -58,23 +59,33 @@ def test_whole_stream_is_promised_only_on_request_by_a_master_to_a_replica_witho
     assert reply == (promise(0) if is_requested and is_direct and not is_chained else b"+OK\r\n")
 
 
+@pytest.mark.parametrize(
+    ("unsent", "uses_tls", "is_within"), [(b"$3", False, True), (b"*3", False, False), (b"$3", True, False)]
+)
+def test_lagging_replica_is_spared_the_reset_only_if_it_surely_gets_an_incomplete_command(
+    client: HarnessClient, unsent: bytes, uses_tls: bool, is_within: bool
+) -> None:
+    client.session.unsent.append(memoryview(unsent))
+    client.session.uses_tls = uses_tls
+
+    assert output._ends_within_command(client.session) is is_within
+    client.session.uses_tls = False
+
+
 @pytest.mark.ci
 @pytest.mark.linux
-@pytest.mark.parametrize("is_requested", [False, True])
-def test_killed_master_resets_a_stalled_replica_only_if_an_early_failover_is_requested(is_requested: bool) -> None:
+def test_stalled_replica_of_a_killed_master_has_no_proof_of_a_whole_stream() -> None:
     with OurNode(repl_diskless_sync_delay=0) as master, OurNode() as replica:
         follow(replica, master)
         fill(master, 1)
+        master.call("INFO", SENTINEL_REQUEST)
+        eventually(lambda: master.info("stats")["sync_partial_ok"] == "1")  # The replica gets the promise.
         in_sync(master, replica)
-        if is_requested:
-            master.call("INFO", SENTINEL_REQUEST)
-            eventually(lambda: master.info("stats")["sync_partial_ok"] == "1")
-            in_sync(master, replica)
         replica.pause()
         fill(master, 200, 100_000)
         master.kill9()
         replica.resume()
         link_is(replica, "down")
 
-        assert replica.call("DBSIZE") < 200 and "replica_has_whole_stream" not in replication(replica)
-        assert ("It is whole: False" in replica.log_text()) is is_requested
+        assert replica.call("DBSIZE") < 200
+        assert "It is whole: False" in replica.log_text() and "replica_has_whole_stream" not in replication(replica)
