@@ -17,7 +17,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 import attrs
@@ -405,8 +405,15 @@ def load_file(
     The generator raises OSError and RdbError. After an RdbError, the sink has a part of the data.
     """
     with MACHINE.files.open_file(path, "rb", buffering=0) as file:
-        policy = attrs.evolve(policy, total_bytes=MACHINE.files.fstat(file.fileno()).st_size)
-        parser = RdbParser(sink, policy, unix_s)
+        yield from load_open_file(file, sink, policy, unix_s, slice_keys)
+
+
+def load_open_file(
+    file: BinaryIO, sink: RdbSink, policy: LoadPolicy, unix_s: int | None, slice_keys: int
+) -> Iterator[RdbParser]:
+    """Do as :func:`load_file` with a file that is open."""
+    policy = attrs.evolve(policy, total_bytes=MACHINE.files.fstat(file.fileno()).st_size)
+    parser = RdbParser(sink, policy, unix_s)
+    yield parser
+    for _offset in load_slices(parser, file, slice_keys):
         yield parser
-        for _offset in load_slices(parser, file, slice_keys):
-            yield parser

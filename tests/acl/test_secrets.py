@@ -90,6 +90,11 @@ def test_publish_of_a_sentinel_hello_needs_the_permission_for_replicaof(
         "COMMAND GETKEYSANDFLAGS ACL SETUSER name >{}",
         "HELLO 2 AUHT default {}",
         "MIGRATE host 1 key 0 0 AUHT {}",
+        "MIGRATE host 1 key 0 0 AUTH user {}",
+        "MIGRATE host 1 key 0 AUTH {}",
+        "MIGRATE host 1 key AUTH {}",
+        "MIGRATE host 1 key 0 0 KEYS a AUTH {}",
+        "CONFIG SET requirepass={} now",
     ],
 )
 def test_slowlog_and_monitor_hide_a_password_in_a_mistyped_or_inspected_command(
@@ -157,3 +162,13 @@ def test_sentinel_follows_a_hello_to_an_unknown_master_only_after_the_login_of_a
         assert (
             int(sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "one")[1]) == (other if follows else master).port
         )
+
+
+@pytest.mark.parametrize(("rules", "may_read"), [("+acl|log", False), ("+acl", True)])
+def test_acl_log_shows_the_name_of_an_unknown_user_only_to_a_user_that_may_run_acl_setuser(
+    bench: ServerHarness, rules: str, may_read: bool
+) -> None:
+    assert bench.connect().ask("AUTH", SECRET, "default").startswith(b"-WRONGPASS")
+    assert bench.connect().ask("AUTH", "default", "wrong").startswith(b"-WRONGPASS")
+    reply = user_with(bench, rules).ask("ACL", "LOG")
+    assert (SECRET.encode() in reply, b"username\r\n$7\r\ndefault" in reply) == (may_read, True)

@@ -205,6 +205,8 @@ def log(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _describe_entry(client: Session, entry: LogEntry, now_ms: int) -> bytes:
+    # The name of an unknown user is a password if a client has swapped the arguments of AUTH.
+    is_hidden = client.server.acl.find(entry.user_name) is None and not client.user.may_run(b"acl|setuser")
     numbers = (
         *(bulk(b"entry-id"), integer(entry.number)),
         *(bulk(b"timestamp-created"), integer(entry.created_ms)),
@@ -216,7 +218,7 @@ def _describe_entry(client: Session, entry: LogEntry, now_ms: int) -> bytes:
             *(bulk(b"reason"), bulk(entry.reason.name.lower().replace("_", "-").encode())),
             *(bulk(b"context"), bulk(entry.context.encode())),
             *(bulk(b"object"), bulk(entry.subject)),
-            *(bulk(b"username"), bulk(entry.user_name)),
+            *(bulk(b"username"), bulk(b"(redacted)" if is_hidden else entry.user_name)),
             *(bulk(b"age-seconds"), client.encoder.double((now_ms - entry.at_ms) / 1000)),
             *(bulk(b"client-info"), bulk(entry.client_info)),
             *(numbers if client.server.settings.compat_mode.acl_log_has_ids else ()),

@@ -155,6 +155,14 @@ def _note_doubts(client: Session, database: Database, moved: _Slice) -> None:
 
 
 def _parse(client: Session, argv: list[bytes]) -> Migration:
+    try:
+        return _parse_words(client, argv)
+    except CommandError:
+        client.redact_after(argv, b"auth", b"auth2")  # The password may be out of place, as after AUTH with a user.
+        raise
+
+
+def _parse_words(client: Session, argv: list[bytes]) -> Migration:
     copy = replace = False
     credentials: list[bytes] = []
     keys = [argv[3]]
@@ -181,9 +189,11 @@ def _parse(client: Session, argv: list[bytes]) -> Migration:
                     b"ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"
                 )
             keys = argv[position + 1 :]
+            if not credentials:
+                client.redact_after(argv, b"auth", b"auth2")  # Behind KEYS, a login counts as keys.
             break
         else:
-            client.redact(argv, *range(position + 1, len(argv)))  # The word may be a mistyped AUTH, or precede one.
+            client.redact(argv, *range(position + 1, len(argv)))  # The word may be a mistyped AUTH.
             raise CommandError(errors.SYNTAX)
         position += 1
     timeout_ms = parse_integer(argv[5])

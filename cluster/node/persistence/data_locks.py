@@ -3,7 +3,8 @@
 A save replaces its file, so the locks are on empty files beside the data. A node locks the file from which it restarts
 exclusively: the append-only file if that is on, and otherwise, with save points, the snapshot. Any other node takes a
 shared lock on the snapshot, because a full sync or SAVE can write it. Nodes without persistence can therefore share a
-directory, and so can those with an append-only file each.
+directory, and so can those with an append-only file each. A node without persistence restarts from a snapshot that a
+client has requested, so it needs the exclusive lock from then on.
 
 A directory that is read-only, or has no locks, does not prevent a start.
 """
@@ -40,10 +41,35 @@ class DataLocks:
         self._settings = settings
         self._held: dict[_Lock, int] = {}
         """The descriptor of each lock."""
+        self._is_snapshot_requested = False
 
     def update(self) -> None:
         """Lock the files that the settings name. Raises ConfigError, and then keeps the former locks."""
-        former, wanted = list(self._held), self._wanted()
+        self._switch(self._wanted(owns_snapshot=self._restarts_from_snapshot()))
+
+    def claim_snapshot(self) -> None:
+        """Prepare for a save that a client has requested. Raises ConfigError if another node could overwrite it."""
+        if not self._settings.appendonly:
+            self._switch(self._wanted(owns_snapshot=True))
+            self._is_snapshot_requested = True
+
+    def is_snapshot_shared(self) -> bool:
+        """Return whether another running node has the same snapshot file."""
+        try:
+            self._switch(self._wanted(owns_snapshot=True))
+            self.update()
+        except ConfigError:
+            return True
+        return False
+
+    def release(self) -> None:
+        self._hold([])
+
+    def _restarts_from_snapshot(self) -> bool:
+        return not self._settings.appendonly and (bool(self._settings.save) or self._is_snapshot_requested)
+
+    def _switch(self, wanted: list[_Lock]) -> None:
+        former = list(self._held)
         try:
             self._hold(wanted)
         except ConfigError:
@@ -51,15 +77,12 @@ class DataLocks:
                 self._hold(former)
             raise
 
-    def release(self) -> None:
-        self._hold([])
-
-    def _wanted(self) -> list[_Lock]:
+    def _wanted(self, *, owns_snapshot: bool) -> list[_Lock]:
         settings = self._settings
         if not settings.cluster_enabled:
             return []
         snapshot = os.path.join(settings.dir, settings.dbfilename)
-        locks = [_Lock(snapshot + _SUFFIX, settings.appendonly or not settings.save, snapshot, "dbfilename")]
+        locks = [_Lock(snapshot + _SUFFIX, not owns_snapshot, snapshot, "dbfilename")]
         if settings.appendonly:
             directory, name = os.path.join(settings.dir, settings.appenddirname), settings.appendfilename
             locks.append(_Lock(f"{directory}.{name}{_SUFFIX}", False, os.path.join(directory, name), "appendfilename"))

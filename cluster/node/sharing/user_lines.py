@@ -6,8 +6,9 @@ announces its lines on the bus, and the record is updated when all nodes report 
 Only the record's witness, a node that once had the line, makes that update. So if nodes A and B are replaced by C and
 D, which never had the line, the user is not deleted. Records from version 0.2 have no witness and are kept too.
 
-``requirepass`` counts as the line of ``default``. Edits never affect a record that a command has changed. A record that
-comes from a line keeps the version counter ADOPTED, so any command overrides it.
+``requirepass`` counts as the line of ``default``. An edit keeps the record's version counter, so any command overrides
+it. After a command, a differing line may be outdated instead of edited. So edits count again only once all nodes have
+started with a line that equals the command's result.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from cluster.sharing.records import ADOPTED, PROPOSED, SharedRecord, new_record
 
 _MARK: Final = re.compile(r"=(\d{9}):(\w+)")
 """The part of a version's origin that names the witness. Its number makes a later mark the greater version."""
+_CONFIRMED: Final = "~"
+"""Precedes the mark once all lines have equalled the result of a command. It makes the greater version too."""
 
 
 class ConfiguredLines(NamedTuple):
@@ -49,14 +52,19 @@ def followed(name: bytes, record: SharedRecord, configured: ConfiguredLines) -> 
         return new_record(generation + 1, ADOPTED, _marked(origin, configured.my_id), line) if is_back else None
     if witness not in configured.reports:
         mine = configured.reports[configured.my_id] or {}
-        can_witness = mine.get(name) or (line is not None and counter > ADOPTED)
+        can_witness = mine.get(name) or (line is not None and _overrides_lines(record))
         return new_record(generation, counter, _marked(origin, configured.my_id), record.value) if can_witness else None
     verdicts = configured.verdicts(name)
-    if witness != configured.my_id or counter > ADOPTED or verdicts is None or any(verdicts):
+    if witness != configured.my_id or verdicts is None:
+        return None
+    if _overrides_lines(record):
+        confirmed = new_record(generation, counter, origin.replace("=", f"{_CONFIRMED}=", 1), record.value)
+        return confirmed if sum(verdicts) == len(configured.reports) else None
+    if any(verdicts):
         return None
     if not verdicts:
         return new_record(generation + 1, ADOPTED, origin, None)
-    return None if line is None else new_record(generation, ADOPTED, _marked(origin, configured.my_id), line)
+    return None if line is None else new_record(generation, counter, _marked(origin, configured.my_id), line)
 
 
 def is_unconfigured(name: bytes, record: SharedRecord, configured: ConfiguredLines) -> bool:
@@ -66,11 +74,15 @@ def is_unconfigured(name: bytes, record: SharedRecord, configured: ConfiguredLin
         return False
     if name == DEFAULT_NAME and not verdicts:  # It needs no line, and no command can delete it.
         return False
-    if record.version.counter > ADOPTED:
+    if _overrides_lines(record):
         return bool(_witness(record)) and not verdicts
     of_witness = configured.reports.get(_witness(record))
     is_followed = of_witness is not None and (not verdicts or name in of_witness)
     return not any(verdicts) and not is_followed
+
+
+def _overrides_lines(record: SharedRecord) -> bool:
+    return record.version.counter > ADOPTED and _CONFIRMED not in record.version.origin
 
 
 def _witness(record: SharedRecord) -> str:

@@ -10,7 +10,11 @@ import pytest
 
 from cluster.errors import ConfigError
 from cluster.node.persistence.data_locks import DataLocks
+from cluster.node.replication.snapshot_receiver import TemporaryFile
 from cluster.settings import Settings
+from cluster.simulation.machines.node import DIR
+from cluster.simulation.world import World
+from tests.persistence.rdb_samples import rdb
 from tests.support.servers import OurNode, StartFailure
 from tests.support.wire import ReplyError
 
@@ -69,6 +73,59 @@ def test_nodes_start_in_one_directory_if_none_restarts_from_a_file_that_another_
 ) -> None:
     start(first)
     start(second)
+
+
+def test_requested_snapshot_of_a_node_without_persistence_needs_a_file_of_its_own(start: Start) -> None:
+    first, second = start(CACHE), start(CACHE)
+    for locks in (first, second):
+        with pytest.raises(ConfigError, match="its own dir or dbfilename"):
+            locks.claim_snapshot()
+    second.release()
+    first.claim_snapshot()
+    first.update()
+    with pytest.raises(ConfigError):
+        start(CACHE)
+
+
+@pytest.mark.ci
+def test_node_neither_saves_over_the_snapshot_of_a_neighbour_nor_begins_its_aof_with_it(tmp_path: Path) -> None:
+    with OurNode(cluster=True, dir=str(tmp_path), appendonly="yes") as first:
+        first.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        first.call("DEBUG", "POPULATE", 3)
+        first.call("SAVE")
+        names = {"cluster_config_file": "2.conf", "appendfilename": "2.aof"}
+        with OurNode(cluster=True, dir=str(tmp_path), appendonly="yes", save="", **names) as second:
+            assert second.call("DBSIZE") == 0
+            second.call("CONFIG", "SET", "appendonly", "no")
+            for request in ("SAVE", "BGSAVE"):
+                with pytest.raises(ReplyError, match="already used by another node"):
+                    second.call(request)
+            with pytest.raises(ReplyError, match="Errors trying to SHUTDOWN"):
+                second.call("SHUTDOWN", "SAVE")
+
+
+@pytest.mark.ci
+def test_replica_loads_the_snapshot_that_it_has_received_although_a_neighbour_takes_its_name(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = World(1, save="", repl_diskless_sync_delay=0)
+    world.start_servers(2)
+    master, replica = world.nodes
+    rename_to = TemporaryFile.rename_to
+
+    def rename_before_a_neighbour(file: TemporaryFile, name: str) -> None:
+        rename_to(file, name)
+        path = f"{DIR}/{name}"
+        replica.disk.write(path, None)
+        replica.disk.write(path, rdb(b""))
+
+    replica.kill()
+    replica.disk.write(f"{DIR}/dump.rdb", None)
+    master.command("SET", "order", "paid")
+    monkeypatch.setattr(TemporaryFile, "rename_to", rename_before_a_neighbour)
+    replica.start()
+    world.run(4000)
+    assert replica.command("GET", "order") == b"paid"
 
 
 @pytest.mark.ci

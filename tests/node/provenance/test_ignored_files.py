@@ -15,11 +15,10 @@ from cluster.native.listpack_entries import encode_listpack
 from cluster.node.provenance import ignored_files
 from cluster.node.provenance.ignored_files import (
     Directory,
-    Evidence,
     FileInfo,
     Match,
     Note,
-    evidence_for_snapshot,
+    is_snapshot_superseded,
 )
 from cluster.persistence.rdb_format import RdbType
 from cluster.recovery import safety_snapshots, sidecars
@@ -29,6 +28,7 @@ from cluster.simulation.world import World
 from tests.durability.harness import ShardHarness
 from tests.persistence.compact_samples import stored
 from tests.persistence.rdb_samples import rdb
+from tests.persistence.test_added_types import of_module
 from tests.support.servers import OurNode, RealRedis, StartFailure
 
 DUMP = f"{DIR}/dump.rdb"
@@ -271,6 +271,18 @@ def test_snapshot_saved_after_config_set_appendonly_no_wins_against_the_configur
 
 
 @pytest.mark.ci
+def test_snapshot_saved_before_a_new_aof_is_complete_wins_against_the_former_aof() -> None:
+    story = Story()
+    story.send("SET old 1", "CONFIG SET appendonly no", "SET new 1")
+    requests = ("CONFIG SET appendonly yes", "SET last 1", "SAVE")
+    story.node.request([list(request.split()) for request in requests], lambda _replies: None)
+    story.node.process.run_now()
+    assert b"aof_rewrite_in_progress:1" in story.node.command("INFO", "persistence")
+    story.restart("kill")
+    assert story.data() == [b"last", b"new", b"old"]
+
+
+@pytest.mark.ci
 @pytest.mark.parametrize("requests", [(), ("SAVE",), ("SAVE", "BGREWRITEAOF")])
 def test_aof_turned_on_by_config_set_wins_against_an_older_snapshot_until_the_next_save(
     requests: tuple[str, ...],
@@ -326,6 +338,17 @@ def test_snapshot_with_a_corrupt_value_is_kept_after_its_repair() -> None:
     story.start()
     story.restart()
     assert (story.node.command("LRANGE", "list", 0, -1), story.kept(node)) == ([b"aa", b"cc"], ["rdb"])
+
+
+@pytest.mark.ci
+def test_snapshot_with_search_indexes_of_redis_is_kept_after_they_are_skipped() -> None:
+    indexes = of_module("ft_index0", 24, 1, 1, b"books\0")
+    story = Story(appendonly=False)
+    story.stop("kill")
+    story.node.disk.write(DUMP, rdb(b"\xf7%b\0%b%b" % (indexes, stored(b"book"), stored(b"1"))))
+    story.start()
+    story.restart()
+    assert (story.data(), story.kept(indexes)) == ([b"book"], ["rdb"])
 
 
 # Ignored files ----------------------------------------------------------------------------------------------------
@@ -460,8 +483,8 @@ def test_a_large_snapshot_is_compared_by_a_sample_and_its_size(
 def test_a_sample_is_enough_only_without_a_note() -> None:
     aof = FileInfo("aof", False)
     directory = Directory(FileInfo("snapshot", False), aof)
-    assert evidence_for_snapshot(directory, lambda: Match.SAMPLE) is Evidence.SAME_KEYS
-    assert evidence_for_snapshot(attrs.evolve(directory, note=Note("name")), lambda: Match.SAMPLE) is None
+    assert is_snapshot_superseded(directory, lambda: Match.SAMPLE)
+    assert not is_snapshot_superseded(attrs.evolve(directory, note=Note("name")), lambda: Match.SAMPLE)
 
 
 @pytest.mark.slow

@@ -68,6 +68,21 @@ def test_a_line_brings_back_no_user_that_a_command_has_deleted(generation: int, 
     assert (followed(b"u", new_record(generation, counter, MINE, None), survey(EDITED, REMOVED)) is not None) is is_back
 
 
+@pytest.mark.parametrize(("peer", "is_followed"), [(SAME, True), (EDITED, False), (REMOVED, False), (SILENT, False)])
+def test_edits_count_again_once_all_lines_have_equalled_the_result_of_a_command(
+    peer: Report, is_followed: bool
+) -> None:
+    record = new_record(1, COMMAND, MINE, b"old")
+
+    confirmed = followed(b"u", record, survey(SAME, peer)) or record
+    edited = followed(b"u", confirmed, survey(EDITED, EDITED))
+
+    assert (edited is not None) is is_followed
+    if edited is not None:
+        assert edited.value == b"new"
+        assert record.version < confirmed.version < edited.version < new_record(1, COMMAND + 1, "", b"").version
+
+
 def restart(nodes: list[Node], line: str) -> None:
     for node in nodes:
         node.kill()
@@ -119,6 +134,13 @@ def test_requirepass_follows_an_edit_of_all_files_with_shared_users() -> None:
     edit(world.nodes[:1], "new")
     assert accepted() == [[b"old"]] * 2
     edit(world.nodes[1:], "new")
+    assert accepted() == [[b"new"]] * 2
+    world.nodes[0].request([["AUTH", "new"], ["CONFIG", "SET", "requirepass", "old"]], lambda _replies: None)
+    world.run(1100)
+    edit(world.nodes, "new")
+    assert accepted() == [[b"old"]] * 2
+    edit(world.nodes, "old")
+    edit(world.nodes, "new")
     assert accepted() == [[b"new"]] * 2
     edit(world.nodes, "")
     assert all(node.server.acl.default.nopass for node in world.nodes)
