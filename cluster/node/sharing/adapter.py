@@ -122,6 +122,8 @@ class Sharing:
         """Return whether a request must wait until this node has caught up. Raises CommandError."""
         if client.is_master_link or client.replica is not None or self._server.scripting.is_busy:
             return False
+        if argv == [b"REPLCONF", b"REFILL", b"STATUS"]:
+            return False  # A starting master must learn that its replica is loading.
         if (
             not self._alive_ms
             and self._may_be_revoked(client, cmd)

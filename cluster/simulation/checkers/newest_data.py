@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.node import DIR, Node
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World
@@ -28,6 +28,9 @@ class NewestData(Rule):
 
     def before_start(self, node: Node) -> None:
         self._sources[node] = [other for other in self.world.nodes if other.is_ready and other.master is node]
+        has_list = any(path.endswith((".replicas", "nodes.conf")) for path in node.disk.files(DIR))
+        if not has_list:  # Only a real start is slow enough for replicas to get into the queue of its port.
+            self._sources[node] = []
 
     def ended(self, node: Node) -> None:
         self.poll()
