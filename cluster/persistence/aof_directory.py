@@ -90,9 +90,13 @@ class AofDirectory:
             return
         name = manifest_name(self._settings.appendfilename)
         path = self.path(name)
-        if not MACHINE.files.exists(path, follow_symlinks=False):
-            self._log("debug", f"The AOF manifest file {name} doesn't exist")
-            return
+        try:
+            MACHINE.files.stat(path, follow_symlinks=False)
+        except OSError as failure:
+            # The directory of another user hides its files, and an AOF that counts as missing begins with older data.
+            if not (isinstance(failure, PermissionError) and self._settings.appendonly):
+                self._log("debug", f"The AOF manifest file {name} doesn't exist")
+                return
         try:
             with MACHINE.files.open_file(path, "rb") as file:
                 text = file.read()

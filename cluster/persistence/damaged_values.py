@@ -9,6 +9,7 @@ text. If ``Cursor.accepts_damage`` is False, this includes damage that only Redi
 
 from __future__ import annotations
 
+import contextlib
 import math
 from array import array
 from collections.abc import Callable
@@ -19,7 +20,7 @@ from typing import Any, Final
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue
-from cluster.persistence import intset, stream_layout, ziplist
+from cluster.persistence import intset, listpack, stream_layout, ziplist
 from cluster.persistence.rdb_cursor import Cursor, parse_double
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_values import DECODERS, EmptyValue, ValueKind, read_list_nodes, readable_entries
@@ -30,7 +31,7 @@ NO_NUMBER: Final = "sorted set with an invalid score, which is now 0"
 UNORDERED_INTSET: Final = "intset with members out of order"
 UNORDERED_STREAM: Final = "stream with ids out of order"
 WRONG_NODE_COUNTS: Final = "stream node with wrong counts"
-LOST_STREAM_ENTRIES: Final = "damaged stream node; the entries after the damage are lost"
+LOST_STREAM_ENTRIES: Final = "damaged stream node; the unreadable entries are lost"
 
 _NODE_BYTES: Final = 4096
 _NODE_ENTRIES: Final = 100
@@ -142,7 +143,12 @@ def _read_nodes(cursor: Cursor, stream: StreamValue) -> StreamId:
         items = readable_entries(cursor, blob, stream_layout.DAMAGED_NODE)
         if not items:
             raise cursor.error("Empty listpack inside stream")
+        known = len(entries)
         _read_node(cursor, master_id, items, entries)
+        if cursor.repairs is not None:
+            last_id = max((entry_id for entry_id, _ in entries[known:]), default=-1)
+            tail = listpack.decode(listpack.repair(blob, 1)[0])[len(items) :] or items
+            entries += _entries_from_end(master_id, items, tail, last_id)
     if any(one[0] > other[0] for one, other in pairwise(entries)):
         cursor.repair(UNORDERED_STREAM)
         entries.sort(key=itemgetter(0))
@@ -177,6 +183,23 @@ def _read_node(
         cursor.forgive(stream_layout.DAMAGED_NODE, WRONG_NODE_COUNTS)
     elif stored_live != live:
         cursor.repair(WRONG_NODE_COUNTS)
+
+
+def _entries_from_end(
+    master_id: StreamId, items: list[bytes], tail: list[bytes], last_id: StreamId
+) -> list[tuple[StreamId, list[bytes]]]:
+    """Return the live entries after ``last_id`` that XREVRANGE finds in ``tail``, the items behind a node's damage."""
+    entries, end = [], len(tail)
+    with contextlib.suppress(ValueError, IndexError):
+        fields = stream_layout.master_fields(items)
+        while (start := end - 1 - int(tail[end - 1])) >= 0:
+            (entry_id, pairs, is_deleted, _), behind = stream_layout.entry_at(master_id, fields, tail, start)
+            if behind != end or entry_id <= last_id:
+                break
+            if not is_deleted:
+                entries.append((entry_id, pairs))
+            end = start
+    return entries[::-1]
 
 
 _READERS: Final[dict[int, Callable[[Cursor], Any]]] = {

@@ -194,29 +194,31 @@ def node_entries(master_id: StreamId, items: list[bytes]) -> Iterator[StoredEntr
     number of its items. An entry with other fields than the master's also has their number and names.
     """
     fields = master_fields(items)
-    field_count = len(fields)
-    position = 3 + field_count
+    position = 3 + len(fields)
     if int(items[position]) != 0:
         raise ValueError("no terminator after the master entry")
     position += 1
     while position < len(items):
-        start = position
-        flags = int(items[position])
-        entry_id = make_id(
-            ((master_id >> 64) + int(items[position + 1])) & MAX_PART,
-            ((master_id & MAX_PART) + int(items[position + 2])) & MAX_PART,
-        )
-        position += 3
-        if flags & _SAME_FIELDS:
-            values_end = position + field_count
-            pairs = [text for pair in zip(fields, items[position:values_end], strict=True) for text in pair]
-        else:
-            count = _checked_count(int(items[position]), items)
-            values_end = position + 1 + 2 * count
-            pairs = items[position + 1 : values_end]
-        has_right_size = int(items[values_end]) == values_end - start
-        position = values_end + 1
-        yield entry_id, pairs, flags & _DELETED, has_right_size
+        entry, position = entry_at(master_id, fields, items, position)
+        yield entry
+
+
+def entry_at(master_id: StreamId, fields: list[bytes], items: list[bytes], start: int) -> tuple[StoredEntry, int]:
+    """Return the entry that begins at an item, and the position behind it. Raises ValueError or IndexError."""
+    flags = int(items[start])
+    entry_id = make_id(
+        ((master_id >> 64) + int(items[start + 1])) & MAX_PART,
+        ((master_id & MAX_PART) + int(items[start + 2])) & MAX_PART,
+    )
+    position = start + 3
+    if flags & _SAME_FIELDS:
+        values_end = position + len(fields)
+        pairs = [text for pair in zip(fields, items[position:values_end], strict=True) for text in pair]
+    else:
+        values_end = position + 1 + 2 * _checked_count(int(items[position]), items)
+        pairs = items[position + 1 : values_end]
+    has_right_size = int(items[values_end]) == values_end - start
+    return (entry_id, pairs, flags & _DELETED, has_right_size), values_end + 1
 
 
 def master_fields(items: list[bytes]) -> list[bytes]:

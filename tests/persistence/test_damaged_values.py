@@ -304,3 +304,13 @@ def test_what_was_repaired_is_sound(data: st.DataObject, name: str) -> None:
     again = restore(dump(repaired), on_repair=repairs.append)
     assert plain(again) == plain(repaired)
     assert repairs == []
+
+
+@pytest.mark.parametrize("position", range(10, 15), ids=["flags", "milliseconds", "sequence", "value", "size"])
+@pytest.mark.parametrize("encoding", [b"\x82", b"\xbf"], ids=["no number", "no entry"])
+def test_a_corrupt_stream_node_keeps_the_entries_behind_the_damage(position: int, encoding: bytes) -> None:
+    pack = encode_listpack([*NODE_ITEMS[:position], b"xx", *NODE_ITEMS[position + 1 :]])
+    node = stored(struct.pack(">QQ", 5, 1)) + stored(pack.replace(b"\x82xx", encoding + b"xx"))
+    keyspace, _warnings = load(entry(RdbType.STREAM_LISTPACKS, stream([node], 3, 5, 3)))
+    intact = [found for found in plain(value(keyspace)) if found[2] != [b"f", b"xx"]]
+    assert intact == [(5, 1, [b"f", b"v"]), (5, 3, [b"f", b"v"])]
