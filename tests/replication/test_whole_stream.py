@@ -12,6 +12,7 @@ import pytest
 from cluster import system
 from cluster.node.clients import output
 from cluster.replication.link import HandshakeOptions, MasterHandshake
+from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.whole_stream import SENTINEL_REQUEST, promise
 from tests.support.replication import fill, follow, in_sync, link_is, replication
 from tests.support.servers import OurNode, eventually
@@ -70,6 +71,17 @@ def test_lagging_replica_is_spared_the_reset_only_if_it_surely_gets_an_incomplet
 
     assert output._ends_within_command(client.session) is is_within
     client.session.uses_tls = False
+
+
+def test_lagging_replica_gets_the_reset_back_before_the_rest_of_a_command_is_sent(client: HarnessClient) -> None:
+    session = client.session
+    session.replica = replica = Replica(session, Announcement(), ReplicaState.ONLINE, 0, 0, ends_in_order=True)
+    session.unsent.append(b"\r\n")
+
+    session.server.reactor.output.send_unsent(session)
+
+    session.replica = None
+    assert replica.ends_in_order is False
 
 
 @pytest.mark.ci
