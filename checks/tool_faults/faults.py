@@ -11,7 +11,9 @@ from typing import Final
 import attrs
 
 from checks.tool_faults.site import Site
+from tests.support.clusters import NOT_YET
 from tests.support.servers import Server
+from tests.support.waiting import eventually
 
 
 @attrs.define
@@ -84,18 +86,19 @@ def _cut(trouble: Trouble) -> Heal:
 
 
 def _empty(trouble: Trouble) -> Heal:
-    """Restart the master without its files. It waits for its replica, which has the keys and does not answer."""
+    """Restart the master without its files. It waits for its replica, which has the keys and is loading."""
     master, replica = trouble.site["first"], trouble.site["replica"]
-    replica.pause()
+    replica.call("DEBUG", "FAULT", "LOAD")
     trouble.unresponsive_ports.add(replica.port)
     master.kill9()
     shutil.rmtree(master.directory / "appendonlydir")
     (master.directory / "dump.rdb").unlink(missing_ok=True)
-    master.start()
+    master.start(wait=False)
+    eventually(lambda: master.info("persistence")["loading"] == "1", ignore=NOT_YET)
 
     def heal() -> None:
         trouble.unresponsive_ports.clear()
-        replica.resume()
+        replica.call("DEBUG", "FAULT", "HEAL")
 
     return heal
 
@@ -120,5 +123,5 @@ FAULTS: Final = {
     OTHER_VERSION: Fault(_nothing, is_from_start=True, skips_waits=False),  # The victim is Redis 7.0 or Valkey 9.1.
     "cut": Fault(_cut, "Could not connect|Lost the connection|does not answer"),
     "full-disk": Fault(_full_disk, "MISCONF|File too large"),
-    EMPTY: Fault(_empty, "CLUSTERDOWN|Lost the connection", is_from_start=True),
+    EMPTY: Fault(_empty, "LOADING|loading its data|Lost the connection", is_from_start=True),
 }

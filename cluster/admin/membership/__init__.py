@@ -3,7 +3,7 @@
 - Creating and adding: ``create``, ``additions``, ``join``, ``plain_hints``.
 - Replacing: ``hand_over``, with ``hand_over_plan``, ``hand_over_differences``, ``hand_over_undo`` and ``successors``.
 - Changing roles: ``switchover``, ``switchover_plan``.
-- Removing: ``removal``, ``forget``, and ``shrink`` with ``shrink_plan``, ``shrink_names`` and ``shrink_capacity``.
+- Removing: ``removal``, ``forget``, and ``shrink`` with ``shrink_plan`` and ``shrink_names``.
 - Stopping: ``shutdown``, ``shutdown_plan``.
 - ``data_checks`` refuses changes that would lose keys, and ``read_back`` confirms the result.
 """

@@ -90,7 +90,7 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
     unproven: list[ClusterNode] = []
     for pair in pairs:
         old, new = pair.old, pair.new
-        settings, users = _weaker_settings(context, old, new), _lost_users(context, old, new)
+        settings, users = _weaker_settings(context, old, new), _lost_users(old, new)
         texts = [*settings.values(), *users.values(), *_lost_code(context, pair)]
         texts += [*_lost_indexes(context, pair, unproven), *_lost_at_restart(old, new)]
         if has_plain_port(read_info(old.link)) and not has_plain_port(read_info(new.link)):
@@ -143,18 +143,16 @@ def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> di
     return weaker
 
 
-def _lost_users(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
+def _lost_users(old: ClusterNode, new: ClusterNode) -> dict[str, str]:
     """Return a description of each user that ``new`` lacks, or has with other rules. "" stands for unknown users."""
     try:
         before, after = read_users(old.link), read_users(new.link)
     except ReplyError as error:
         if error.is_temporary:
             raise
-        if error.text.startswith("NOPERM"):
-            return {"": f"may lack users, because {error.address} refuses ACL LIST: {error.reason}"}
-        if release(read_info(old.link, "server")) >= (6, 0):  # Older servers have no users.
-            context.console.warn(f"   [WARNING] {new.address}: its users are not compared: {error.reason}")
-        return {}
+        if release(read_info(old.link, "server")) < (6, 0):  # Older servers have no users.
+            return {}
+        return {"": f"may lack users, because {error.address} refuses ACL LIST: {error.reason}"}
     lost = {name: f"lacks the user {name}" for name in before if name not in after}
     changed = differing_users(old.link, before, new.link, after)
     return lost | {name: f"has different rules for the user {name}" for name in changed}

@@ -87,7 +87,8 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
             raise
         except KeyboardInterrupt:
             raise Aborted("*** Interrupted.", hint=_AGAIN) from None
-    console.ok(f"[OK] Removed from the cluster: {' '.join(map(without_logins, request.names))}")
+    if not console.has_left_out:
+        console.ok(f"[OK] Removed from the cluster: {' '.join(map(without_logins, request.names))}")
     if members:
         console.line("Stop these nodes, and give the others this configuration:")
         console.line(f"  cluster-members {' '.join(members)}")
@@ -285,7 +286,8 @@ class _Shrinking:
         try:
             call(node.link, "SAVE")
         except AdminError as error:
-            self._context.console.warn(f"*** {error}\nEmpty the directory of {node.address} before its next start.")
+            reason = f"it has not saved, so empty its directory before its next start. {' '.join(str(error).split())}"
+            self._context.console.left_out("node", str(node.address), reason)
 
     def _forget(self, node: ClusterNode) -> None:
         self._empty_snapshot(node)

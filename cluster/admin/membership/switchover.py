@@ -51,9 +51,7 @@ def switch_over(context: Context, view: ClusterView, name: str | None) -> bool:
     if node is master:
         node = _best_replica(context, view, master)
     else:
-        require_fit(master, node)
-        if objection := _objection(context, master, node):
-            context.console.warn(f"*** WARNING: {objection}")
+        _require_successor(context, master, node)
     _execute(context, view, {master: node})
     report_absent(context, view, given_up=False)
     return True
@@ -147,14 +145,19 @@ def _eligible_replicas(context: Context, view: ClusterView, master: ClusterNode)
     return replicas
 
 
+def _require_successor(context: Context, master: ClusterNode, replica: ClusterNode) -> None:
+    """Raise Refused if a replica would lose data as a master."""
+    require_fit(master, replica)
+    require_memory(master, replica)
+    require_same_persistence(context, master, replica)
+
+
 def _objection(context: Context, master: ClusterNode, replica: ClusterNode) -> str:
     """Return why a replica is a poor successor, or nothing."""
     if "nofailover" in replica.flags:
         return f"{replica.address} has cluster-replica-no-failover."
     try:
-        require_fit(master, replica)
-        require_memory(master, replica)
-        require_same_persistence(context, master, replica)
+        _require_successor(context, master, replica)
     except Refused as refusal:
         return str(refusal).removeprefix("[ERR] ").removesuffix(" Nothing was changed.")
     return ""

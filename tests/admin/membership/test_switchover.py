@@ -71,7 +71,7 @@ def site(monkeypatch: pytest.MonkeyPatch) -> Site:
         (lambda site: None, 0, 4),
         (lambda site: site.settings.update({4: {b"cluster-replica-priority": b"5"}}), 0, 3),
         (lambda site: site.settings.update({4: {b"appendonly": b"no"}}), 0, 3),
-        (lambda site: site.settings.update({4: {b"appendonly": b"no"}}), 4, 4),
+        (lambda site: None, 3, 3),
         (lambda site: site.info.update({4: "master_link_status:down"}), 0, 3),
     ],
 )
@@ -166,4 +166,11 @@ def test_spread_respects_priorities_and_names_a_needed_replica_that_is_not_in_sy
 
     site.settings[5] = {b"cluster-replica-priority": b"5"}
     assert not site.spread().context.console.has_left_out
+    assert site.masters == [0, 1, 2]
+
+
+def test_switchover_refuses_a_named_replica_with_weaker_persistence(site: Site) -> None:
+    site.settings[4] = {b"appendonly": b"no"}
+    with pytest.raises(Refused, match="weaker persistence"):
+        site.switch_over(4)
     assert site.masters == [0, 1, 2]
