@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
+from cluster.bootstrap import discovery_view
 from cluster.gossip.transport.member_keys import SUFFIX
 from cluster.simulation.clients.connection import Word
 from cluster.simulation.machines.node import NODES_CONF, PORT, Node
+from cluster.simulation.steps.disks import erase
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
@@ -59,6 +61,13 @@ def restart(node: Node, password: str) -> None:
     node.directives["requirepass"] = password
     node.start()
     node.world.run_until(lambda: node.is_ready)
+
+
+def erase_and_restart(node: Node, password: str) -> None:
+    node.kill()
+    erase(node)
+    restart(node, password)
+    node.world.run(2500)
 
 
 def refusals(node: Node) -> list[str]:
@@ -228,6 +237,26 @@ def test_empty_node_does_not_bootstrap_a_cluster_with_a_listed_node_that_lacks_t
     world.run(4000)
 
     assert [len(node.state.nodes) for node in nodes] == [1, 1, 1]
+
+
+def test_node_without_the_password_does_not_replace_a_member_that_was_down_when_another_one_joined(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(discovery_view, "PATIENCE_MS", 0)
+    members = " ".join(f"10.0.0.{number}:{PORT}" for number in (1, 2, 3, 4))
+    world = World(1, cluster_members=members, cluster_replicas=3, masterauth=OLD)
+    nodes = [outsider(world, OLD) for _ in range(4)]
+    world.run(2000)
+    down, emptied, _ = [node for node in nodes if node.state.myself.is_replica]
+    down.kill()
+    erase_and_restart(emptied, OLD)
+    assert unproven(emptied, OLD) == 1
+
+    erase_and_restart(down, "")
+    assert len(down.state.nodes) == 1 and down.node_id not in emptied.state.nodes
+
+    erase_and_restart(down, OLD)
+    assert is_meshed(nodes)
 
 
 @pytest.mark.parametrize("shape", ["cluster 2 2 2", "cluster 3:yes", "share; form 3 2"])
