@@ -139,6 +139,7 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
     elif isinstance(instance, Master):
         instance.offset = leading_integer(fields.get("master_repl_offset", "0"))
         instance.is_loading = fields.get("loading") == "1"
+        ctx.needs_save |= instance.saves_nothing != _saves_nothing(instance, fields)
         instance.saves_nothing = _saves_nothing(instance, fields)
     if fields.get("role") != "slave":
         return
@@ -162,8 +163,8 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
 
 def _saves_nothing(master: Master, fields: dict[str, str]) -> bool:
     """Return whether a master has no persistence. Redis does not report its save points, but whether it has a file."""
-    if master.is_hashslot:
-        return master.persistence_level == SAVES_NOTHING
+    if master.is_hashslot:  # It reports its level only after SUBSCRIBE.
+        return master.persistence_level == SAVES_NOTHING if master.persistence_level else master.saves_nothing
     return all(fields.get(name, "0") == "0" for name in ("aof_enabled", "rdb_saves", "rdb_last_load_keys_loaded"))
 
 
