@@ -135,7 +135,7 @@ class MasterConnection:
             replication.failover.abort("Failover target rejected psync request", now_ms)
         # After a failover was aborted, this server is a master again, and its link is closed.
         if replication.state.is_replica and not self.is_closed:
-            if replication.guard.refused(self.handshake.refusal) or retry_at_once:
+            if replication.guard.refused(self.handshake.refusal, now_ms) or retry_at_once:
                 replication.role.retry_link(now_ms)
             else:
                 replication.role.handshake_failed()

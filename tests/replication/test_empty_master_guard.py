@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import RESTARTED_EMPTY
-from cluster.replication.empty_master_guard import PROTECTION_MS
+from cluster.replication.empty_master_guard import PROTECTION_MS, SENTINELS_MS
 from cluster.replication.link import GiveUp, HandshakeOptions, MasterHandshake
 from cluster.replication.replica import Announcement
 from cluster.simulation.machines.node import DIR
@@ -76,7 +76,14 @@ def test_a_replica_repeats_its_offer_and_keeps_its_data_while_a_master_of_hashsl
     handshake.connected()
 
     assert not any(isinstance(action, GiveUp) for action in handshake.receive(b"-%b\r\n" % refusal))
-    assert not fakes.World().replication.guard.refused(refusal)
+    assert not fakes.World().replication.guard.refused(refusal, SENTINELS_MS)
+
+
+@pytest.mark.parametrize(("uptime_ms", "gives_up"), [(SENTINELS_MS - 1, False), (SENTINELS_MS, True)])
+def test_a_replica_that_has_just_started_keeps_its_data_until_sentinels_can_have_reached_it(
+    uptime_ms: int, gives_up: bool
+) -> None:
+    assert fakes.World().replication.guard.refused(RESTARTED_EMPTY, uptime_ms) is gives_up
 
 
 @pytest.mark.slow
