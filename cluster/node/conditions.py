@@ -1,7 +1,7 @@
 """Caches the server state that request checks depend on, so that it is not recomputed for every request.
 
 Invariant: ``is_ordinary`` is False whenever the state of the server could refuse or delay a request, except as
-``is_read_only`` and ``min_replicas`` say. Code that changes such state calls :meth:`Conditions.refresh`.
+``is_replica`` and ``min_replicas`` say. Code that changes such state calls :meth:`Conditions.refresh`.
 """
 
 from __future__ import annotations
@@ -31,8 +31,7 @@ class Conditions:
         """True without a pause, a disk error, loading, stale data, a busy script, faults and slot statistics."""
         self.has_faults = False
         """True while DEBUG FAULT must see each request."""
-        self.is_read_only = False
-        """True for a replica with replica-read-only."""
+        self.is_replica = False
         self.min_replicas = 0
         """The number of good replicas that a write needs."""
         self.has_monitors = False
@@ -73,7 +72,7 @@ class Conditions:
             and not self.counts_slot_usage
             and (replication.state.serves_fresh_data or settings.replica_serve_stale_data)
         )
-        self.is_read_only = replication.state.is_replica and settings.replica_read_only
+        self.is_replica = replication.state.is_replica
         self.min_replicas = settings.min_replicas_to_write if settings.min_replicas_max_lag else 0
         self.has_monitors = bool(server.monitors)
         self.tracks_hot_keys = server.hot_keys.is_active

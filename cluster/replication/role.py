@@ -110,6 +110,7 @@ class Role:
         self._discard_cached_master()
         self._log("warning", state.shift_replication_id())
         self._admit_gap()
+        self.state.is_altered = False
         # The replicas can continue at once, but must get the new id.
         self.feed.disconnect_replicas()
         state.link = LinkState.NONE
@@ -289,7 +290,7 @@ class Role:
         self.state.data_set_number += 1
         self.state.ancestors = ()
         self.state.failed_command = b""
-        self.state.has_complete_data = False
+        self.state.has_complete_data = self.state.is_altered = False
         self._discard_cached_master()
         self.feed.disconnect_replicas()
         self.feed.free_backlog()

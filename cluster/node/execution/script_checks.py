@@ -42,7 +42,7 @@ def is_stale(server: Server) -> bool:
 def may_refuse_writes(server: Server) -> bool:
     """Return False if neither the node's role, nor its disk, nor its number of replicas can refuse a write."""
     conditions = server.conditions
-    return not conditions.is_ordinary or conditions.is_read_only or conditions.min_replicas > 0
+    return not conditions.is_ordinary or conditions.is_replica or conditions.min_replicas > 0
 
 
 def check_declared(server: Server, client: Session, flags: int, *, is_read_only: bool) -> None:
