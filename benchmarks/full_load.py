@@ -56,8 +56,9 @@ def measure(repetitions: int, progress: Progress) -> Section:
         unit="",
         rows=rows,
         remark=(
-            f"Three masters, one replica each, default timeouts. The lag is the highest within {STEADY_S:g} s. Pauses "
-            "and lost writes are those of the client that sends INCR. The load ends when its master loses the role."
+            f"Three masters, one replica each, default timeouts, `failover-behavior hashslot`. "
+            f"The lag is the highest within {STEADY_S:g} s. Pauses and lost writes are those of the client that sends "
+            "INCR. The load ends when its master loses the role."
         ),
     )
 

@@ -107,7 +107,7 @@ def measure(
         rows=rows,
         remark=(
             "Half of the nodes are masters. Each server has its own tool, and `valkey-cli` moves slots atomically. "
-            "Hashslot's nodes are forked from one process, and share its memory. "
+            "Hashslot's nodes are forked from one process, share its memory, and have `failover-behavior hashslot`. "
             f"`cluster-node-timeout` is {NODE_TIMEOUT_MS // 1000} s for the tools, "
             f"and {FAILOVER_TIMEOUT_MS // 1000} s while masters are killed. "
             "Ten lost masters leave a majority only in the largest cluster. "
