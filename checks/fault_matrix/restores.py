@@ -29,7 +29,7 @@ Files = dict[str, bytes]
 KEY: Final = tag_of(0)
 PREFIX: Final = "value:"
 """It makes a value easy to find in a file."""
-UNDO: Final = "To go back to them"
+UNDO: Final = "To go back to"
 """The words with which the log of a refill names the command that applies the old files."""
 PAUSE_MS: Final = 1500
 """The time that the operator takes. Only ``failover-behavior hashslot`` replaces a master sooner."""
@@ -254,8 +254,8 @@ class Case(NamedTuple):
         return is_allowed and is_kept and not (has_alarm and is_crash_in_cluster)
 
     def _erases_replica(self, served: str) -> bool:
-        """Return whether ``b`` has given up data, and has the persistence that a safety snapshot needs."""
-        return self.loser(served) == self.of_replica != self.loaded and self.persistence != "none"
+        """Return whether ``b`` has given up data."""
+        return self.loser(served) == self.of_replica != self.loaded
 
 
 def _without(files: Files, names: tuple[str, ...]) -> Files:
