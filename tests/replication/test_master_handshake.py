@@ -320,3 +320,10 @@ def test_the_states_are_the_ones_that_role_and_info_show() -> None:
         LinkState.CONNECTED,
     ]
     assert [state.role_name for state in seen] == ["connecting", *["handshake"] * 4, "connected"]
+
+
+def test_replica_sends_no_psync_after_a_loading_master_has_refused_its_listening_port() -> None:
+    actions = run(PLAIN, b"+PONG\r\n" + b"-LOADING Redis is loading the dataset in memory\r\n" * 2)
+
+    assert b"PSYNC" not in sent(actions)
+    assert [type(action) for action in others(actions)] == [GiveUp]
