@@ -148,6 +148,8 @@ class Search:
             return False  # Redis's offset also counts the pings that the files have missed.
         if report.is_refused:
             return bool(self.node_id)  # Only a cluster can elect it.
+        if self.files.is_empty and not (report.can_deliver or report.has_keys or report.is_loading):
+            return False  # Neither has keys, so an election would only cost an outage.
         # The end of an AOF that has outgrown its record is estimated from its size. Outside a cluster, that proves
         # nothing, because the stream also carries PUBLISH, which the file does not. So the file of a crash wins. For a
         # copy, which can be much older, the estimate counts, and the file is kept with an alarm.
