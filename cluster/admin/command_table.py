@@ -448,7 +448,8 @@ COMMANDS: dict[str, Command] = {
         add_options=_doctor_options,
         example="doctor 127.0.0.1:7000",
         more="In addition to what check finds, this reports masters without replicas, replicas that lag or share\n"
-        "their master's host, suspected nodes, and differences in settings, users, functions and versions.",
+        "their master's host, suspected nodes, and differences in settings, users, functions and versions.\n"
+        "On a standalone server of Hashslot, it examines only safety snapshots, saves, memory and the refill.",
     ),
     "copy-config": Command(
         "source_host:port target_host:port ...",

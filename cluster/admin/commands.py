@@ -19,7 +19,14 @@ from cluster.admin.console import Console
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.nodes.lookup import without_url
 from cluster.admin.nodes.node_config import redis_cli
-from cluster.admin.nodes.view import ClusterView, load_view, read_nodes, report_absent, require_cluster_mode
+from cluster.admin.nodes.view import (
+    ClusterView,
+    NoClusterMode,
+    load_view,
+    read_nodes,
+    report_absent,
+    require_cluster_mode,
+)
 from cluster.admin.open_files import require_open_files
 from cluster.machine import MACHINE
 from cluster.shell_commands import Placeholder, cli_command, shell_command
@@ -344,7 +351,14 @@ def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
 
     if arguments.certificate_days < 0:
         raise UsageError("[ERR] The number of days cannot be negative.")
-    view = _load(context, arguments)
+    try:
+        view = _load(context, arguments)
+    except NoClusterMode:
+        link = context.connect(_contact(arguments))
+        info = call_text(link, "INFO")
+        if not info_field(info, "hashslot_version") or not info_field(info, "role"):
+            raise
+        return doctor.run_standalone_doctor(context, link, info)
     report_absent(context, view, given_up=False)
     return doctor.run_doctor(context, view, arguments.certificate_days)
 

@@ -18,7 +18,9 @@ def sync_obstacles(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             yield Finding(
                 Severity.WARNING,
                 f"after a restart, {node.address} could not take the data of its replicas: {obstacle}",
-                "set masterauth, and masteruser if needed, on all nodes",
+                "allow it +replicaof"
+                if "REPLICAOF" in obstacle
+                else "set masterauth, and masteruser if needed, on all nodes",
                 nodes=(node.address,),
             )
         if node.master_id in access and (cause := sync_obstacle(access[node.node_id], access[node.master_id])):

@@ -133,6 +133,10 @@ def read_myself(link: Link) -> ClusterNode:
     return ClusterNode.from_row(link, next(row for row in read_nodes(link, only=()) if row.is_myself))
 
 
+class NoClusterMode(Refused):
+    """The server is standalone, or a Sentinel."""
+
+
 def require_cluster_mode(link: Link) -> str:
     """Return the node's INFO. Raises Refused if it is not in cluster mode, or refuses the command."""
     try:
@@ -146,7 +150,7 @@ def require_cluster_mode(link: Link) -> str:
                 hint="Give the node's client port, which the directive 'port' or 'tls-port' sets.",
             )
         is_sentinel = info_field(info, "sentinel_masters") is not None
-        raise Refused(
+        raise NoClusterMode(
             f"[ERR] Node {link.address} is not configured as a cluster node.",
             hint="It is a Sentinel, which is not part of a cluster."
             if is_sentinel
