@@ -290,7 +290,8 @@ class Role:
         self.state.data_set_number += 1
         self.state.ancestors = ()
         self.state.failed_command = b""
-        self.state.has_complete_data = self.state.is_altered = False
+        self.state.is_altered = False
+        self.state.has_complete_data = False
         self._discard_cached_master()
         self.feed.disconnect_replicas()
         self.feed.free_backlog()
