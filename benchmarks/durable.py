@@ -1,88 +1,71 @@
-"""Throughput of a durable shard, compared with the same shard without durable writes and with Redis using WAIT 1."""
+"""The cost of durable writes, compared with an ordinary shard, and with Redis that syncs each write and uses WAIT 1."""
 
 from __future__ import annotations
 
 import selectors
-import statistics
 import time
 from collections import defaultdict
-from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
+from typing import Final
 
-from benchmarks.support.figures import Progress, Row, Section, medians
-from benchmarks.throughput import CLIENTS, KEYS, cpu_seconds, redis_benchmark
+from benchmarks.support.figures import Progress, Row, Section
+from benchmarks.throughput import CLIENTS
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster
 from tests.support.servers import Server
 from tests.support.wire import encode
 
+SECONDS: Final = 2.0
+"""The length of a sample. It is a time, because the rate depends on the disk."""
+SET: Final = encode("SET", "key", "xxx")
+LOADS: Final = {
+    "SET": (SET, CLIENTS),
+    "SET, one client": (SET, 1),
+    "GET": (encode("GET", "missing"), CLIENTS),
+}
+"""The request, and the number of clients."""
 
-def _by_redis_benchmark(test: str, pipeline: int, master: Server, requests: int) -> float:
-    (rate,) = redis_benchmark(master, ["-t", test], pipeline, requests).values()
-    return rate
 
-
-def _confirmed_writes(is_pipelined: bool, master: Server, writes: int) -> float:
-    """Return the SETs per second of clients that send WAIT 1 after each to redis-server. redis-benchmark cannot."""
-    write, wait = encode("SET", "key", "xxx"), encode("WAIT", 1, 0) if master.kind == "real" else b""
-    first = write + wait if is_pipelined else write
+def _rate(master: Server, request: bytes, clients: int, seconds: float) -> float:
+    """Return the requests per second. redis-server gets WAIT 1 with each write, which redis-benchmark cannot send."""
+    waits = master.kind == "real" and request == SET
+    request += encode("WAIT", 1, 0) if waits else b""
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
-        for _ in range(CLIENTS):
+        for _ in range(clients):
             sock = stack.enter_context(master.raw()).sock
             sock.setblocking(False)
             selector.register(sock, selectors.EVENT_READ, sock)
-            sock.send(first)
+            sock.send(request)
         began, done = time.perf_counter(), 0
-        while done < writes:
+        while time.perf_counter() - began < seconds:
             for key, _ in selector.select():
                 reply = key.data.recv(64)
-                assert reply.startswith((b"+", b":")), reply
-                if not wait or b":" in reply:
+                assert reply.startswith((b"+", b":", b"$")), reply
+                if not waits or b":" in reply:
                     done += 1
-                    key.data.send(first)
-                elif not is_pipelined:
-                    key.data.send(wait)
+                    key.data.send(request)
         return done / (time.perf_counter() - began)
-
-
-LOADS: dict[str, tuple[Callable[[Server, int], float], int]] = {
-    "SET; redis-server: then WAIT 1": (partial(_confirmed_writes, False), 60_000),
-    "SET; redis-server: WAIT 1 in the same packet": (partial(_confirmed_writes, True), 60_000),
-    "SET, -P 1; redis-server does not wait": (partial(_by_redis_benchmark, "set", 1), 100_000),
-    "SET, -P 16; redis-server does not wait": (partial(_by_redis_benchmark, "set", 16), 500_000),
-    "GET, -P 1": (partial(_by_redis_benchmark, "get", 1), 100_000),
-}
-"""The function that returns the rate, and the number of requests."""
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     """Run each load `repetitions` times on the three shards in turn."""
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)
-    cpu: dict[tuple[str, str], list[float]] = defaultdict(list)
-    with DurableCluster() as durable, ClusterFixture(1, 2) as ordinary, ClusterFixture(1, 2, "real") as real:
+    with (
+        DurableCluster() as durable,
+        ClusterFixture(1, 2) as ordinary,
+        ClusterFixture(1, 2, "real", appendonly="yes", appendfsync="always") as real,
+    ):
         shards = {"durable": durable, "ordinary": ordinary.prevent_failovers(), "real": real.prevent_failovers()}
-        for name, (load, requests) in list(LOADS.items()) * repetitions:
-            count = int(requests * scale)
+        for name, (request, clients) in list(LOADS.items()) * repetitions:
             for kind, shard in shards.items():
-                before = sum(map(cpu_seconds, shard.nodes))
-                rates[name, kind].append(load(shard.nodes[0], count))
-                cpu[name, kind].append((sum(map(cpu_seconds, shard.nodes)) - before) * 1e6 / count)
+                rates[name, kind].append(_rate(shard.nodes[0], request, clients, SECONDS * scale))
             progress(f"{name}: " + " / ".join(f"{rates[name, kind][-1]:,.0f}" for kind in shards))
-
-    def row(name: str) -> Row:
-        share = statistics.median(rates[name, "durable"]) / statistics.median(rates[name, "ordinary"])
-        notes = {
-            "share of ours without the setting": f"{share:.2f}",
-            "CPU µs per request": medians(cpu[name, "durable"], cpu[name, "real"]),
-            "CPU µs without the setting": f"{statistics.median(cpu[name, 'ordinary']):.1f}",
-        }
-        return Row(name, rates[name, "durable"], rates[name, "real"], notes)
-
+    peers = {"ordinary": "beside an ordinary shard", "real": "beside Redis"}
     return Section(
-        command=f"a master with two replicas on one machine, `durable-writes yes`, {CLIENTS} clients",
+        command=f"a master with two replicas that share one disk, `durable-writes yes`, {CLIENTS} clients or one",
         unit="/s",
-        rows=list(map(row, LOADS)),
-        remark=f"{repetitions} repetitions. The rows with WAIT use a client in Python, the others `redis-benchmark -r "
-        f"{KEYS}`. CPU is that of all three servers.",
+        rows=[
+            Row(f"{name}, {peers[peer]}", rates[name, "durable"], rates[name, peer]) for name in LOADS for peer in peers
+        ],
+        remark=f"{repetitions} repetitions, with a client in Python. The ordinary shard has no append-only file.",
     )

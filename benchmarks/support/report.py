@@ -82,7 +82,10 @@ SHOWN: Final = {
     ),
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
-        ("`SET` in a durable shard", "durable", "SET; redis-server: then WAIT 1"),
+        ("`SET` in a durable shard", "durable", "SET, beside Redis"),
+        ("the cost of durable writes: `SET`", "durable", "SET, beside an ordinary shard"),
+        ("the same with one client", "durable", "SET, one client, beside an ordinary shard"),
+        ("the same for `GET`", "durable", "GET, beside an ordinary shard"),
         ("`GET` through a replica's plain port, CPU time", "passed-on", "GET, -P 1"),
         ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
     ),
@@ -197,7 +200,7 @@ PEER_OF_SECTION: Final = {
     "key-memory": BEST + ": {peer}",
     "json": "{peer}",
     "full-text": "FTS5 of SQLite {sqlite}",
-    "durable": f"{REDIS}, `SET` and `WAIT 1`",
+    "durable": "Hashslot, an ordinary shard without an AOF",
     "passed-on": "HAProxy in front of Hashslot's master",
     "production": VALKEY,
     "sparse-load": VALKEY,
@@ -220,6 +223,7 @@ PEER_OF_SECTION: Final = {
 PEER_OF_ROW: Final = {
     ("search", "tag query"): "Hashslot with 10,000 documents",
     ("search", "grouping and sorting by a SORTABLE tag"): "Hashslot without the embeddings",
+    ("durable", "SET, beside Redis"): f"{REDIS} with `appendfsync always`, `SET` and `WAIT 1`",
     ("monitoring", "scrape"): f"{REDIS} with redis_exporter",
     ("large-values", "RESTORE, list"): REDIS,
     ("large-values", "RESTORE, stream"): REDIS,
