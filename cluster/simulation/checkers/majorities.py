@@ -29,8 +29,6 @@ class Majorities(Rule):
         """The nodes that have accepted a mode since the world last converged."""
         self._pending_changes: list[tuple[Node, str]] = []
         """The requests without a reply: the node, and the mode."""
-        self._undecided_changes: list[tuple[Node, str]] = []
-        """Those whose connection has closed. They may take effect until the world has converged."""
 
     # -- replies ----------------------------------------------------------------------------------------
 
@@ -64,13 +62,8 @@ class Majorities(Rule):
         for other in self.world.shard_of(node):
             self._promises.pop(other, None)
 
-    def unanswered(self, node: Node, mode: str) -> None:
-        """Record that the connection of a mode change has closed."""
-        self._pending_changes.remove((node, mode))
-        self._undecided_changes.append((node, mode))
-
     def answered(self, node: Node, mode: str, *, is_ok: bool) -> None:
-        """Check the reply to a mode change.
+        """Check the reply to a mode change, or note that its connection has closed.
 
         Before an OK, all replicas that the master knows must have stored the mode. An empty node that knows no
         other one is in no shard and promises nothing, because it inherits the mode of the shard that it joins.
@@ -79,10 +72,8 @@ class Majorities(Rule):
         if not is_ok or mode == "no" or (len(node.state.nodes) == 1 and not node.state.myself.slot_count):
             return
         # A concurrent request for another mode may take effect after this one, even if it was sent first.
-        # A master's OK settles the undecided ones, whereas a replica only confirms the mode that it has stored.
         shard = self.world.shard_of(node)
-        concurrent = self._pending_changes + ([] if node.is_master else self._undecided_changes)
-        if not any(other in shard and wanted != mode for other, wanted in concurrent):
+        if not any(other in shard and wanted != mode for other, wanted in self._pending_changes):
             self._promises[node] = mode
         followers = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
         replicas = [other for other in followers if other.node_id in node.state.nodes]
@@ -99,7 +90,6 @@ class Majorities(Rule):
         return "CONFIG SET durable-writes has no reply" if self._pending_changes else ""
 
     def converged(self) -> None:
-        self._undecided_changes.clear()
         while self._promises:
             promiser, mode = self._promises.popitem()
             self._check_mode(promiser.master, mode)

@@ -54,10 +54,7 @@ def _request_mode(node: Node, mode: str) -> list[Reply]:
 
     def on_replies(replies: list[Reply]) -> None:
         world.trace(node.name, f"answers durable-writes {mode} with {replies[0]}")
-        if isinstance(replies[0], ConnectionError):
-            world.checker.majorities.unanswered(node, mode)
-        else:
-            world.checker.majorities.answered(node, mode, is_ok=replies == [b"OK"])
+        world.checker.majorities.answered(node, mode, is_ok=replies == [b"OK"])
         received.extend(replies)
 
     if node.is_ready and node.is_awake:
