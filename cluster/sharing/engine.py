@@ -24,7 +24,7 @@ import attrs
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node
 from cluster.gossip.state import ClusterState
 from cluster.sharing.messages import SharingMessage
-from cluster.sharing.records import PROPOSED, Changes, Records, SharedRecord
+from cluster.sharing.records import PROPOSED, Changes, Records, SharedRecord, acknowledged
 
 RETRY_MS: Final = 500
 UNRESPONSIVE_PEER_MS: Final = 1000
@@ -126,6 +126,24 @@ class SharingEngine:
     def has_spread(self, revision: int) -> bool:
         """Return whether all peers that this node can reach have a revision, and it has their changes."""
         return all(peer.has_revision >= revision or _is_down(node) for node, peer in self._sharing_peers())
+
+    def has_reached_most_masters(self, revision: int) -> bool:
+        """Return whether most masters with slots have a revision. One that shares nothing need only be reachable."""
+        votes = [
+            node.is_myself or (self._peer(node).has_revision >= revision if self.shares(node) else not _is_down(node))
+            for node in self._state.nodes.values()
+            if node.slot_count
+        ]
+        return not votes or 2 * sum(votes) > len(votes)
+
+    def outrank_absent_peers(self, records: Mapping[bytes, SharedRecord], revision: int) -> None:
+        """Raise the versions of an acknowledged change if a peer has missed it.
+
+        Otherwise a change that a partitioned node could not commit might replace this one when the partition ends.
+        """
+        if any(peer.has_revision < revision for _node, peer in self._sharing_peers()):
+            current = {name: one for name, one in records.items() if self.records.by_name.get(name) == one}
+            self.publish({name: acknowledged(one) for name, one in current.items()})
 
     def is_stored_by_majority(self, revision: int, members: tuple[str, ...]) -> bool:
         """Return whether most of these nodes have a revision on their disks."""

@@ -47,13 +47,11 @@ PAUSE_MS: Final = 1000
 BUSY_TICK_MS: Final = 50
 """The time between ticks while clients wait."""
 _PROBES: Final = frozenset({b"ping", b"info"})
-_NOT_COMMITTED: Final = (
-    b"NOREPLICAS The change is not committed: no majority of this shard has stored it. It may still take effect."
-)
+_NOT_COMMITTED: Final = b"NOREPLICAS The change is not committed: no majority of %b it. It may still take effect."
 _REPEAT: Final = b""
 """In place of a reply: the client's command must run again."""
 _OVERWRITTEN: Final = b"TRYAGAIN Concurrent changes on other nodes keep replacing this one"
-_IN_TRANSACTION: Final = b"ERR In a durable shard, a transaction cannot change shared users, functions or indexes"
+_IN_TRANSACTION: Final = b"ERR In this cluster, a transaction cannot change shared %b, because it cannot wait"
 
 
 class Sharing:
@@ -159,7 +157,7 @@ class Sharing:
     def change_users(self, client: Session, users: list[User], removed: list[bytes], reply: bytes) -> bytes | None:
         """Define and remove users for a client. Return ``reply``, or block the client. Raises CommandError."""
         assert self.users is not None
-        self._refuse_uncommitted(client)
+        self._refuse_uncommitted(client, self.users, has_rivals=len(self._ctx.state.nodes) > 1)
         self._changing = client if may_block(client) else None
         try:
             self.users.change(users, removed)
@@ -181,7 +179,7 @@ class Sharing:
         libraries = self.libraries
         if libraries is None or client.is_master_link or self._server.sessions.by_id.get(client.id) is not client:
             return run(client, argv)  # The command comes from the master, from a file or from an atomic slot migration.
-        self._refuse_uncommitted(client)
+        self._refuse_uncommitted(client, libraries, has_rivals=False)
         if argv[1].lower() == b"load":
             libraries.check_size(len(argv[-1]))
         libraries.begin_change()
@@ -195,7 +193,7 @@ class Sharing:
         """Run a command that changes indexes or aliases. Return its reply, or block the client. Raises CommandError."""
         indexes = self.indexes
         assert indexes is not None
-        self._refuse_uncommitted(client)
+        self._refuse_uncommitted(client, indexes, has_rivals=self._has_other_shards())
         client.prevent_propagation = True
         indexes.reconcile()
         before = indexes.present()
@@ -225,7 +223,7 @@ class Sharing:
                     return True
             return False
 
-        if not any(node.slot_count and not node.is_myself for node in state.nodes.values()):
+        if not self._has_other_shards():
             return self._confirm(client, indexes, OK) if drop() else OK
         indexes.reconcile()
         if not (records and state.myself.slot_count and may_block(client)):
@@ -243,9 +241,13 @@ class Sharing:
         self._block(client, answer)
         return None
 
-    def _refuse_uncommitted(self, client: Session) -> None:
-        if self._server.shard.voters() and not may_block(client):
-            raise CommandError(_IN_TRANSACTION)
+    def _has_other_shards(self) -> bool:
+        return any(node.slot_count and not node.is_myself for node in self._ctx.state.nodes.values())
+
+    def _refuse_uncommitted(self, client: Session, kind: SharedKind, *, has_rivals: bool) -> None:
+        """``has_rivals``: other nodes can edit another part of the same record, so the command may have to repeat."""
+        if (has_rivals or self._server.shard.voters()) and not may_block(client):
+            raise CommandError(_IN_TRANSACTION % kind.name.encode())
         if not self._alive_ms:
             raise CommandError(errors.LOADING)
 
@@ -258,7 +260,7 @@ class Sharing:
         return None
 
     def _wait_for_spread(self, client: Session, kind: SharedKind, reply: bytes) -> Callable[[int], bytes | None]:
-        """Return a wait for the reachable nodes, and in a durable shard for a majority of its members.
+        """Return a wait for the reachable nodes, for most masters, and in a durable shard for most of its members.
 
         Suppose that masters A and B each add a field to an index at the same moment, and that B's record wins. A learns
         that while it waits, and runs its client's command again, on top of B's definition.
@@ -271,11 +273,14 @@ class Sharing:
 
         def answer(now_ms: int) -> bytes | None:
             if members and not engine.is_stored_by_majority(revision, members):
-                return error(_NOT_COMMITTED) if now_ms >= end_ms else None
+                return error(_NOT_COMMITTED % b"this shard has stored") if now_ms >= end_ms else None
             is_known = engine.has_spread(revision) and not engine.awaits_invited_peers(now_ms)
             if now_ms < end_ms and not is_known:
                 return None
+            if not engine.has_reached_most_masters(revision):
+                return error(_NOT_COMMITTED % b"the masters has")
             if client in self._leaving or not any(kind.is_overwritten(*item) for item in committed.items()):
+                engine.outrank_absent_peers(committed, revision)
                 return reply
             if now_ms - first_ms >= REPEAT_MS:
                 return error(_OVERWRITTEN)

@@ -171,7 +171,8 @@ def test_a_change_on_a_partitioned_node_loses_against_a_deletion() -> None:
     master, _, stale = world.nodes
     world.partition([stale])
     assert do(master, "ACL", "DELUSER", "former") == 1
-    assert ask(stale, *[["ACL", "SETUSER", "former", f"~{n}"] for n in range(3)], ["ACL", "SETUSER", "new"]) == b"OK"
+    for words in (["former", ">a"], ["former", ">b"], ["former", ">c"], ["new"]):
+        assert do(stale, "ACL", "SETUSER", *words) == "NOREPLICAS"
 
     world.repair_network()
 
@@ -616,7 +617,7 @@ def test_every_change_of_libraries_holds_on_all_masters_their_replicas_and_later
     assert ask(two, ["MULTI"], ["FUNCTION", "LOAD", other], ["EXEC"]) == [b"b"]
     assert do(two, "FUNCTION", "RESTORE", payload) == b"OK" and holds(second, other)
     one.kill()
-    assert do(two, "FUNCTION", "DELETE", "b") == b"OK"
+    assert do(two, "FUNCTION", "DELETE", "b") == "NOREPLICAS"
     until_started(one)  # Its append-only file has the deleted library.
     join(world.add_node(), two)
 
