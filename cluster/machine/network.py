@@ -47,6 +47,9 @@ class Network:
         """Look up the addresses for a stream socket. This blocks, unless ``host`` is a numeric address."""
         return list(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM, flags=flags))
 
+    def host_name(self) -> str:
+        return socket.gethostname()
+
     def local_port_count(self) -> int:
         return system.local_port_count()
 

@@ -78,8 +78,14 @@ class BootstrapAdapter:
         """Return the lines for CLUSTER INFO."""
         engine = self.engine
         waits = self.problem() or engine.reason
-        fields = {"state": engine.stage.value, "entry": engine.confirmed_entry, "waits": waits}
+        fields = {"state": engine.stage.value, "entry": self._confirmed_entry(), "waits": waits}
         return "".join(info_line(f"cluster_members_{name}", without_colons(value)) for name, value in fields.items())
+
+    def _confirmed_entry(self) -> str:
+        """Return the engine's entry, unless this machine has the name of another one, as a pod behind stale DNS."""
+        entry, name = self.engine.confirmed_entry, MACHINE.network.host_name().lower().partition(".")[0]
+        named = [one for one in self.engine.discovery.contacts if one.partition(":")[0].partition(".")[0] == name]
+        return "" if named and entry not in named else entry
 
     def tick(self) -> None:
         """Run the engine, and begin the lookups that it wants."""

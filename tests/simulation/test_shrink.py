@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.bootstrap import reconciler
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
 from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.system.sockets import SimulatedNetwork
 from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
@@ -100,7 +102,14 @@ def test_stale_dns_records_of_swapped_members_make_shrink_wait_until_they_expire
 
 
 @pytest.mark.ci
-def test_shrink_takes_only_the_id_of_a_replacement_node_that_stale_dns_records_may_have_named() -> None:
+@pytest.mark.parametrize("has_waited", [False, True])
+def test_shrink_takes_only_the_id_of_a_replacement_node_that_stale_dns_records_may_have_named(
+    monkeypatch: pytest.MonkeyPatch, has_waited: bool
+) -> None:
+    if has_waited:
+        monkeypatch.setattr(reconciler, "PATIENCE_MS", 500)
+    else:
+        monkeypatch.setattr(SimulatedNetwork, "host_name", lambda _self: "unlisted")
     world = formed(8, 1)
     one, other, *_ = [node for node in world.nodes if not node.is_master]
     swap_behind_dns(world, one, other, f"erase {one} {other}")

@@ -184,6 +184,9 @@ class SimulatedNetwork(Network):
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (ip, port or 0))]
 
+    def host_name(self) -> str:
+        return self._process.host.name
+
     def local_port_count(self) -> int:
         return len(LOCAL_PORTS)
 
