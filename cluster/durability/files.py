@@ -5,8 +5,7 @@ The data before it contains every write up to that position, and perhaps later o
 exactly, so they are valid only if no command follows.
 
 Only a position that the member has appended to its own append-only file can count as intact, because a snapshot may be
-an old backup. With ``cluster-members``, files that reach the position recorded at a clean shutdown are intact too, so
-that the shard recovers without an operator if another member has lost its disk meanwhile.
+an old backup. Up to Hashslot 0.8, a member could run without that file, and named its last snapshot at a shutdown.
 
 A position never moves back: a member keeps its old append-only file until its new data has a position.
 """
@@ -86,15 +85,15 @@ class SavedPositions:
         replid, offset, database = stream.resume_points.later(info.offset) or present
         return f"{head}:{first.replid}:{first.offset}:{replid}:{offset}:{database}"
 
-    def process_ends(self, name: str, *, with_cluster: bool = False) -> None:
+    def process_ends(self, *, with_cluster: bool) -> None:
         """Note the position of the files with which this process ends, so that the next start recognises a backup.
 
-        ``name`` is the history and the offset of the last snapshot, or empty without one.
         ``with_cluster``: all other nodes stop too.
         """
         if self._shard.has_data:
-            trust = LogIntegrity.INTACT if self._shard.ctx.settings.cluster_members else LogIntegrity.WRITTEN
-            self._shard.shutdown_record = f"{_WITH_CLUSTER if with_cluster else ''}{name}={self._format(trust)}"
+            self._shard.shutdown_record = (
+                f"{_WITH_CLUSTER if with_cluster else ''}={self._format(LogIntegrity.WRITTEN)}"
+            )
             self._shard.save()
 
     @property
@@ -129,8 +128,6 @@ class SavedPositions:
         if (last := self._parse(last_saved_position)) is not None and position < last[0]:
             shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
             storage = LogIntegrity.LOST
-        elif last is not None and last[1] is LogIntegrity.INTACT:
-            integrity = storage = LogIntegrity.INTACT
         if has_gap:
             self.spare_saved_position = (
                 f"{shard.shard_config.shard_id}:{position[0]}:{position[1]}:{int(min(integrity, storage))}"

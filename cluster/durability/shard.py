@@ -70,7 +70,7 @@ class Shard:
         self.storage = LogIntegrity.LOST
         """The log integrity that this node will have after a restart (storage.py)."""
         self.shutdown_record = ""
-        """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
+        """After a shutdown: the position of the files (files.py)."""
         self.returned_ms = 0
         """The time of a start after a cluster-wide shutdown, until the shard has a master again; otherwise 0."""
         self.position: Position = NO_POSITION

@@ -87,6 +87,29 @@ def test_a_member_acknowledges_nothing_until_nodes_conf_promises_its_aof() -> No
     shard.until(master.admits_clients)
 
 
+def test_a_member_that_had_no_aof_trusts_the_snapshot_that_its_shutdown_has_named() -> None:
+    """nodes.conf is as Hashslot 0.8 has left it after a shutdown."""
+    shard = ShardHarness(appendonly=False)
+    master, replica, _ = shard.nodes
+    shard.write(master, 1)
+    shard.settle()
+    shard.cut(replica)
+    replica.command("SAVE")
+    stream, position = replica.replication.state, replica.durability.files.base_saved_position()
+    replica.shard.storage = LogIntegrity.LOST
+    replica.shard.shutdown_record = f"{stream.replid}@{stream.master_repl_offset}={position}"
+    replica.shard.save()
+    record = replica.state.durable_record.encode()
+    replica.kill()
+    nodes_conf = re.sub(rb"(?<=durableShard )\S+", record, replica.synced_nodes_conf().encode())
+    replica.disk.replace_files(DIR, replica.disk.files(DIR) | {NODES_CONF: nodes_conf})
+
+    replica.start()
+    shard.until(lambda: not replica.is_starting and replica.shard.has_data)
+
+    assert shard.values(replica) == [1] and replica.shard.integrity is LogIntegrity.WRITTEN
+
+
 @pytest.mark.ci
 def test_a_member_that_had_no_aof_loads_its_snapshot_instead_of_an_old_aof_and_then_begins_a_new_one() -> None:
     """nodes.conf is as Hashslot 0.8 has left it after ``appendonly no``."""

@@ -111,5 +111,5 @@ class ShardHooks:
     def data_loaded(self) -> None:
         """Take the position of the loaded data. Call this before the bus starts."""
 
-    def process_ends(self, *, has_saved: bool, with_cluster: bool) -> None:
+    def process_ends(self, *, with_cluster: bool) -> None:
         """Save the position of the files with which this process ends. Nothing is acknowledged afterwards."""
