@@ -22,9 +22,10 @@ class Storage:
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
-        # Up to Hashslot 0.8, a member could change dir. nodes.conf then has a checksum of the one with the latest file.
+        self._first_directory = self._directory()
+        # If dir was changed before the node joined, the former nodes.conf names the directory that has the file.
         moved_to, shard.ctx.state.durable_directory = shard.ctx.state.durable_directory, ""
-        if shard.is_active and moved_to not in ("", f"{zlib.crc32(os.fsencode(shard.ctx.settings.dir)):08x}"):
+        if shard.is_active and moved_to not in ("", self._first_directory):
             shard.log("CONFIG SET dir had moved my files to another directory, so those here may be outdated.")
             self._set(LogIntegrity.LOST)
 
@@ -32,6 +33,9 @@ class Storage:
     def has_file(self) -> bool:
         """True if this member's append-only file has been complete since it has last acknowledged anything."""
         return self._shard.is_active and self._shard.storage is not LogIntegrity.LOST
+
+    def _directory(self) -> str:
+        return f"{zlib.crc32(os.fsencode(self._shard.ctx.settings.dir)):08x}"
 
     def _set(self, level: LogIntegrity) -> None:
         self._shard.storage = level
@@ -46,6 +50,8 @@ class Storage:
         """Record that a complete file has this process's position on disk. Return True if nodes.conf must say so."""
         is_new = self._shard.is_active and self._shard.storage is not LogIntegrity.INTACT
         if is_new:
+            if self._directory() != self._first_directory:
+                self._shard.ctx.state.durable_directory = self._directory()
             self._set(LogIntegrity.INTACT)
         return is_new
 

@@ -150,6 +150,28 @@ def test_a_member_does_not_trust_its_aof_if_nodes_conf_names_another_directory()
         assert replica.shard.has_data and replica.shard.integrity is LogIntegrity.LOST
 
 
+def test_a_member_that_restarts_in_its_former_directory_logs_that_its_files_are_elsewhere() -> None:
+    shard = ShardHarness(enable_protected_configs=True, **WITHOUT_FILES)
+    master, replica, _ = shard.nodes
+    set_mode(master, "no")
+    shard.until(lambda: all(node.settings.appendfsync == "no" for node in shard.nodes))
+    replica.disk.make_directory("/elsewhere")
+    replica.command("CONFIG", "SET", "appendonly", "no")
+    replica.command("CONFIG", "SET", "dir", "/elsewhere")
+    shard.run(1000)
+    set_mode(master, "yes")
+    shard.until(lambda: replica.is_durable and replica.shard.storage is LogIntegrity.INTACT)
+    shard.run(100)
+    shard.cut(replica)
+    replica.kill()
+
+    with mock.patch.object(type(replica.shard), "log") as log:
+        restart(shard, replica)
+
+    assert any("had moved my files" in call.args[0] for call in log.call_args_list)
+    assert replica.shard.integrity is LogIntegrity.LOST
+
+
 @pytest.mark.ci
 def test_config_set_cannot_weaken_or_move_the_aof_until_durable_writes_end() -> None:
     shard = ShardHarness(enable_protected_configs=True, **WITHOUT_FILES)
