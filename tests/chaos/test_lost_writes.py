@@ -185,9 +185,30 @@ def test_a_full_disk_leaves_no_part_of_a_file(tmp_path: Path, monkeypatch: pytes
     assert not list(tmp_path.iterdir())
 
 
-def test_only_the_newest_files_of_a_server_stay(tmp_path: Path) -> None:
-    others = [f"{PREFIX}20200101-000000.000-7001.txt", f"{PREFIX}0-notes.txt"]
-    own = [f"{PREFIX}20240101-0000{second}.000-7000.txt" for second in range(10, 30)]
-    for name in others + own:
+@pytest.mark.ci
+@pytest.mark.parametrize("pair", ["ours"], indirect=True)
+def test_lost_writes_go_to_a_safety_snapshot_instead_of_displacing_an_unreviewed_file(
+    pair: tuple[OurNode, Server],
+) -> None:
+    master, replica = pair
+    names = (f"{PREFIX}20240101-0000{number:02}.000-{master.port}.txt" for number in range(lost_writes.FILES_MAX))
+    earlier = {master.directory / name for name in names}
+    for path in earlier:
+        path.touch()
+    replica.call("REPLICAOF", "NO", "ONE")
+    master.call("SET", "changed", "only-copy")
+
+    master.call("REPLICAOF", "127.0.0.1", replica.port)
+
+    eventually(lambda: "state=missing" in master.info("persistence").get("kept_file0", ""))
+    (snapshot,) = master.directory.glob(f"{PREFIX}*.rdb")
+    assert b"only-copy" in snapshot.read_bytes()
+    assert set(master.directory.glob(f"{PREFIX}*.txt")) == earlier
+    assert "earlier files are waiting to be reviewed" in master.log_text()
+
+
+def test_lost_writes_files_of_another_server_in_the_directory_do_not_count(tmp_path: Path) -> None:
+    names = [f"{PREFIX}20240101-0000{second}.000-{port}.txt" for port in (7000, 7001) for second in range(10, 20)]
+    for name in names:
         lost_writes._write(str(tmp_path / name), [], LostStream([]))
-    assert {path.name for path in tmp_path.iterdir()} == {*others, *own[10:]}
+    assert {path.name for path in tmp_path.iterdir()} == set(names)
