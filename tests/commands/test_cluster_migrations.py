@@ -65,7 +65,28 @@ def test_a_move_is_refused_or_waits_for_the_end_of_a_pause_and_is_reported() -> 
         assert (source.call("DBSIZE"), target.call("GET", "b")) == (0, b"value")
 
 
-def test_debug_holds_a_move_between_full_caches_and_the_target_keeps_its_library() -> None:
+@pytest.mark.ci
+def test_migration_fails_until_the_target_has_the_same_library_code() -> None:
+    with ClusterFixture(masters=2) as cluster:
+        source, target = cluster.prevent_failovers().nodes
+        old, new = (f"#!lua name=shop\nredis.register_function('f', function() return {n} end)" for n in (1, 2))
+        source.call("FUNCTION", "LOAD", new)
+        target.call("FUNCTION", "LOAD", old)
+        source.call("SET", "b", "value")
+        migrate = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", cluster.node_id(target))
+
+        source.call(*migrate)
+        eventually(lambda: b"failed" in source.call("CLUSTER", "GETSLOTMIGRATIONS")[0])
+        assert "different code in the library 'shop'" in str(source.call("CLUSTER", "GETSLOTMIGRATIONS"))
+        assert (source.call("GET", "b"), source.call("FCALL", "f", 1, "b")) == (b"value", 2)
+
+        target.call("FUNCTION", "LOAD", "REPLACE", new)
+        source.call(*migrate)
+        eventually(lambda: any(b"success" in job for job in source.call("CLUSTER", "GETSLOTMIGRATIONS")))
+        assert (target.call("GET", "b"), target.call("FCALL", "f", 1, "b")) == (b"value", 2)
+
+
+def test_debug_holds_a_move_between_full_caches_and_the_target_gets_a_library() -> None:
     cache: dict[str, Any] = {"maxmemory": "4mb", "maxmemory_policy": "allkeys-lru", "repl_backlog_size": "16kb"}
     with ClusterFixture(masters=2, compatible_with=VALKEY_9_1, enable_debug_command="yes", **cache) as cluster:
         source, target = cluster.prevent_failovers().nodes
@@ -73,7 +94,7 @@ def test_debug_holds_a_move_between_full_caches_and_the_target_keeps_its_library
         def states(node: Server) -> list[bytes]:
             return [job[job.index(b"state") + 1] for job in node.call("CLUSTER", "GETSLOTMIGRATIONS")]
 
-        for node, version, name in ((source, 1, "shop"), (target, 2, "shop"), (source, 3, "new")):
+        for node, version, name in ((target, 2, "shop"), (source, 3, "new")):
             code = f"#!lua name={name}\nredis.register_function('{name}', function() return {version} end)"
             node.call("FUNCTION", "LOAD", code)
         for node, tag, count in ((source, "b", 10), (target, "a", 50)):
@@ -95,6 +116,5 @@ def test_debug_holds_a_move_between_full_caches_and_the_target_keeps_its_library
         eventually(lambda: states(source) == [b"success"])
 
         assert [target.call("FCALL", name, 1, "b") for name in ("shop", "new")] == [2, 3]
-        assert all("different code in the library 'shop'" in node.log_text() for node in (source, target))
         source.call("CONFIG", "SET", "cluster-slot-migration-log-max-len", 0)
         assert states(source) == []

@@ -25,7 +25,7 @@ from cluster import clock
 from cluster.gossip.transport.connecting import open_connection
 from cluster.machine import MACHINE
 from cluster.node.migration.byte_queue import ByteQueue
-from cluster.node.migration.libraries import ask_for_libraries, commands_for
+from cluster.node.migration.libraries import ask_for_libraries, commands_for, conflict_with
 from cluster.node.migration.slot_writes import SlotWrites
 from cluster.node.migration.snapshot_child import SlotSnapshot
 from cluster.node.migration.target_types import ask_for_lacked_types
@@ -270,6 +270,8 @@ class _Connection:
         port = node.second_port if uses_second_port else node.port
         if server.scripting.functions.sources():
             self._libraries = await ask_for_libraries(server, node.ip, port)
+            if conflict := conflict_with(server, self._libraries or {}):
+                self._end(failure=conflict)  # This cancels the next await.
         if not self.link.is_hashslot:
             self._lacked_types = await ask_for_lacked_types(server, node.ip, port)
         sock = await open_connection(node.ip, port, settings.bind_source_addr)

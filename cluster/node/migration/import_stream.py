@@ -206,7 +206,7 @@ class ImportStream:
             self._take_command(argv, size_bytes)
 
     def _take_library(self, code: bytes, size_bytes: int) -> None:
-        if not keeps_own(self._server, self._link, code):
+        if not keeps_own(self._server, code):
             self._take_command([b"FUNCTION", b"LOAD", code], size_bytes)
 
     def _take_command(self, argv: list[bytes], size_bytes: int) -> None:

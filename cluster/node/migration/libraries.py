@@ -1,6 +1,7 @@
 """The libraries of functions in an atomic slot migration: the target gets those that it lacks, and keeps its own.
 
-The target's library may be the newer one, and it serves the target's other slots.
+The source fails a migration that begins with different code in a library, because other code would then run on the
+keys. A later change reaches the masters one by one, so the target's library may be the newer one.
 
 Valkey runs FUNCTION LOAD as it comes. So the source first asks for the target's libraries, and sends that command only
 for a missing one. It offers the others with the message LIBRARY, which Valkey does not get. Hashslot treats both forms
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 LIBRARY: Final = b"LIBRARY"
 """The word after CLUSTER SYNCSLOTS that offers a library. The next word is its code."""
+DIFFERENT_CODE: Final = "The target has different code in the library"
 
 
 def offer(link: Link, code: bytes) -> bytes:
@@ -59,26 +61,20 @@ def commands_for(server: Server, link: Link, present: dict[bytes, bytes] | None)
             commands.append(offer(link, library.code))
         elif name not in present:
             commands.append(encode_command((b"FUNCTION", b"LOAD", library.code)))
-        elif present[name] != library.code:
-            _log_difference(server, link, name)
-            commands.append(offer(link, library.code))  # The target logs the difference too.
     return b"".join(commands)
 
 
-def keeps_own(server: Server, link: Link, code: bytes) -> bool:
-    """Return whether this target has a library with the name of the source's. Log it if their code differs."""
+def conflict_with(server: Server, present: dict[bytes, bytes]) -> str:
+    """Return why no slots may go to a target with the libraries in ``present``, or nothing."""
+    for name, library in server.scripting.functions.current.libraries.items():
+        if present.get(name, library.code) != library.code:
+            return f"{DIFFERENT_CODE} '{name.decode()}'. Load the same code on both masters"
+    return ""
+
+
+def keeps_own(server: Server, code: bytes) -> bool:
+    """Return whether this target has a library with the name of the source's."""
     try:
-        name = read_library_header(code).name
+        return read_library_header(code).name in server.scripting.functions.current.libraries
     except HeaderError:
         return False
-    own = server.scripting.functions.current.libraries.get(name)
-    if own is not None and own.code != code:
-        _log_difference(server, link, name)
-    return own is not None
-
-
-def _log_difference(server: Server, link: Link, name: bytes) -> None:
-    server.log.warning(
-        f"Slot migration {link.name}: node {link.peer_id} has different code in the library '{name.decode()}'. "
-        "The target keeps its own."
-    )

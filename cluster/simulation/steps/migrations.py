@@ -11,6 +11,7 @@ from collections.abc import Generator, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from cluster.node.migration.libraries import DIFFERENT_CODE
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.steps.flow import PATIENCE_MS, Steps, Wait
@@ -165,6 +166,9 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
         owner, targets = world.owner_of(slot), world.shard_of(order.target)
         if owner in targets:
             return any(node in (owner, world.shard_of(order.source)[0]) for node, _ in _jobs(world))
+        ended = () if owner is None else owner.migrations.engine.ledger.ended.values()
+        if any(DIFFERENT_CODE in entry.message for entry in ended):
+            return False  # A fault has kept a library from one of the shards, so the source is right to refuse.
         if owner is not None and targets[0].is_master and _has_lost_request(owner, order):
             _send(world, MigrationRequest(owner, targets[0], order.slots))
         return True

@@ -124,7 +124,6 @@ def test_the_target_takes_missing_libraries_and_keeps_its_own(target: Node, word
     target.client.pipeline(("FUNCTION", "LOAD", library(2)), ("FUNCTION", "LOAD", library(1, "same")))
     assert target.take(b"".join(encode(*words, library(1, name)) for name in ("shop", "same", "new"))) == ""
     assert [target.call("FCALL", name, 0) for name in ("shop", "same", "new")] == [2, 1, 1]
-    assert ["library 'shop'" in line for line in target.warnings] == [True]
 
 
 def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> None:
@@ -134,9 +133,9 @@ def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> N
     offers = {name: encode("CLUSTER", "SYNCSLOTS", "LIBRARY", code) for name, code in codes.items()}
     load = encode("FUNCTION", "LOAD", codes["new"])
 
-    assert commands_for(source.server, source.link, present) == offers["shop"] + load
+    assert commands_for(source.server, source.link, present) == load
     assert commands_for(source.server, source.link, None) == b"".join(offers.values())
-    assert "library 'shop'" in source.warnings[0] and "has not listed" in source.warnings[1]
+    assert "has not listed" in source.warnings[0]
     source.link.is_hashslot = False
     assert commands_for(source.server, source.link, present) == load
 
