@@ -148,12 +148,13 @@ def test_a_master_that_sentinels_have_replaced_keeps_an_account() -> None:
         assert old.info("replication")["lost_writes"] == "1"
 
 
-def test_an_unrelated_server_that_becomes_a_replica_has_lost_nothing() -> None:
+def test_unrelated_server_that_follows_an_empty_master_keeps_a_snapshot_and_counts_no_lost_writes() -> None:
     with OurNode() as master, OurNode() as other:
         other.call("SET", "key", "value")
         other.call("REPLICAOF", "127.0.0.1", master.port)
         eventually(lambda: other.info("replication")["master_link_status"] == "up")
-        assert not list(other.directory.glob(f"{PREFIX}*"))
+        assert not list(other.directory.glob(f"{PREFIX}*.txt"))
+        assert len(list(other.directory.glob(f"{PREFIX}*.rdb"))) == 1
         assert "lost_writes" not in other.info("replication")
 
 
