@@ -10,6 +10,7 @@ from operator import attrgetter
 from typing import Final
 
 from cluster.gossip.engine_context import Context, Suspects
+from cluster.gossip.extensions import key_reports
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.wire.messages import GossipEntry
 
@@ -87,4 +88,5 @@ def entry_about(ctx: Context, node: Node) -> GossipEntry:
         node.bus_port,
         node.flags,
         node.second_port,
+        key_reports.flags_for(ctx.state, node),
     )

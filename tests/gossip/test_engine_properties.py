@@ -64,6 +64,7 @@ entries = st.builds(
     bus_port=ports,
     flags=flags,
     second_port=ports,
+    key_flags=st.integers(0, 0xFFFF),
 )
 tables = st.builds(PongTimes, st.integers(0, 2**64 - 1), st.integers(0, 8), st.integers(0, 2**64 - 1))
 gossip = st.builds(

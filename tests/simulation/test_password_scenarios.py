@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.bootstrap import discovery_view
+from cluster.gossip import outgoing
 from cluster.gossip.transport.member_keys import SUFFIX
 from cluster.simulation.clients.connection import Word
 from cluster.simulation.machines.node import NODES_CONF, PORT, Node
@@ -250,13 +251,129 @@ def test_node_without_the_password_does_not_replace_a_member_that_was_down_when_
     down, emptied, _ = [node for node in nodes if node.state.myself.is_replica]
     down.kill()
     erase_and_restart(emptied, OLD)
-    assert unproven(emptied, OLD) == 1
+    assert down.node_id in emptied.state.reported_ids
 
     erase_and_restart(down, "")
     assert len(down.state.nodes) == 1 and down.node_id not in emptied.state.nodes
 
     erase_and_restart(down, OLD)
     assert is_meshed(nodes)
+
+
+def joined_while_one_is_down(password: str) -> tuple[Node, Node]:
+    """Return a member that went down with OLD, and a node that has joined since, after a change to ``password``."""
+    world = started(OLD)
+    *running, down = world.nodes
+    down.kill()
+    for node in running:
+        ask(node, OLD, "CONFIG", "SET", "requirepass", password)
+    assert joins(world, password, running[0])
+    world.run(2500)
+    assert down.node_id in world.nodes[-1].state.nodes
+    return down, world.nodes[-1]
+
+
+def restart_without_keys(node: Node, password: str = "") -> None:
+    """Start a node that has a member's nodes.conf, and remembers no key."""
+    node.kill()
+    node.disk.write(NODES_CONF + SUFFIX, b'{"own": [], "members": {}}')
+    restart(node, password)
+
+
+def is_heard(node: Node, by: Node) -> bool:
+    since_ms = by.state.nodes[node.node_id].data_received_ms
+    node.world.run(2500)
+    return by.state.nodes[node.node_id].data_received_ms > since_ms
+
+
+@pytest.mark.parametrize("password", [OLD, NEW])
+def test_node_without_the_password_cannot_pose_as_a_member_that_was_down_when_another_one_joined(password: str) -> None:
+    down, newcomer = joined_while_one_is_down(password)
+    world = down.world
+
+    restart_without_keys(down)
+    assert not is_heard(down, by=newcomer) and unproven(newcomer, password) == 0
+
+    for node in world.nodes[:2]:
+        node.kill()
+    restart(newcomer, password)
+    assert joins(world, password, newcomer)
+    assert not is_heard(down, by=newcomer) and not is_heard(down, by=world.nodes[-1])
+
+
+@pytest.mark.parametrize(("joined", "present"), [(OLD, OLD), (OLD, NEW), (NEW, NEW)])
+def test_member_that_was_down_when_another_one_joined_returns_with_its_old_password(joined: str, present: str) -> None:
+    down, newcomer = joined_while_one_is_down(joined)
+    world = down.world
+    for node in world.nodes:
+        if node is not down:
+            ask(node, joined, "CONFIG", "SET", "requirepass", present)
+    world.run(2500)
+
+    restart(down, OLD)
+    assert is_meshed(world.nodes) and unproven(newcomer, present) == (present != OLD)
+
+    down.kill()
+    world.run(2500)
+    restart_without_keys(down)
+    assert not is_heard(down, by=newcomer)
+    restart(down, present)
+    assert is_meshed(world.nodes) and unproven(newcomer, present) == 0
+
+
+def test_member_that_was_down_when_another_one_joined_returns_without_keys_after_a_downgrade() -> None:
+    down, newcomer = joined_while_one_is_down(OLD)
+    others = [node for node in down.world.nodes if node is not down]
+    for node in others:
+        ask(node, OLD, "CONFIG", "SET", "cluster-bus-port-protected-mode", "no")
+    restart_without_keys(down)
+    assert is_meshed(down.world.nodes)
+
+    for node in others:
+        ask(node, OLD, "CONFIG", "SET", "cluster-bus-port-protected-mode", "yes")
+    restart(newcomer, OLD)
+    restart_without_keys(down)
+
+    assert is_meshed(down.world.nodes) and unproven(newcomer, OLD) == 1
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_failed_replica_is_reported_and_vouched_for_although_gossip_rarely_names_it(
+    is_large: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if is_large:
+        monkeypatch.setattr(outgoing, "PONG_TABLE_NODES_MIN", 2)
+    world = World(1, requirepass=OLD, masterauth=OLD)
+    world.start_cluster(2, 1)
+    world.run(1500)
+    down, forgetful = [node for node in world.nodes if not node.is_master]
+    down.kill()
+    for node in world.nodes:
+        if node is not down:
+            ask(node, OLD, "CONFIG", "SET", "requirepass", NEW)
+    world.run(5000)
+    assert forgetful.state.nodes[down.node_id].is_fail
+
+    restart_without_keys(forgetful, NEW)
+    world.run(2500)
+    assert unproven(forgetful, NEW) == 0
+
+    restart_without_keys(down, OLD)
+    world.run(2500)
+    assert is_meshed(world.nodes)
+
+
+def test_meet_of_an_administrator_admits_that_address_only_until_its_handshake_expires() -> None:
+    world = started(OLD)
+    member, stranger = world.nodes[0], outsider(world, NEW)
+    ask(member, OLD, "CLUSTER", "MEET", stranger.ip, PORT)
+    world.run(2500)
+    assert member.state.invited and len(member.state.nodes) == 3
+
+    ask(stranger, NEW, "CLUSTER", "MEET", member.ip, PORT)
+    world.run(1500)
+
+    assert stranger.node_id not in member.state.nodes
 
 
 @pytest.mark.parametrize("shape", ["cluster 2 2 2", "cluster 3:yes", "share; form 3 2"])

@@ -7,7 +7,7 @@ commands.
 
 Only B can tell the cases apart, so B does the repair. Each node saves an *invitation* for a MEET that it has sent or
 received, and starts its handshake again when the invited node pings it. The invitation ends when that node is added or
-forgotten, and at a reset.
+forgotten, and at a reset. It does not replace a password: a node that could not send a MEET cannot resume one.
 
 Redis and Valkey keep no invitations. To them the MEET is repeated, but only while there is no sign that
 they have ever added this node or have been reset. That state is not saved, because this node may be forgotten while it

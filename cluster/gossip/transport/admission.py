@@ -10,6 +10,10 @@ A required ``cluster-token`` decides alone, in the handshake. Otherwise a messag
 Redis, Valkey and release 0.8 cannot prove a key. They become unproven members through an administrator's MEET on this
 node, or through a member's gossip. They may ping this node before it has heard of them, so while a member is unproven,
 unknown senders get answers too. Their MEET is never admitted.
+
+Suppose that M is down while N joins. M has proved nothing to N, so anyone could use its id there. Gossip therefore
+*reports* that M has proved a key, and N then demands one too. But M may return with an old password that N never had.
+So a member that is connected to M with a key *vouches* for it, which makes M unproven on N for one node timeout.
 """
 
 from __future__ import annotations
@@ -19,20 +23,20 @@ import socket
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from cluster import clock
 from cluster.gossip.extensions.invitations import bus_address
-from cluster.gossip.nodes import BUS_PORT_INCREMENT, Link
+from cluster.gossip.extensions.key_reports import HAS_PROVED_KEY, VOUCHES
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, Link, NodeFlags
 from cluster.gossip.state import ClusterState
 from cluster.gossip.transport import auth_failures
 from cluster.gossip.transport.actions import Administrators
-from cluster.gossip.transport.member_keys import MemberKeys
+from cluster.gossip.transport.member_keys import MemberKeys, as_certificate, is_certificate
 from cluster.gossip.transport.token_handshake import NONCE_BYTES, Handshake
-from cluster.gossip.wire.messages import Header, MessageType
+from cluster.gossip.wire.messages import Gossip, Header, MessageType
 from cluster.machine import MACHINE
 from cluster.settings import NO_TOKEN, Settings, bus_tokens
 
 UNPROVEN_SHOWN: Final = 10
-_CERTIFICATE: Final = b"certificate:"
-"""The beginning of what a member has proved, if that is the name in its certificate."""
 
 
 class Credentials(NamedTuple):
@@ -53,6 +57,7 @@ class Admission:
     def __init__(self, state: ClusterState, settings: Settings, admins: Administrators, keys: MemberKeys) -> None:
         self._state, self._settings, self._admins, self._keys = state, settings, admins, keys
         self._password_hashes: Sequence[bytes] | None = None
+        self._vouched_until_ms: dict[str, int] = {}
         self.has_new_keys = False
         """True if the current keys have changed, and the bus has not renewed its links yet."""
 
@@ -78,10 +83,11 @@ class Admission:
         keys = self._keys
         if not keys.is_review_due(now_ms):
             return
+        self._vouched_until_ms = {node_id: at_ms for node_id, at_ms in self._vouched_until_ms.items() if at_ms > now_ms}
         if self.requires_token:
-            keys.proven.clear()
-        elif not self._uses_certificates and any(map(_is_certificate, set(keys.proven.values()))):
-            keys.proven = {node_id: last for node_id, last in keys.proven.items() if not _is_certificate(last)}
+            keys.forget_all()
+        elif not self._uses_certificates and any(map(is_certificate, set(keys.proven.values()))):
+            keys.proven = {node_id: last for node_id, last in keys.proven.items() if not is_certificate(last)}
         keys.review()
 
     # -- handshakes -----------------------------------------------------------------------------------------------
@@ -111,7 +117,7 @@ class Admission:
             (*tokens, *self._keys.current, *[NO_TOKEN] * admits_none),
             MACHINE.process.random_bytes(NONCE_BYTES),
             is_caller=is_caller,
-            former=[key for key in remembered if not _is_certificate(key)],
+            former=[key for key in remembered if not is_certificate(key)],
         )
 
     def _may_dial_plainly(self, link: Link, peer: Credentials) -> bool:
@@ -123,7 +129,7 @@ class Admission:
         if link.node is None:
             return self._answers_strangers()
         last = self._keys.proven.get(link.node.node_id)
-        return last is None or _is_certificate(last)
+        return not self._must_prove(link.node.node_id) if last is None else is_certificate(last)
 
     # -- messages -------------------------------------------------------------------------------------------------
 
@@ -155,13 +161,13 @@ class Admission:
         # Discovery and address verification name no sender.
         is_anonymous = not sender and header.type is not MessageType.MEET
         remembered = self._keys.remembered(sender if is_member else None) if is_member or is_anonymous else ()
-        if any(proof in remembered for proof in (*peer.keys, *map(_as_certificate, peer.names))):
+        if any(proof in remembered for proof in (*peer.keys, *map(as_certificate, peer.names))):
             return None
         if is_inbound and self._admins.refuse_address(peer.ip):
             return auth_failures.PROTECTED_MODE
         if is_member:
             last = self._keys.proven.get(sender)
-            is_admitted = last is None or (_is_certificate(last) and not is_inbound)
+            is_admitted = not self._must_prove(sender) if last is None else is_certificate(last) and not is_inbound
             return None if is_admitted else auth_failures.MEMBER_LACKS_KEY
         if self._is_expected(peer, header, link):
             return None
@@ -173,9 +179,16 @@ class Admission:
             return header.type is not MessageType.MEET  # The answer to a handshake, or from a member's former address.
         if header.sender == self._state.myself.node_id:
             return False
-        if bus_address(peer.ip, header.bus_port) in self._state.invited:
-            return True  # An administrator has sent this node CLUSTER MEET with that address.
+        if self._is_meeting(peer.ip, header.bus_port):
+            return True
         return header.type is not MessageType.MEET and self._answers_strangers()
+
+    def _is_meeting(self, ip: str, bus_port: int) -> bool:
+        """Return whether the handshake of an administrator's CLUSTER MEET with that address is in progress."""
+        return bus_address(ip, bus_port) in self._state.invited and any(
+            (node.ip, node.bus_port) == (ip, bus_port) and NodeFlags.MEET in node.flags
+            for node in self._state.nodes.values()
+        )
 
     def _answers_strangers(self) -> bool:
         """An empty node with ``cluster-members`` does so too, since it may have to rejoin a cluster of release 0.8."""
@@ -208,7 +221,27 @@ class Admission:
         elif self.is_open_to(Credentials(peer.ip)):
             self._keys.remember(node_id, None)
         elif is_inbound and (name := self._admins.named_by(peer.names)) is not None:
-            self._keys.remember(node_id, _as_certificate(name))
+            self._keys.remember(node_id, as_certificate(name))
+
+    def note_gossip(self, peer: Credentials, gossip: Gossip, now_ms: int) -> None:
+        """Take a member's reports about the nodes that have proved nothing to this node.
+
+        A report needs a current key, and does not outweigh this node's own link without one. Any key may vouch, so that
+        a node that is last in a rotation does not lock a member out.
+        """
+        proven = self._keys.proven
+        for entry in gossip.entries:
+            node = self._state.nodes.get(entry.node_id) if entry.key_flags and entry.node_id not in proven else None
+            if node is None or node.is_myself or self.is_open_to(Credentials(node.ip)):
+                continue
+            if entry.key_flags & HAS_PROVED_KEY and self.has_current_key(peer) and not node.has_unproven_link:
+                self._state.reported_ids.add(node.node_id)
+            if entry.key_flags & VOUCHES and peer.keys:
+                self._vouched_until_ms[node.node_id] = now_ms + self._settings.cluster_node_timeout
+
+    def _must_prove(self, node_id: str) -> bool:
+        """Return whether a member is reported to have a key, and no member vouches for it."""
+        return node_id in self._state.reported_ids and self._vouched_until_ms.get(node_id, 0) <= clock.monotonic_ms()
 
     def has_proved(self, node_id: str) -> bool:
         """Return whether a member has shown a token, a certificate or an administrator's password."""
@@ -218,7 +251,8 @@ class Admission:
         proven = self._keys.proven
         for node_id, node in self._state.nodes.items():
             if node_id not in proven and not node.is_myself and not node.in_handshake:
-                yield node_id
+                if not self._must_prove(node_id) or (node.has_unproven_link and not node.is_suspected):
+                    yield node_id
 
     def info_lines(self) -> Iterator[str]:
         """Return the lines for CLUSTER INFO. There are none unless passwords or certificates protect the bus."""
@@ -229,14 +263,6 @@ class Admission:
             yield f"cluster_unproven_nodes:{len(unproven)}"
             if unproven:
                 yield f"cluster_unproven_ids:{','.join(unproven[:UNPROVEN_SHOWN])}"
-
-
-def _as_certificate(name: bytes) -> bytes:
-    return _CERTIFICATE + name.hex().encode()
-
-
-def _is_certificate(proof: bytes) -> bool:
-    return proof.startswith(_CERTIFICATE)
 
 
 def _meet_command(peer_ip: str, header: Header) -> str:

@@ -60,7 +60,7 @@ SIGNATURE: Final = b"RCmb"
 # Redis reserves the 30 bytes before the plain port. They begin with Header.members, persistence level, condition,
 # the run id of a whole stream, two unused bytes, memory limit, needed memory, replica priority and run id.
 HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHH2xIIIHHHHBB2x")
-GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHH2x")
+GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHHH")
 EXTENSION_HEADER: Final = Struct(">IH2x")
 PONG_TIMES_HEAD: Final = Struct(">QI4x")
 FORGOTTEN: Final = Struct(">40sQ")
@@ -248,6 +248,7 @@ def _encode_entry(entry: GossipEntry) -> bytes:
         entry.bus_port,
         entry.flags,
         entry.second_port,
+        entry.key_flags,
     )
 
 
@@ -428,9 +429,9 @@ def _decode_gossip(packet: bytes, kind: MessageType, count: int, extensions: int
 
 def _decode_entries(data: bytes) -> tuple[GossipEntry, ...]:
     entries = []
-    for node_id, ping_s, pong_s, ip, port, bus_port, bits, second_port in GOSSIP_ENTRY.iter_unpack(data):
+    for node_id, ping_s, pong_s, ip, port, bus_port, bits, second_port, key_flags in GOSSIP_ENTRY.iter_unpack(data):
         flags = _node_flags(bits & _KNOWN_NODE_FLAGS)
-        fields = (_identifier(node_id), ping_s, pong_s, _c_string(ip), port, bus_port, flags, second_port)
+        fields = (_identifier(node_id), ping_s, pong_s, _c_string(ip), port, bus_port, flags, second_port, key_flags)
         entries.append(_new_tuple(GossipEntry, fields))
     return tuple(entries)
 

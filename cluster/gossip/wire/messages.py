@@ -66,6 +66,8 @@ class GossipEntry(NamedTuple):
     bus_port: int
     flags: NodeFlags
     second_port: int = 0
+    key_flags: int = 0
+    """The flags of key_reports.py, in ``notused1``. Redis, Valkey and release 0.8 send zero and do not read it."""
 
 
 @attrs.frozen

@@ -76,6 +76,18 @@ def test_ping_resumes_a_timed_out_meet_handshake_even_after_a_restart(setup: Set
     assert not bench.state.invited
 
 
+@either_side
+def test_ping_on_an_unproven_link_resumes_no_meet_handshake(setup: Setup) -> None:
+    bench = setup()
+    link = bench.engine.link_accepted(PEER.ip, "10.0.0.9", bench.now_ms)
+    link.is_unproven = True
+
+    bench.do(bench.engine.on_message(link, bench.message(PEER, MessageType.PING), bench.now_ms))
+
+    assert list(bench.state.nodes) == [MY_ID]
+    assert resumes(bench)
+
+
 def test_meet_is_saved_in_nodes_conf_and_the_pong_has_the_meet_saved_flag() -> None:
     bench = EngineHarness(cluster_announce_ip="10.0.0.9")
     before = NodesConfContent(bench.state).refresh()

@@ -7,12 +7,14 @@ from pathlib import Path
 import attrs
 import pytest
 
+from cluster import clock
+from cluster.gossip.extensions.key_reports import HAS_PROVED_KEY, VOUCHES
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.state import new_state
 from cluster.gossip.transport.admission import Admission, Credentials
 from cluster.gossip.transport.auth_failures import MEMBER_LACKS_KEY, PROTECTED_MODE
 from cluster.gossip.transport.member_keys import SUFFIX, MemberKeys, derive_key
-from cluster.gossip.wire.messages import MessageType
+from cluster.gossip.wire.messages import Gossip, GossipEntry, MessageType
 from cluster.settings import Settings
 from tests.support.cluster_bus import HELLO, ME, PEER, RecordingActions, ScriptedAdministrators
 
@@ -154,6 +156,27 @@ def test_refusal_prints_a_meet_with_nothing_but_an_address(gate: Gate, announced
     cause = gate.refusal(PLAIN, STRANGER, MessageType.MEET, my_ip=announced)
 
     assert cause is not None and cause.endswith(f"CLUSTER MEET {shown} 1 2")
+
+
+def test_report_needs_a_current_key_but_any_key_vouches(gate: Gate) -> None:
+    def hear(peer: Credentials, key_flags: int) -> str | None:
+        entry = GossipEntry(PEER, 0, 0, IP, 1, 2, NodeFlags.MASTER, key_flags=key_flags)
+        gate.admission.note_gossip(peer, Gossip((entry,)), clock.monotonic_ms())
+        return gate.refusal(PLAIN, PEER)
+
+    assert hear(PLAIN, HAS_PROVED_KEY) is hear(proving(NEW), HAS_PROVED_KEY) is None
+    assert hear(proving(OLD), HAS_PROVED_KEY) == hear(PLAIN, VOUCHES) == MEMBER_LACKS_KEY
+    assert not gate.dials_plainly(gate.member) and not gate.admission.has_proved(PEER)
+    assert hear(proving(NEW), VOUCHES) is None and gate.dials_plainly(gate.member)
+
+
+def test_report_does_not_lock_out_a_member_that_has_connected_without_a_key(gate: Gate) -> None:
+    gate.member.has_unproven_link = True
+    entry = GossipEntry(PEER, 0, 0, IP, 1, 2, NodeFlags.MASTER, key_flags=HAS_PROVED_KEY)
+
+    gate.admission.note_gossip(proving(OLD), Gossip((entry,)), clock.monotonic_ms())
+
+    assert gate.refusal(PLAIN, PEER) is None
 
 
 def test_cluster_info_names_the_unproven_members(gate: Gate) -> None:

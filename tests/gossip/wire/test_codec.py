@@ -73,6 +73,7 @@ ENTRY = GossipEntry(
     bus_port=17002,
     flags=NodeFlags.MASTER | NodeFlags.PFAIL,
     second_port=7102,
+    key_flags=3,
 )
 
 
@@ -150,7 +151,7 @@ class TestLayout:
             ("bus_port", 96, struct.pack(">H", 17002)),
             ("flags", 98, struct.pack(">H", 1 | 4)),
             ("second_port", 100, struct.pack(">H", 7102)),
-            ("notused1", 102, b"\0\0"),
+            ("key_flags", 102, b"\0\3"),
         ],
     )
     def test_gossip_entry_fields_are_at_the_offsets_of_redis(self, field: str, offset: int, data: bytes) -> None:
@@ -204,7 +205,7 @@ addresses = st.sampled_from(["", "127.0.0.1", "::1", "2001:db8:aaaa:bbbb:cccc:dd
 bitmaps = st.sets(st.integers(0, 16383), max_size=9).map(slots_to_bitmap)
 node_flags = st.integers(0, 0x3FF).map(NodeFlags)
 hostnames = st.text(st.characters(min_codepoint=33, max_codepoint=126), min_size=1, max_size=40)
-entries = st.builds(GossipEntry, node_ids, u32, u32, addresses, u16, u16, node_flags, u16)
+entries = st.builds(GossipEntry, node_ids, u32, u32, addresses, u16, u16, node_flags, u16, u16)
 body_strategies: dict[type[Body], st.SearchStrategy[Body]] = {
     Gossip: st.builds(
         Gossip,
