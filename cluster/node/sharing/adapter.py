@@ -278,7 +278,7 @@ class Sharing:
             if now_ms < end_ms and not is_known:
                 return None
             if not engine.has_reached_most_masters(revision):
-                return error(_NOT_COMMITTED % b"the masters has")
+                return error(_NOT_COMMITTED % b"the masters has") if now_ms >= end_ms else None
             if client in self._leaving or not any(kind.is_overwritten(*item) for item in committed.items()):
                 engine.outrank_absent_peers(committed, revision)
                 return reply
