@@ -111,10 +111,13 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
     findings = check.run_check(context, view, arguments.search_multiple_owners)
     context.console.result({"errors": [text.strip() for text in findings.errors]})
     report_absent(context, view, given_up=False)
-    healthy = findings.is_healthy
-    if not healthy and not findings.is_one_sided:
-        context.console.hint(f"\n{check.repair_hint(view)}")
-    return healthy
+    if findings.open_slots or findings.uncovered or findings.multiple_owners:
+        hint = check.repair_hint(view)
+    else:
+        hint = f"For the cause and its remedy: {cli_command('doctor', view.contact.address)}"
+    if not findings.is_healthy and not findings.is_one_sided:
+        context.console.hint(f"\n{hint}")
+    return findings.is_healthy
 
 
 @_runs("info")

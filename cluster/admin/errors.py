@@ -5,6 +5,8 @@ For an ``AdminError`` the CLI prints the message and exits with 1. Any other exc
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -88,3 +90,12 @@ class UnexpectedReply(NodeError):
 
     def __init__(self, address: Address, command: str) -> None:
         super().__init__(address, f"Error: invalid {command} reply from {address}")
+
+
+@contextlib.contextmanager
+def refusing_os_errors(text: str) -> Iterator[None]:
+    """Turn an OSError into Refused. ``text`` says what has failed."""
+    try:
+        yield
+    except OSError as error:
+        raise Refused(f"[ERR] {text}: {error.strerror}") from None

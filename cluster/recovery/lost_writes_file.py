@@ -11,8 +11,6 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-import attrs
-
 PREFIX: Final = "lost-writes-"
 """The beginning of the files' names."""
 INFO_FIELD: Final = "lost_writes_files"
@@ -21,11 +19,9 @@ INCOMPLETE: Final = "Not complete: "
 """The beginning of a remark about writes or facts that the file lacks."""
 
 _ESCAPES: Final = {0x5C: b"\\\\", 0x22: b'\\"', 0x0A: b"\\n", 0x0D: b"\\r", 0x09: b"\\t", 0x07: b"\\a", 0x08: b"\\b"}
-_MEANINGS: Final = {escape[1:]: b"%c" % byte for byte, escape in _ESCAPES.items()}
 _SPECIAL: Final = re.compile(rb"[^ !#-\[\]-~]")
-_ESCAPED: Final = re.compile(rb"\\(x[0-9a-f]{2}|.)")
-_KEY_LINE: Final = re.compile(rb'# key (\d{1,19}) "((?:[^"\\]|\\.)*)" (\d{1,19})\b')
-_NO_REMARKS: Final = (b"# For each key", b"# history ", b"# end ")
+_KEY_LINE: Final = re.compile(r'# key (\d{1,19}) ("(?:[^"\\]|\\.)*") (\d{1,19})\b')
+_NO_REMARKS: Final = ("# For each key", "# history ", "# end ")
 """Comments that are not for the listing. Only files of 0.8 and earlier have the last two."""
 _FILE_NAME: Final = re.compile(rf"{PREFIX}\d{{8}}-\d{{6}}\.\d{{3}}-(\d+)\.txt")
 
@@ -36,36 +32,22 @@ def port_in(name: str) -> str | None:
     return match[1] if match else None
 
 
-@attrs.frozen
-class LostKey:
-    """A key with lost writes."""
-
-    database: int
-    name: bytes
-    writes: int
-
-    def line(self) -> bytes:
-        """Return the comment about the key."""
-        return b"# key %d %b %d" % (self.database, quote(self.name), self.writes)
+def key_line(database: int, name: bytes, writes: int) -> bytes:
+    """Return the comment about a key."""
+    return b"# key %d %b %d" % (database, quote(name), writes)
 
 
-@attrs.frozen
-class LostWritesFile:
-    """The comments of a file."""
-
-    remarks: list[str]
-    keys: list[LostKey]
-
-
-def parse(content: bytes) -> LostWritesFile:
-    """Read the comments of a file."""
-    file = LostWritesFile([], [])
-    for line in content.split(b"\n"):
+def parse(content: bytes) -> tuple[list[str], list[str]]:
+    """Return the remarks of a file, and a description of each key."""
+    remarks, keys = [], []
+    for line in content.decode("utf-8", "replace").split("\n"):
         if match := _KEY_LINE.match(line):
-            file.keys.append(LostKey(int(match[1]), _ESCAPED.sub(_meaning, match[2]), int(match[3])))
-        elif line.startswith(b"#") and not line.startswith(_NO_REMARKS):
-            file.remarks.append(line[1:].strip().decode("utf-8", "replace"))
-    return file
+            database, name, writes = match.groups()
+            place = "" if database == "0" else f" in database {database}"
+            keys.append(f"{name}: {writes} write{'' if writes == '1' else 's'}{place}")
+        elif line.startswith("#") and not line.startswith(_NO_REMARKS):
+            remarks.append(line[1:].strip())
+    return remarks, keys
 
 
 def command_line(words: Sequence[bytes]) -> bytes:
@@ -81,8 +63,3 @@ def quote(word: bytes) -> bytes:
 def _escape(match: re.Match[bytes]) -> bytes:
     byte = match[0][0]
     return _ESCAPES.get(byte) or b"\\x%02x" % byte
-
-
-def _meaning(match: re.Match[bytes]) -> bytes:
-    text = match[1]
-    return bytes([int(text[1:], 16)]) if len(text) == 3 else _MEANINGS.get(text, text)

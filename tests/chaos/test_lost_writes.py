@@ -116,10 +116,10 @@ def test_expired_and_evicted_data_does_not_count() -> None:
         master.call("CONFIG", "SET", "maxmemory", 0)
         master.call("INCR", "evicted")
 
-        content = parse(replace(master, replica).read_bytes())
+        _, keys = parse(replace(master, replica).read_bytes())
 
         assert master.info("replication")["lost_writes"] == "1"
-        assert [key.name for key in content.keys] == [b"evicted"]
+        assert keys == ['"evicted": 1 write']
 
 
 def test_the_files_can_be_turned_off(pair: tuple[OurNode, Server]) -> None:
@@ -171,7 +171,7 @@ def test_a_partitioned_master_counts_all_that_it_has_accepted() -> None:
 
         (path,) = eventually(lambda: list(master.directory.glob(f"{PREFIX}*.txt")))
         eventually(lambda: path.read_bytes().count(b"value") == len(names))
-        assert {key.name.decode() for key in parse(path.read_bytes()).keys} == set(names)
+        assert {key.split('"')[1] for key in parse(path.read_bytes())[1]} == set(names)
 
         assert_failover(cluster.master_of(tag).port, cause="silence", lost_writes=len(names))
 

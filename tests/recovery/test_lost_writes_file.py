@@ -5,13 +5,14 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.recovery.lost_writes_file import LostKey, LostWritesFile, command_line, parse
+from cluster.recovery.lost_writes_file import command_line, key_line, parse, quote
 
 
 @given(st.binary(max_size=20))
 def test_keys(name: bytes) -> None:
-    keys = [LostKey(3, name, 7), LostKey(0, name, 1)]
-    assert parse(b"\n".join(key.line() for key in keys)).keys == keys
+    shown = quote(name).decode()
+    content = key_line(3, name, 7) + b"\n" + key_line(0, name, 1)
+    assert parse(content) == ([], [f"{shown}: 7 writes in database 3", f"{shown}: 1 write"])
 
 
 def test_command_line_is_one_line_that_redis_cli_reads() -> None:
@@ -20,4 +21,4 @@ def test_command_line_is_one_line_that_redis_cli_reads() -> None:
 
 def test_file_of_0_8_is_listed_without_its_states_and_checksum() -> None:
     content = b'# 2 writes.\n# history a 1 b 0\n# key 4 "a" 2 unchanged 5f\nSELECT 4\n"DEL" "a"\n# end 07\n'
-    assert parse(content) == LostWritesFile(["2 writes."], [LostKey(4, b"a", 2)])
+    assert parse(content) == (["2 writes."], ['"a": 2 writes in database 4'])

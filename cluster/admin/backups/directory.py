@@ -10,11 +10,11 @@ import hashlib
 import itertools
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Self
 
 from cluster.admin.backups.manifest import MANIFEST_NAME, File
-from cluster.admin.errors import Refused
+from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.files.atomic_files import sync_directory
 from cluster.machine import MACHINE
 from cluster.shell_commands import shell_command
@@ -26,13 +26,14 @@ class NewDirectory:
     def __init__(self, path: str) -> None:
         self._name = path
         self.path = MACHINE.files.realpath(path)
+        self._failure = f"Cannot write the backup to {path}"
         self._temporary = ""
 
     def __enter__(self) -> Self:
         parent, name = os.path.split(self.path)
         if not self._name:
             raise Refused("[ERR] The directory name is empty.")
-        with self._translating_os_errors():
+        with refusing_os_errors(self._failure):
             if MACHINE.files.exists(self.path):
                 hint = f"Name a new directory, such as {shell_command(self._unused_name())}"
                 if not MACHINE.files.isdir(self.path):
@@ -70,7 +71,7 @@ class NewDirectory:
         digest, size = hashlib.sha256(), 0
         path, files = os.path.join(self._temporary, name), MACHINE.files
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-        with self._translating_os_errors(), files.open_file(files.open(path, flags, 0o600), "wb") as file:
+        with refusing_os_errors(self._failure), files.open_file(files.open(path, flags, 0o600), "wb") as file:
             for chunk in chunks:
                 file.write(chunk)
                 digest.update(chunk)
@@ -81,16 +82,9 @@ class NewDirectory:
 
     def publish(self) -> None:
         """Rename the directory to its final name."""
-        with self._translating_os_errors():
+        with refusing_os_errors(self._failure):
             sync_directory(self._temporary)
             MACHINE.files.rename(self._temporary, self.path)
             self._temporary = self.path  # A failure to sync is a failure of the backup.
             sync_directory(os.path.dirname(self.path))
             self._temporary = ""
-
-    @contextlib.contextmanager
-    def _translating_os_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            raise Refused(f"[ERR] Cannot write the backup to {self._name}: {error.strerror}") from None

@@ -18,7 +18,7 @@ from typing import Any, BinaryIO, Final
 
 import attrs
 
-from cluster.admin.errors import Refused
+from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.machine import MACHINE
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -101,10 +101,8 @@ def read_manifest(directory: str | os.PathLike[str]) -> Manifest:
     """Read the manifest of a backup. Raises Refused with the cause if it is missing, damaged or too new."""
     path = os.path.join(directory, MANIFEST_NAME)
     try:
-        with MACHINE.files.open_file(path, "rb") as file:
+        with refusing_os_errors(f"Cannot read {path}"), MACHINE.files.open_file(path, "rb") as file:
             return _manifest(json.loads(file.read(_MANIFEST_BYTES_MAX)))
-    except OSError as error:
-        raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
     except KeyError as error:
         raise Refused(f"[ERR] {path} is damaged: the field {error} is missing") from None
     except (ValueError, TypeError, RecursionError) as error:
@@ -115,11 +113,8 @@ def verify(directory: str | os.PathLike[str], manifest: Manifest) -> None:
     """Compare size and checksum of all files with the manifest. Raises Refused for the first difference."""
     for expected in manifest.files:
         path = os.path.join(directory, expected.name)
-        try:
-            with MACHINE.files.open_file(path, "rb") as file:
-                verify_content(path, file, expected)
-        except OSError as error:
-            raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
+        with refusing_os_errors(f"Cannot read {path}"), MACHINE.files.open_file(path, "rb") as file:
+            verify_content(path, file, expected)
 
 
 def verify_content(path: str, file: BinaryIO, expected: File) -> None:

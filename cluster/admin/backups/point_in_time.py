@@ -103,7 +103,8 @@ def _may_have_keys(row: NodeRow) -> bool:
 def _open_master(context: Context, contact: Link, row: NodeRow) -> Source | None:
     """Return the source for a master. None: it has no slots, and is gone or has become a replica."""
     try:
-        source = open_source(context, contact if row.is_myself else context.connect(row.address, row.node_id))
+        link = contact if row.is_myself else context.connect(row.address, row.node_id)
+        source = open_source(context, link, row.node_id)
     except (CannotConnect, ConnectionLost) as failure:
         if not row.slot_ranges:
             return None

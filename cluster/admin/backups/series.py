@@ -12,13 +12,12 @@ import os
 import re
 import stat
 import time
-from collections.abc import Iterator
 from typing import Final, Self
 
 from cluster.admin.backups.manifest import FUNCTIONS_NAME, MANIFEST_NAME, USERS_NAME, Manifest, read_manifest, verify
 from cluster.admin.backups.rotation import Backup, Verdict, decide_retention
 from cluster.admin.console import Console
-from cluster.admin.errors import Refused
+from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.clock import unix_ms
 from cluster.files.atomic_files import sync_directory
 from cluster.machine import MACHINE
@@ -36,13 +35,14 @@ class Series:
     def __init__(self, path: str) -> None:
         self._path = path
         self._name = ""
+        self._failure = f"Cannot keep backups in {path}"
         self._lock = contextlib.ExitStack()
 
     def __enter__(self) -> Self:
         files = MACHINE.files
         if not self._path:
             raise Refused("[ERR] The directory name is empty.")
-        with contextlib.ExitStack() as stack, self._translating_os_errors():
+        with contextlib.ExitStack() as stack, refusing_os_errors(self._failure):
             if not files.exists(self._path):
                 with contextlib.suppress(FileExistsError):
                     files.mkdir(self._path, 0o700)
@@ -80,14 +80,14 @@ class Series:
             raise
         if not is_complete:
             return self.unfinished
-        with self._translating_os_errors():
+        with refusing_os_errors(self._failure):
             MACHINE.files.rename(self.unfinished, self._at(self._name))
             sync_directory(self._path)
         return self._at(self._name)
 
     def prune(self, console: Console, keep: int, manifest: Manifest) -> None:
         """Delete the backups that the last ``keep`` ones displace. ``manifest`` is that of the new backup."""
-        with self._translating_os_errors():
+        with refusing_os_errors(self._failure):
             names = sorted((name for name in self._directories(_NAME) if name != self._name), reverse=True)
         older, foreign = self._read_backups(console, names)
         verdicts = list(decide_retention(Backup(self._name, manifest), older, keep))
@@ -191,13 +191,6 @@ class Series:
         for file in files.listdir(self._at(to_delete)):
             files.unlink(self._at(to_delete, file))
         files.rmdir(self._at(to_delete))
-
-    @contextlib.contextmanager
-    def _translating_os_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            raise Refused(f"[ERR] Cannot keep backups in {self._path}: {error.strerror}") from None
 
 
 def _is_locked(path: str) -> bool:

@@ -27,6 +27,7 @@ from cluster.admin.connection import (
     read_info,
 )
 from cluster.admin.errors import ReplyError, UnexpectedReply
+from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.node_table import parse_nodes
 from cluster.admin.nodes.versions import is_hashslot, is_valkey
 from cluster.admin.nodes.view import read_myself
@@ -123,7 +124,7 @@ class SyncSource(Source):
         options: list[tuple[Argument, Argument]] = [("rdb-only", 1)]
         if is_valkey(self.info):
             options.append(("version", self.info["valkey_version"]))
-        if self._streams_at_once():  # Otherwise the master saves to its disk, which it begins without a delay.
+        if read_setting(self.link, "repl-diskless-sync-delay") == "0":  # Otherwise a save to disk begins sooner.
             options.append(("capa", "eof"))
         for option in options:
             try:
@@ -135,10 +136,6 @@ class SyncSource(Source):
             context.console.line(f"Waiting for a save or rewrite to finish on {self.address}")
             if not context.wait_until(lambda: not self._has_child(), CHILD_TIMEOUT_MS, 100):
                 raise ReplyError(self.address, "ERR Background save already in progress")
-
-    def _streams_at_once(self) -> bool:
-        self.link.send("CONFIG", "GET", "repl-diskless-sync-delay")
-        return bool(self.link.receive() == [b"repl-diskless-sync-delay", b"0"])
 
     def _has_child(self) -> bool:
         fields = read_info(self.link, "persistence")
@@ -228,14 +225,14 @@ def check_position(state: MasterState, replid: str, offset: int, *, has_started_
         raise InconsistentState(f"the replication stream of {state.address} advanced during the pause")
 
 
-def open_source(context: Context, link: Link) -> Source:
+def open_source(context: Context, link: Link, node_id: str = "") -> Source:
     """Return the source for the master behind a new connection."""
     assert isinstance(link, Connection)
     info = info_fields(call_text(link, "INFO", timeout_s=ANSWER_TIMEOUT_S))
     link.send("REPLCONF", "BACKUP", "SUPPORTED")
     reply = link.receive(ANSWER_TIMEOUT_S)
     if isinstance(reply, ErrorReply) and "Unrecognized REPLCONF option" in str(reply):
-        replica_link = context.connect(link.address)
+        replica_link = context.connect(link.address, node_id)  # A load balancer may choose another node.
         assert isinstance(replica_link, Connection)
         return SyncSource(link, info, replica_link)
     raise_error(link, reply)

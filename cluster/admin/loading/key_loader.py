@@ -30,6 +30,7 @@ from cluster.admin.loading.payloads import (
     sealed,
 )
 from cluster.admin.loading.replicas import find_replicas
+from cluster.admin.nodes.node_config import read_named_settings
 from cluster.admin.nodes.types import has_type, module_names
 from cluster.admin.nodes.versions import is_hashslot, release, version_text
 from cluster.admin.printable import printable_name
@@ -116,12 +117,8 @@ class KeyLoader:
         self._changed_keys: set[tuple[int, bytes]] = set()
 
     def _limit(self, address: Address, name: str) -> int:
-        link = self.router.link(address)
-        link.send("CONFIG", "GET", name)
-        match link.receive():
-            case [_, bytes(text)] if text.isdigit():
-                return int(text)
-        return _LIMITS[name]
+        text = read_named_settings(self.router.link(address), [name]).get(name, "")
+        return int(text) if text.isdecimal() else _LIMITS[name]
 
     def require_database(self, database: int) -> None:
         """Raise Refused if a node lacks a database."""

@@ -12,7 +12,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.errors import NodeError
 from cluster.admin.loading.key_router import KeyRouter
-from cluster.admin.loading.stale_masters import followers
+from cluster.admin.nodes.node_config import followers
 from cluster.admin.nodes.plain_shards import has_plain_port
 
 _CLIENT_PORT_FIELD: Final = "hashslot_client_port"

@@ -18,6 +18,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import BATCH_BYTES, KeyLoader
 from cluster.admin.loading.payloads import Entry, Shape, has_exact_size, shape_of
 from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.memory import used_bytes
 from cluster.admin.nodes.versions import is_hashslot
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -141,7 +142,7 @@ def _limit(info: Mapping[str, str]) -> int:
 
 def free_bytes(info: Mapping[str, str], *, without_keys: bool = False) -> int | None:
     """Return the memory that a node has left, now or after a flush. It can be negative. None: no maxmemory."""
-    used = int(info.get("used_memory", 0)) - int(info.get("mem_not_counted_for_evict", 0))
+    used = used_bytes(info)
     if without_keys and total_keys(info):
         kept = ("used_memory_startup", "mem_replication_backlog", "mem_clients_normal", "mem_cluster_links")
         used = min(used, sum(int(info.get(name, 0)) for name in kept))

@@ -21,7 +21,7 @@ from cluster.admin.address import Address, parse_address, parse_port
 from cluster.admin.connection import call_optional, info_fields, read_info
 from cluster.admin.errors import ConnectionLost, NodeError, Refused
 from cluster.admin.nodes.durable_shards import lacks_majority
-from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.node_config import followers, read_setting
 from cluster.admin.nodes.plain_shards import has_plain_port
 
 if TYPE_CHECKING:
@@ -32,16 +32,9 @@ _REACH_THE_MASTER: Final = (
     "If it is the target, repeat the command with this address, from a machine that reaches it.\n"
     "Otherwise give the current master when you repeat the command."
 )
-_REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _HELLO_CHANNEL: Final = "__sentinel__:hello"
 _HELLO_TIMEOUT_S: Final = 5.0
 """Each Sentinel sends a hello every two seconds."""
-
-
-def followers(info: Mapping[str, str]) -> list[Address]:
-    """Return the replicas that a server lists in its INFO."""
-    matches = (_REPLICA.match(text) for name, text in info.items() if name.startswith("slave"))
-    return [Address(match[1], int(match[2])) for match in matches if match and int(match[2]) < 1 << 16]
 
 
 class StaleMasterCheck:

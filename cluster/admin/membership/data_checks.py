@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused
-from cluster.admin.inspection.check import count_keys
 from cluster.admin.nodes.databases import require_databases, total_keys
 from cluster.admin.nodes.durable_shards import require_eligible, sole_writes
 from cluster.admin.nodes.node_config import redis_cli
@@ -15,6 +14,7 @@ from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.migration_checks import require_known_types
+from cluster.admin.slots.slot_costs import count_keys
 from cluster.shell_commands import cli_command
 
 

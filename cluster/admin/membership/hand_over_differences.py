@@ -18,7 +18,7 @@ from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_libraries_if_any, read_settings, read_users
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.user_differences import differing_users
-from cluster.admin.nodes.versions import release
+from cluster.admin.nodes.versions import is_hashslot, release, version_text
 from cluster.admin.nodes.view import ClusterNode
 from cluster.admin.printable import printable_name
 
@@ -93,7 +93,11 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
         settings, users = _weaker_settings(context, old, new), _lost_users(old, new)
         texts = [*settings.values(), *users.values(), *_lost_code(context, pair)]
         texts += [*_lost_indexes(context, pair, unproven), *_lost_at_restart(old, new)]
-        if has_plain_port(read_info(old.link)) and not has_plain_port(read_info(new.link)):
+        before, after = read_info(old.link), read_info(new.link)
+        # A replica skips the commands that it does not know. Hashslot reads all formats, and writes the oldest.
+        if not (is_hashslot(before) or is_hashslot(after)) and release(after)[:2] < release(before)[:2]:
+            texts.append(f"runs version {version_text(after)}, which can miss writes of version {version_text(before)}")
+        if has_plain_port(before) and not has_plain_port(after):
             texts.append("has no cluster-plain-port, so standalone clients cannot use it")
         losses += [f"{new.address} {text}" for text in texts]
         for option, names in (("--setting", settings), ("--acl-user", users)):

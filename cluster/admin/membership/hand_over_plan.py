@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import attrs
 
-from cluster.admin.nodes.versions import is_hashslot, is_redis_from, is_valkey, release, version_text
+from cluster.admin.nodes.versions import is_redis_from, is_valkey, release
 
 
 @attrs.frozen
@@ -83,16 +83,6 @@ def plan_shards(members: Sequence[Member], replacements: Sequence[Replacement]) 
             successor_id = next((one.new_id for one in within if one.old_id == master_id), None)
             shards.append(ShardHandOver(master_id, successor_id, within))
     return shards
-
-
-def compatibility_warnings(old_info: dict[str, str], new_info: dict[str, str]) -> list[str]:
-    """Return reasons why the new node may be unable to hold the old one's data, from the INFO of both."""
-    found: list[str] = []
-    # Hashslot reads all formats, and writes the oldest that holds the data.
-    if not is_hashslot(old_info) and not is_hashslot(new_info) and release(new_info) < release(old_info):
-        old_version, new_version = version_text(old_info), version_text(new_info)
-        found.append(f"it runs version {new_version}, which may be unable to read the data of version {old_version}")
-    return found
 
 
 def needs_bridge(old_info: dict[str, str], new_info: dict[str, str]) -> bool:

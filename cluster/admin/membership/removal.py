@@ -13,7 +13,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused
-from cluster.admin.inspection.check import check_cluster
+from cluster.admin.inspection.check import require_healthy
 from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
 from cluster.admin.membership.forget import end_subscriptions, forget
 from cluster.admin.membership.read_back import require_forgotten
@@ -114,11 +114,7 @@ def _empty(context: Context, view: ClusterView, node_id: str, options: Migration
     node = view.by_id(node_id)
     if node is None or not node.slots:
         return
-    if check_cluster(context, view, quiet=True).errors:
-        raise Refused(
-            "*** Please fix your cluster problems before moving slots",
-            hint=f"Try: {cli_command('fix', view.contact.address)}",
-        )
+    require_healthy(context, view, "moving slots")
     others = [other for other in view.masters if other is not node]
     sizes = {other.node_id: len(other.slots) for other in [other for other in others if other.slots] or others}
     if not sizes:

@@ -20,7 +20,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, read_info
 from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
-from cluster.admin.inspection.check import check_cluster
+from cluster.admin.inspection.check import require_healthy
 from cluster.admin.membership.additions import configure_replica
 from cluster.admin.membership.data_checks import require_fit, require_no_sole_writes, require_other_copy
 from cluster.admin.membership.forget import end_subscriptions
@@ -29,6 +29,7 @@ from cluster.admin.membership.hand_over_differences import require_same_persiste
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list, without_entry
 from cluster.admin.membership.shrink_plan import NodeAssignment, ShrinkPlan, plan_shrink
+from cluster.admin.membership.successors import wait_until_idle
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.failure_domains import read_hosts
@@ -133,11 +134,7 @@ def _checked_plan(
         if not read_list(view.contact):
             raise UsageError(f"[ERR] {view.contact.address} shows no cluster-members, so shrink needs --replicas.")
         replicas = int(read_setting(link, "cluster-replicas") or 0)
-    if check_cluster(context, view, quiet=True).errors:
-        raise Refused(
-            "*** Please fix your cluster problems before shrinking",
-            hint=f"Try: {cli_command('fix', view.contact.address)}",
-        )
+    require_healthy(context, view, "shrinking")
     hosts = read_hosts(view.nodes)
     assignments = [_assignment_of(node, hosts[node.node_id], leaves=node in leaving) for node in view.nodes]
     plan = plan_shrink(assignments, replicas, evens_zones=read_setting(link, "cluster-even-zones") != "no")
@@ -159,8 +156,7 @@ def _checked_plan(
 
 
 def _transfers(context: Context, view: ClusterView, plan: ShrinkPlan, moving: MigrationOptions) -> Transfers:
-    nodes = {node.node_id: node for node in view.nodes}
-    keepers = {shard_id: [nodes[node_id] for node_id in node_ids] for shard_id, node_ids in plan.shards.items()}
+    keepers = {shard_id: list(map(view.node, node_ids)) for shard_id, node_ids in plan.shards.items()}
     return Transfers(context, view, moving, keepers=keepers)
 
 
@@ -282,8 +278,8 @@ class _Shrinking:
         """
         if read_info(node.link, "persistence").get("aof_enabled") == "1":
             return
-        self._context.wait_until(lambda: not _is_saving(node), _WAIT_TIMEOUT_MS, _POLL_MS)
         try:
+            wait_until_idle(self._context, node)
             call(node.link, "SAVE")
         except AdminError as error:
             reason = f"it has not saved, so empty its directory before its next start. {' '.join(str(error).split())}"
@@ -295,10 +291,6 @@ class _Shrinking:
         knower = next((one for one in others if len(read_nodes(one.link, only={node.node_id})) > 1), None)
         if knower is not None and not delete_node(self._context, knower.address, node.node_id):
             raise Refused(f"[ERR] Some nodes still know {node.address}.")
-
-
-def _is_saving(node: ClusterNode) -> bool:
-    return read_info(node.link, "persistence").get("rdb_bgsave_in_progress") == "1"
 
 
 def _has_own_keys(node: ClusterNode) -> bool:

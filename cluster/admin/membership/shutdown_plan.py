@@ -44,7 +44,8 @@ class Report:
     @property
     def unsaved(self) -> frozenset[str]:
         """The directives that a start sets back. Only Hashslot tells them."""
-        return frozenset(filter(None, self.fields.get("unsaved_directives", "").split(",")))
+        in_nodes_conf = {"durable-writes"} if "durable_writes" in self.fields else set()
+        return frozenset(filter(None, self.fields.get("unsaved_directives", "").split(","))) - in_nodes_conf
 
     @property
     def myself(self) -> NodeRow:

@@ -33,11 +33,11 @@ def require_saved(context: Context, successor: ClusterNode) -> None:
     """
     if read_info(successor.link, "persistence").get("aof_enabled") == "1":
         # After a full sync, the append-only file has the data only when its first rewrite is complete.
-        info = _wait_until_idle(context, successor)
+        info = wait_until_idle(context, successor)
         has_failed = "err" in (info.get("aof_last_bgrewrite_status"), info.get("aof_last_write_status"))
     elif read_setting(successor.link, "save") != "":
         _start_snapshot(context, successor)
-        has_failed = _wait_until_idle(context, successor).get("rdb_last_bgsave_status") == "err"
+        has_failed = wait_until_idle(context, successor).get("rdb_last_bgsave_status") == "err"
     else:
         return
     if has_failed:
@@ -48,7 +48,7 @@ def require_saved(context: Context, successor: ClusterNode) -> None:
 
 def _start_snapshot(context: Context, node: ClusterNode) -> None:
     """Begin a snapshot after any that is running. Raises Refused if the node does not allow BGSAVE."""
-    _wait_until_idle(context, node)
+    wait_until_idle(context, node)
     try:
         call(node.link, "BGSAVE")
     except ReplyError as error:
@@ -62,7 +62,7 @@ def _start_snapshot(context: Context, node: ClusterNode) -> None:
     context.console.info(f">>> Waiting until {node.address} has saved its data")
 
 
-def _wait_until_idle(context: Context, node: ClusterNode) -> Mapping[str, str]:
+def wait_until_idle(context: Context, node: ClusterNode) -> Mapping[str, str]:
     """Return INFO persistence as soon as the node writes no snapshot and no new append-only file."""
     info: dict[str, str] = {}
 

@@ -1,7 +1,7 @@
 """``switchover``: promotes replicas by manual failovers, in which the master pauses writes so that none is lost.
 
-The operator may name any replica that can hold its master's data. When the command chooses, it also leaves out those
-that are configured not to take over, or that have weaker persistence than their master.
+The operator may name any replica that can hold and save its master's data. When the command chooses, it also leaves
+out those that are configured not to take over.
 """
 
 from __future__ import annotations
@@ -123,7 +123,9 @@ def _best_replica(context: Context, view: ClusterView, master: ClusterNode) -> C
     if not replicas:
         raise Refused(
             f"[ERR] {master.address} has no replica that can take over.",
-            hint="To promote one despite its settings, name it." if master.replica_count else _doctor_hint(view),
+            hint="Name one. That overrides cluster-replica-no-failover, and prints the remedy for any other cause."
+            if master.replica_count
+            else _doctor_hint(view),
         )
     behind = _wait_for_sync(context, dict.fromkeys(replicas, master), enough=any)
     if len(behind) == len(replicas):

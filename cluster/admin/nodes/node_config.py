@@ -1,8 +1,9 @@
-"""The settings, users and function libraries of a node as values, and commands that a user can paste into a shell."""
+"""The settings, users, libraries and replicas of a node as values, and commands that a user can paste into a shell."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from cluster.admin.address import Address
@@ -21,6 +22,7 @@ from cluster.admin.connection import (
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.shell_commands import shell_command
 
+_REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _OWN_DIRECTIVES: Final = (
     "cluster-crash-timeout",
     "cluster-plain-name",
@@ -30,6 +32,12 @@ _OWN_DIRECTIVES: Final = (
     "save-lost-writes",
 )
 """The directives that CONFIG GET * leaves out."""
+
+
+def followers(info: Mapping[str, str]) -> list[Address]:
+    """Return the replicas that a server lists in its INFO."""
+    matches = (_REPLICA.match(text) for name, text in info.items() if name.startswith("slave"))
+    return [Address(match[1], int(match[2])) for match in matches if match and int(match[2]) < 1 << 16]
 
 
 def read_setting(link: Link, name: str) -> str | None:

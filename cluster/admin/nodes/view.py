@@ -102,6 +102,10 @@ class ClusterView:
         node_id = node_id.lower()
         return next((node for node in self.nodes if node.node_id == node_id), None)
 
+    def node(self, node_id: str) -> ClusterNode:
+        """Return a node that a plan names. Plans have steps only for nodes that answer."""
+        return next(node for node in self.nodes if node.node_id == node_id)
+
     def covered_slots(self) -> set[int]:
         """Return the slots that have an owner."""
         return set().union(*(node.slots for node in self.nodes))

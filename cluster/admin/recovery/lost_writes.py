@@ -16,16 +16,16 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.connection import Link, call, call_text, info_field, read_info
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError, Refused
-from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.node_config import followers, read_setting
 from cluster.admin.nodes.view import load_view, report_absent
 from cluster.admin.printable import printable_name
 from cluster.admin.recovery.safety_snapshot_review import SafetySnapshotReview
 from cluster.admin.recovery.safety_snapshot_search import has_keys, list_safety_snapshots
 from cluster.machine import MACHINE
-from cluster.recovery.lost_writes_file import PREFIX, LostWritesFile, parse, quote
+from cluster.recovery.lost_writes_file import PREFIX, parse
 
 _LISTED_KEYS = 100
 """The most keys of a file that a terminal shows. A pipe gets all."""
@@ -57,13 +57,13 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str]) -
     for path in paths:
         try:
             with MACHINE.files.open_file(path, "rb") as file:
-                content = parse(file.read())
+                remarks, keys = parse(file.read())
         except OSError as error:
             if are_named:
                 raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
             console.left_out("file", path, f"Cannot read it: {error.strerror}")
         else:
-            _show(console, path, content)
+            _show(console, path, remarks, keys)
     kept = SafetySnapshotReview(context, contact if servers.master is None else servers.master.address, listings)
     if are_named:
         kept.compare_named(snapshots)
@@ -71,16 +71,15 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str]) -
         kept.compare_found()
 
 
-def _show(console: Console, path: str, content: LostWritesFile) -> None:
+def _show(console: Console, path: str, remarks: Sequence[str], keys: Sequence[str]) -> None:
     console.info(printable_name(path))
-    for remark in content.remarks:
+    for remark in remarks:
         console.line(remark)
-    listed = content.keys[:_LISTED_KEYS] if console.is_terminal else content.keys
+    listed = keys[:_LISTED_KEYS] if console.is_terminal else keys
     for key in listed:
-        place = f" in database {key.database}" if key.database else ""
-        console.line(f"  {quote(key.name).decode()}: {key.writes} write{'' if key.writes == 1 else 's'}{place}")
-    if len(content.keys) > len(listed):
-        console.line(f"  and {len(content.keys) - len(listed)} more keys")
+        console.line(f"  {key}")
+    if len(keys) > len(listed):
+        console.line(f"  and {len(keys) - len(listed)} more keys")
     console.line("The file has the commands, as redis-cli reads them. Repeat those that your application still needs.")
 
 
@@ -98,29 +97,15 @@ def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> Ser
     links = chain[::-1]
     run_ids = set(map(_run_id, links))  # A server can announce another address than the one that has led to it.
     for server in links:  # The list grows, because a replica can have replicas.
-        for run_id, replica in _connect_replicas(context, server, needs_all=needs_all).items():
-            if run_id not in run_ids:
-                run_ids.add(run_id)
-                links.append(replica)
+        for address in followers(read_info(server, "replication")):
+            try:
+                if (run_id := _run_id(replica := context.connect(address))) not in run_ids:
+                    run_ids.add(run_id)
+                    links.append(replica)
+            except AdminError as error:
+                if needs_all:
+                    context.console.left_out("node", str(address), str(error).replace("\n", " "))
     return Servers(links, master=chain[-1])
-
-
-def _connect_replicas(context: Context, server: Link, *, needs_all: bool) -> dict[str | None, Link]:
-    """Return connections to the replicas that a server names, by their run ids."""
-    info = call_text(server, "INFO", "replication")
-    replicas: dict[str | None, Link] = {}
-    for number in range(int(info_field(info, "connected_slaves") or 0)):
-        line = info_field(info, f"slave{number}") or ""
-        fields = dict(pair.split("=", 1) for pair in line.split(",") if "=" in pair)
-        try:
-            link = context.connect(Address(fields["ip"], int(fields["port"])))
-            replicas[_run_id(link)] = link
-        except KeyError:
-            continue
-        except AdminError as error:
-            if needs_all and fields["port"] != "0":  # A follower of the stream without a port is no server.
-                context.console.left_out("node", f"{fields['ip']}:{fields['port']}", str(error).replace("\n", " "))
-    return replicas
 
 
 def _run_id(link: Link) -> str | None:

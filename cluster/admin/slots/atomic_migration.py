@@ -28,7 +28,6 @@ from cluster.slots.migration_errors import MigrationError
 
 RETRY_TIMEOUT_MS = 90_000
 """The time for which a shard may have no master. With the default node timeout, a failover takes a quarter of it."""
-_AGREEMENT_MS = 30_000
 _POLL_MS = 100
 _FIRST_POLL_MS = 5
 _POLL_SHARE = 0.03

@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterable, Sequence
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call_text, info_field
 from cluster.admin.errors import ReplyError
-from cluster.admin.inspection.check import count_keys
 from cluster.admin.nodes.databases import selected
 from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.node_table import NodeRow, ownership
 from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_tables
 from cluster.admin.slots.fix_plan import Node
+from cluster.admin.slots.slot_costs import count_keys
 
 
 def read_evidence(context: Context, view: ClusterView, slots: Collection[int]) -> list[Node]:

@@ -12,19 +12,17 @@ from typing import TypeAlias
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.console import ProgressBar
-from cluster.admin.errors import Aborted, AdminError, Refused
-from cluster.admin.inspection.check import check_cluster, repair_hint
+from cluster.admin.errors import Aborted, Refused
+from cluster.admin.inspection.check import require_healthy
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.lookup import address_in, find_node
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent
 from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
-from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
-from cluster.admin.slots.reshard import maybe_open
+from cluster.admin.slots.reshard import AGAIN, Work
 from cluster.admin.slots.slot_costs import MEASURES
-from cluster.admin.slots.transfer_checks import Route
 from cluster.admin.slots.transfers import Transfers, describe_job
 from cluster.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
@@ -35,7 +33,6 @@ DEFAULT_THRESHOLD_PERCENT = 2.0
 _RANGES_SHOWN = 12
 _WEIGHT_MAX = 1e30
 """The limit within which shares can be computed with C's ``float``, as redis-cli does."""
-_AGAIN = "Run the command again to continue."
 
 Plan: TypeAlias = dict[tuple[str, str], list[int]]
 """The slots that move, by the ids of source and target."""
@@ -126,11 +123,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     slots_of = {node.node_id: set(node.slots) for node in view.masters if node.slots or options.use_empty_masters}
     weights = {node_id: weights.get(node_id, 1.0) for node_id in slots_of}
     report_absent(context, view, masters=options.use_empty_masters, replicas=False, given_up=False)
-    if check_cluster(context, view, quiet=True).errors:
-        raise Refused(
-            "*** Please fix your cluster problems before rebalancing",
-            hint=repair_hint(view),
-        )
+    require_healthy(context, view, "rebalancing")
     if empty := [str(node.address) for node in view.masters if node.node_id not in slots_of]:
         console.complain(
             f"*** Masters without slots get none: {', '.join(empty)}. To include them:\n"
@@ -181,7 +174,7 @@ def after_open_jobs(context: Context, view: ClusterView, options: MigrationOptio
     try:
         Transfers(context, view, options).finish(jobs)
     except Cancelled:
-        raise Aborted("*** Stopped: the migration was cancelled, no slot left open.", hint=_AGAIN) from None
+        raise Aborted("*** Stopped: the migration was cancelled, no slot left open.", hint=AGAIN) from None
     return load_view(context, view.contact.address)
 
 
@@ -228,74 +221,20 @@ def _show_costs(
 
 def execute(transfers: Transfers, plan: Plan, *, simulate: bool = False) -> None:
     """Check all transfers of a plan, and then make one after the other."""
-    context = transfers.context
-    console = context.console
-    mover = KeyMigrator(context, transfers.view, transfers.options)
+    console = transfers.context.console
     routes = transfers.routes(plan)
     with StopAtNextStep(console) as stop:
         for route in routes:
             count = len(route.slots)
-            if not simulate:
-                transfers.begin(route)
             console.line(f"Moving {count} slots from {route.source.master.address} to {route.target.master.address}")
             if simulate:
                 console.line("#" * count)
                 continue
             with console.progress("Moving slots", count) as bar:
-                if not _migrate_atomically(transfers, route, bar, stop):
-                    _move_key_by_key(mover, route, bar, stop)
-                    transfers.end(route)
-                elif not bar.replaces_lines:
-                    console.part("#" * count)
+                Work(transfers, route.slots, bar, stop).move(route)
             if not bar.replaces_lines:
                 console.line()
         transfers.settle()
-
-
-def _migrate_atomically(transfers: Transfers, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> bool:
-    try:
-        return transfers.migrate_atomically(route, bar, 0, stop)
-    except Cancelled:
-        raise _stopped(route, 0) from None
-    except KeyboardInterrupt:
-        raise Aborted("*** Interrupted.", hint=f"The nodes may still complete this step. {_AGAIN}") from None
-    except AdminError as error:
-        error.hint = error.hint or _AGAIN
-        raise
-
-
-def _move_key_by_key(mover: KeyMigrator, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> None:
-    source, target, done = route.source.master, route.target.master, 0
-    while done < len(route.slots):
-        if stop.is_requested:
-            raise _stopped(route, done)
-        slots = [route.slots[done]]
-        bar.show(done, f"slot {slots[0]}")
-        try:
-            slots = mover.group(route.slots[done : done + 100], source, target)
-            if len(slots) == 1:
-                mover.move(slots[0], source, target)
-            elif mover.move_together(slots, source, target) is None:
-                continue  # A node accepts only one slot at a time, which the migrator now knows.
-        except AdminError as error:
-            error.hint = _what_next(mover.view, slots)
-            raise
-        except KeyboardInterrupt:
-            raise Aborted("*** Interrupted.", hint=_what_next(mover.view, slots)) from None
-        done += len(slots)
-        if not bar.replaces_lines:
-            mover.context.console.part("#" * len(slots))
-
-
-def _stopped(route: Route, done: int) -> Aborted:
-    return Aborted(f"*** Stopped: {done} of {len(route.slots)} slots of this step moved, none left open.", hint=_AGAIN)
-
-
-def _what_next(view: ClusterView, slots: Sequence[int]) -> str:
-    return (
-        f"{maybe_open(slots)}. As soon as all nodes answer, repair this:\n"
-        f"  {cli_command('fix', view.contact.address)}\nthen rebalance again."
-    )
 
 
 def _weights_by_id(context: Context, view: ClusterView, weights: Mapping[str, float]) -> dict[str, float]:

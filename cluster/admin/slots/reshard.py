@@ -25,7 +25,7 @@ from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
 from cluster.admin.passwords import without_logins
 from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown, PlanOutdated
-from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import Job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
 from cluster.admin.slots.transfer_checks import Route
@@ -38,6 +38,7 @@ from cluster.slots.rounding import single
 # On a terminal a longer list of slots is printed as ranges.
 _SLOTS_LISTED_ON_TERMINAL = 20
 _LINES_PER_WRITE = 100
+AGAIN = "Run the command again to continue."
 
 
 @attrs.frozen
@@ -307,132 +308,120 @@ def execute(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) ->
     console = context.console
     started_ms = context.now_ms()
     with console.progress("Moving slots", len(plan.moves)) as bar, StopAtNextStep(console) as stop:
-        work = _Work(transfers, plan, KeyMigrator(context, transfers.view, transfers.options), bar, stop)
+        work = Work(transfers, [move.slot for move in plan.moves], bar, stop, is_reshard=True)
         for route in routes:
-            if not work.migrate_atomically(route):
-                work.move_key_by_key(route)
-                transfers.end(route)
+            work.move(route)
         transfers.settle()
         bar.show(len(plan.moves))
     if bar.replaces_lines:
         seconds = (context.now_ms() - started_ms) / 1000
-        target = routes[-1].target.master if routes else _known(transfers.view, plan.target_id)
+        target = routes[-1].target.master if routes else transfers.view.node(plan.target_id)
         console.ok(f"[OK] {work.done} slots with {work.key_count} keys moved to {target.address} in {seconds:.1f} s.")
     return True
 
 
 @attrs.define
-class _Work:
-    """A plan in progress."""
+class Work:
+    """Slots that are being moved, in the order of their routes."""
 
     transfers: Transfers
-    plan: ReshardPlan
-    mover: KeyMigrator
+    slots: Sequence[int]
     bar: ProgressBar
     stop: StopAtNextStep
+    is_reshard: bool = False
+    """``reshard`` lists each slot, and another command continues it. The others print # and can be repeated."""
     done: int = 0
     key_count: int = 0
 
-    def migrate_atomically(self, route: Route) -> bool:
+    def move(self, route: Route) -> None:
+        """Move the slots of a route. The hint of an error says how to continue."""
+        if not self._migrate_atomically(route):
+            self._move_key_by_key(route)
+            self.transfers.end(route)
+
+    def _migrate_atomically(self, route: Route) -> bool:
         """Move the slots in one job. Return False if they must go key by key."""
-        view, plan = self.transfers.view, self.plan
+        pending = f"The nodes may still move {len(route.slots)} more."
         try:
             self.transfers.begin(route)
-            counts = keys_by_slot(route.source.master, route.slots) if route.is_atomic else {}
+            counts = keys_by_slot(route.source.master, route.slots) if route.is_atomic and self.is_reshard else {}
             if not self.transfers.migrate_atomically(route, self.bar, self.done, self.stop):
                 return False
         except Cancelled:
-            plan = attrs.evolve(plan, target_id=route.target.master.node_id)
-            raise _stopped_early(view, plan, self.done) from None
+            raise self._stopped(route) from None
         except KeyboardInterrupt:
-            raise Aborted("*** Interrupted.", hint=self._resume_hint(route, is_open=True)) from None
+            raise Aborted("*** Interrupted.", hint=self._advice(route, pending)) from None
         except PlanOutdated as error:  # To continue with the same slots would undo the other command's work.
-            error.hint = f"{self.done} of {len(plan.moves)} slots were moved. Reshard the rest when no migration runs."
+            error.hint = f"{self.done} of {len(self.slots)} slots were moved. Move the rest when no migration runs."
             raise
         except AdminError as error:
-            advice = self._resume_hint(route, is_open=isinstance(error, OutcomeUnknown))
-            error.hint = "\n".join(filter(None, (error.hint, advice)))
+            state = pending if isinstance(error, OutcomeUnknown) else "None is left open."
+            error.hint = f"{error.hint}\n{self._advice(route, state)}".lstrip()
             raise
-        self._report(route, counts)
-        self.done += len(route.slots)
+        self._report(route, route.slots, counts)
         return True
 
-    def _resume_hint(self, route: Route, *, is_open: bool) -> str:
-        left = {move.slot for move in self.plan.moves[self.done :]}
-        state = f"The nodes may still move {len(route.slots)} more." if is_open else "None is left open."
-        command = _ranges_command(self.transfers.view, route.target.master.node_id, left)
-        return f"{self.done} of {len(self.plan.moves)} slots were moved. {state} To continue:\n  {command}"
-
-    def move_key_by_key(self, route: Route) -> None:
-        view, mover = self.transfers.view, self.mover
-        source, target, first = route.source.master, route.target.master, self.done
+    def _move_key_by_key(self, route: Route) -> None:
+        mover, source, target, first = self.transfers.mover, route.source.master, route.target.master, self.done
         while following := route.slots[self.done - first : self.done - first + 100]:
             if self.stop.is_requested:
-                raise _stopped_early(view, self.plan, self.done)
+                raise self._stopped(route)
             slots = [following[0]]
             self.bar.show(self.done, f"slot {slots[0]}, {self.key_count} keys")
             try:
                 slots = mover.group(following, source, target)
-                if len(slots) == 1 and self.bar.replaces_lines:
-                    self.key_count += mover.move(slots[0], source, target)
-                elif len(slots) == 1:
+                if len(slots) > 1:
+                    # None: a node accepts only one slot at a time, which the migrator now knows.
+                    if (counts := mover.move_together(slots, source, target)) is not None:
+                        self._report(route, slots, counts)
+                elif self.is_reshard and not self.bar.replaces_lines:
                     with mover.shown(slots[0], source, target) as on_keys:
                         self.key_count += mover.move(slots[0], source, target, on_keys)
+                    self.done += 1
                 else:
-                    counts = mover.move_together(slots, source, target)
-                    if counts is None:
-                        continue  # A node accepts only one slot at a time, which the migrator now knows.
-                    self._report(route, counts)
+                    self._report(route, slots, {slots[0]: mover.move(slots[0], source, target)})
             except AdminError as error:
-                error.hint = "\n".join(filter(None, (error.hint, _what_next(view, self.plan, self.done, slots))))
+                error.hint = f"{error.hint}\n{self._advice(route, self._maybe_open(slots))}".lstrip()
                 raise
             except KeyboardInterrupt:
-                raise Aborted("*** Interrupted.", hint=_what_next(view, self.plan, self.done, slots)) from None
-            self.done += len(slots)
+                raise Aborted("*** Interrupted.", hint=self._advice(route, self._maybe_open(slots))) from None
 
-    def _report(self, route: Route, counts: Mapping[int, int]) -> None:
+    def _report(self, route: Route, slots: Sequence[int], counts: Mapping[int, int]) -> None:
+        console = self.transfers.context.console
+        self.done += len(slots)
         self.key_count += sum(counts.values())
-        if not self.bar.replaces_lines:
+        if self.bar.replaces_lines:
+            return
+        if self.is_reshard:
             ends = f"from {route.source.master.address} to {route.target.master.address}"
             lines = (f"Moving slot {slot} {ends}: {'.' * count}" for slot, count in counts.items())
             while text := "\n".join(islice(lines, _LINES_PER_WRITE)):
-                self.transfers.context.console.line(text)
+                console.line(text)
+        else:
+            console.part("#" * len(slots))
+
+    def _stopped(self, route: Route) -> Aborted:
+        text = f"*** Stopped: {self.done} of {len(self.slots)} slots moved, none left open."
+        return Aborted(text, hint=self._next_step(route))
+
+    def _maybe_open(self, slots: Sequence[int]) -> str:
+        subject = f"Slot {slots[0]}" if len(slots) == 1 else f"Some of the slots {slots[0]} to {slots[-1]}"
+        return (
+            f"{subject} may be left open, with keys on both sides;\nclients still find them. "
+            f"As soon as all nodes answer, repair this:\n  {cli_command('fix', self.transfers.view.contact.address)}"
+        )
+
+    def _advice(self, route: Route, state: str) -> str:
+        return f"{self.done} of {len(self.slots)} slots were moved. {state}\n{self._next_step(route)}"
+
+    def _next_step(self, route: Route) -> str:
+        if not self.is_reshard:
+            return AGAIN
+        # With --from and --slots, the rest would be shared among the sources anew.
+        command = _ranges_command(self.transfers.view, route.target.master.node_id, set(self.slots[self.done :]))
+        return f"To continue:\n  {command}"
 
 
 def _ranges_command(view: ClusterView, target_id: str, slots: Set[int]) -> str:
     ranges = ",".join(map(str, compress(slots)))
     return cli_command("reshard", view.contact.address, "--to", target_id, "--ranges", ranges)
-
-
-def _stopped_early(view: ClusterView, plan: ReshardPlan, done: int) -> Aborted:
-    """Return the error for a stop by Ctrl-C between two slots."""
-    # With --from and --slots, the rest would be shared among the sources anew.
-    command = _ranges_command(view, plan.target_id, {move.slot for move in plan.moves[done:]})
-    return Aborted(
-        f"*** Stopped: {done} of {len(plan.moves)} slots moved, none left open.",
-        hint=f"To move the rest:\n  {command}",
-    )
-
-
-def _what_next(view: ClusterView, plan: ReshardPlan, done: int, slots: Sequence[int]) -> str:
-    """Return the advice after a failure while ``slots`` were moved."""
-    return (
-        f"{done} of {len(plan.moves)} slots were moved. {maybe_open(slots)}, with keys on both sides;\n"
-        "clients still find them. As soon as all nodes answer, repair this:\n"
-        f"  {cli_command('fix', view.contact.address)}\n"
-        "then move the rest:\n"
-        f"  {_ranges_command(view, plan.target_id, {move.slot for move in plan.moves[done:]})}"
-    )
-
-
-def maybe_open(slots: Sequence[int]) -> str:
-    """Return the beginning of a warning after a failure while ``slots`` were moved."""
-    if len(slots) == 1:
-        return f"Slot {slots[0]} may be left open"
-    return f"Some of the slots {slots[0]} to {slots[-1]} may be left open"
-
-
-def _known(view: ClusterView, node_id: str) -> ClusterNode:
-    node = view.by_id(node_id)
-    assert node is not None, "a plan names nodes of its own view"
-    return node

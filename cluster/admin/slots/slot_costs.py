@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from cluster.admin.amounts import short_bytes, short_count
@@ -21,22 +21,28 @@ SAMPLE_S: Final = 5
 _SLOTS_AT_ONCE: Final = 256
 
 
-def keys_by_slot(node: ClusterNode, slots: Iterable[int]) -> dict[int, int]:
-    """Return the number of keys in each of these slots, in all databases."""
-    counts = dict.fromkeys(slots, 0)
+def count_keys(node: ClusterNode, slots: Sequence[int]) -> dict[int, dict[int, int]]:
+    """Return the number of keys that ``node`` holds, by slot and database. Zeros are left out."""
+    counts: dict[int, dict[int, int]] = {}
     for index in used_databases(node):
         with selected(node, index):
-            for slot, count in count_in_database(node, list(counts)).items():
-                counts[slot] += count
+            for slot, count in _count_in_database(node, slots).items():
+                counts.setdefault(slot, {})[index] = count
     return counts
 
 
-def count_in_database(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
-    """Return the number of keys in each slot of the selected database."""
+def keys_by_slot(node: ClusterNode, slots: Collection[int]) -> dict[int, int]:
+    """Return the number of keys in each of these slots, in all databases."""
+    counts = count_keys(node, list(slots))
+    return {slot: sum(counts.get(slot, {}).values()) for slot in slots}
+
+
+def _count_in_database(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
+    """Return the number of keys in each slot of the selected database. Zeros are left out."""
     replies = call_each(node.link, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
     if not all(isinstance(raise_error(node.link, reply), int) for reply in replies):
         raise UnexpectedReply(node.address, "CLUSTER COUNTKEYSINSLOT")
-    return dict(zip(slots, replies, strict=True))
+    return {slot: count for slot, count in zip(slots, replies, strict=True) if count}
 
 
 def _keys(_context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
@@ -62,7 +68,7 @@ def _sample_memory(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
     costs = dict.fromkeys(slots, 0)
     for index in used_databases(node):
         with selected(node, index):
-            counts = {slot: count for slot, count in count_in_database(node, slots).items() if count}
+            counts = _count_in_database(node, slots)
             replies = call_each(node.link, [("CLUSTER", "GETKEYSINSLOT", slot, SAMPLED_KEYS) for slot in counts])
             samples = [raise_error(node.link, reply) for reply in replies]
             sizes = iter(call_each(node.link, [("MEMORY", "USAGE", key) for keys in samples for key in keys]))

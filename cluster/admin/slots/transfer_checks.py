@@ -151,9 +151,10 @@ def _require_memory(routes: Sequence[Route], keepers: Sequence[ClusterNode]) -> 
     The slots are measured only if the whole data of their sources would not fit.
     """
     limits = {node: int(read_info(node.link, "memory").get("maxmemory", 0)) for node in keepers}
-    node = min(filter(limits.get, limits), key=limits.__getitem__, default=None)
-    if node is None:
+    limits = {node: limit for node, limit in limits.items() if limit}
+    if not limits:
         return
+    node = min(limits, key=limits.__getitem__)
     target = read_info(routes[0].target.master.link, "memory")
     sources = [read_info(route.source.master.link, "memory") for route in routes]
     is_cache = all(may_evict_for(target, source) for source in sources)
@@ -161,11 +162,12 @@ def _require_memory(routes: Sequence[Route], keepers: Sequence[ClusterNode]) -> 
         return
     gain = sum(sum(memory_by_slot(route.source.master, route.slots).values()) for route in routes)
     if gain and (need := _need(target, gain)) > limits[node]:
+        raised = ("CONFIG", "SET", "maxmemory", need + need // 4)
         raise Refused(
             f"[ERR] {node.address} would need about {need} bytes, and its maxmemory is {limits[node]}. "
             f"It would evict keys or refuse writes. {_UNCHANGED}",
-            hint="Move fewer slots to it, or raise its limit:\n"
-            f"  {redis_cli(node.address, 'CONFIG', 'SET', 'maxmemory', need + need // 4)}",
+            hint="Move fewer slots to its shard, or raise the limit:"
+            + "".join(f"\n  {redis_cli(other.address, *raised)}" for other, limit in limits.items() if limit < need),
         )
 
 

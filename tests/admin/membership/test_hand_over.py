@@ -7,14 +7,13 @@ from collections.abc import Sequence
 import pytest
 
 from cluster.admin.connection import ErrorReply
-from cluster.admin.errors import AdminError, Refused, UsageError
+from cluster.admin.errors import AdminError, Refused
 from cluster.admin.inspection.check import run_check
 from cluster.admin.membership.hand_over import SyncWatch, hand_over
 from cluster.admin.membership.hand_over_plan import (
     Member,
     Newcomer,
     Replacement,
-    compatibility_warnings,
     pair_nodes,
     plan_shards,
 )
@@ -343,7 +342,7 @@ def test_a_cluster_with_an_unresponsive_node_is_refused() -> None:
 def test_a_damaged_cluster_is_refused() -> None:
     cluster = six_nodes()
     cluster.nodes[0].migrating[1] = cluster.nodes[1].node_id
-    with pytest.raises(UsageError, match="fix your cluster problems"):
+    with pytest.raises(Refused, match="fix your cluster problems"):
         run(cluster, *NEW)
 
 
@@ -371,15 +370,6 @@ def test_a_shard_has_a_successor_only_if_its_master_goes() -> None:
     shards = plan_shards(members, [Replacement("b2", "1"), Replacement("a2", "2"), Replacement("a", "3")])
 
     assert [(shard.master_id, shard.successor_id) for shard in shards] == [("a", "3"), ("b", None)]
-
-
-def test_objections() -> None:
-    old = {"redis_version": "7.2.4"}
-
-    assert compatibility_warnings(old, {"redis_version": "7.10.0"}) == []
-    assert compatibility_warnings(old, {"redis_version": "7.0.15"}) == [
-        "it runs version 7.0.15, which may be unable to read the data of version 7.2.4",
-    ]
 
 
 # Copying
@@ -448,6 +438,17 @@ def test_hand_over_refuses_settings_that_change_results(name: str, old: str, new
         with pytest.raises(Refused, match=f"has {name} '{new}' instead of") as refusal:
             run(cluster, f"{OLD[3]}={NEW[3]}")
         assert f"copy-config {OLD[3]} {NEW[3]} --setting={name}" in refusal.value.hint
+    else:
+        assert run(cluster, f"{OLD[3]}={NEW[3]}")[0]
+
+
+@pytest.mark.parametrize(("new", "is_refused"), [("8.2.9", True), ("8.4.0", False), ("8.10.0", False)])
+def test_hand_over_refuses_an_older_release_of_redis(new: str, is_refused: bool) -> None:
+    cluster = six_nodes()
+    cluster.nodes[3].info, cluster.nodes[9].info = {"redis_version": "8.4.2"}, {"redis_version": new}
+    if is_refused:
+        with pytest.raises(Refused, match=r"can miss writes of version 8\.4\.2"):
+            run(cluster, f"{OLD[3]}={NEW[3]}")
     else:
         assert run(cluster, f"{OLD[3]}={NEW[3]}")[0]
 

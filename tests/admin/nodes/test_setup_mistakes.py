@@ -19,6 +19,7 @@ from tests.admin.decisions import (
     on,
     succeeds,
     table,
+    terminal,
     unsynced,
 )
 
@@ -96,6 +97,7 @@ FORGOTTEN = OBSTACLES["masterauth is not set"]
 
 
 @table(
+    fails("fix cannot help", "check A", FORGOTTEN, terminal, says="doctor A"),
     fails("password was set later", "check A", FORGOTTEN, says="masterauth is not set"),
     fails(
         "only the master shares users",

@@ -176,7 +176,7 @@ def moves_away(name: str) -> State:
         ATOMIC,
         after("?", owns("C", [0])),
         types=["yes"],
-        says=["have left A since the plan", "Reshard the rest"],
+        says=["have left A since the plan", "Move the rest"],
     ),
     fails(
         "another user moves the same slots",

@@ -89,6 +89,16 @@ def test_every_command_that_moves_slots_refuses_before_its_first_change(line: st
         says="E would need about 1212 bytes",
     ),
     fails(
+        "the remedy covers the whole shard",
+        TWO,
+        ATOMIC,
+        KEYS,
+        follows("E", "B"),
+        memory("A", 5000),
+        memory("BE", 1000, 1211),
+        says=["SET maxmemory 1515\n  redis-cli"],
+    ),
+    fails(
         "target evicts after all",
         TWO,
         ATOMIC,
