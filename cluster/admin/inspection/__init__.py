@@ -1,8 +1,8 @@
 """The commands that query or configure every node.
 
 - ``check``, with ``one_sided`` for asymmetric membership.
-- ``doctor``, with ``doctor_diagnostics``, ``doctor_differences``, ``doctor_notices``, ``doctor_containers``,
-  ``doctor_duplicates`` and ``doctor_setup``.
+- ``doctor``, with ``doctor_diagnostics``, ``doctor_differences``, ``doctor_notices``, ``doctor_containers`` and
+  ``doctor_duplicates``.
 - ``history``, with ``history_merge``.
 - ``bus_monitor``, ``hot_keys``, ``copy_config``, and ``overview`` for ``info``, ``call`` and ``set-timeout``.
 """

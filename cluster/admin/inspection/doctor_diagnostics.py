@@ -20,7 +20,7 @@ from cluster.admin.nodes.node_config import (
     read_categories,
     read_libraries,
     read_named_settings,
-    read_setting,
+    read_number,
     read_settings,
     read_users,
 )
@@ -143,7 +143,7 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,
         indexes=indexes,
         refusals=refusals,
-        wanted_replicas=_wanted_replicas(node.link),
+        wanted_replicas=read_number(node.link, "cluster-replicas") if login_settings.get("cluster-members") else 0,
         certificate_left_s=_certificate_left_s(node.link, info),
         shares_users=shares_users(login_settings),
         login_settings=login_settings,
@@ -167,11 +167,6 @@ def _disabled_connections(link: Link, users: Mapping[str, str], refusals: dict[s
         return {}
     text = clients.decode("utf-8", "surrogateescape") if isinstance(clients, bytes) else ""
     return Counter(name for name in re.findall(r" user=([^ \n]+)", text) if name in disabled)
-
-
-def _wanted_replicas(link: Link) -> int:
-    text = read_setting(link, "cluster-members") and read_setting(link, "cluster-replicas")
-    return int(text) if text and text.isdecimal() else 0
 
 
 def _certificate_left_s(link: Link, info: str) -> int | None:

@@ -31,6 +31,7 @@ from cluster.admin.loading.restore_capacity import capacity_error, costs_of, fre
 from cluster.admin.loading.selection import scan
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.indexes import HiddenIndexes, create_indexes, read_indexes
+from cluster.admin.nodes.memory import evicts
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.versions import release
@@ -120,10 +121,7 @@ class _Import:
         self._infos = {address: source.info(address) for address in source.masters}
         self._has_exact_times = all(release(info) >= (7, 0) for info in self._infos.values())
         self._time_command = b"PEXPIRETIME" if self._has_exact_times else b"PTTL"
-        self._evicts = any(
-            free_bytes(info) is not None and info.get("maxmemory_policy") != "noeviction"
-            for info in loader.infos.values()
-        )
+        self._evicts = any(map(evicts, loader.infos.values()))
         is_plain = any(map(has_plain_port, loader.infos.values()))
         self._keeps_databases = source.is_cluster or options.all_databases or (is_plain and not options.database)
         self._counts = Counter(imported=0, left_out=0)

@@ -30,7 +30,7 @@ from cluster.admin.loading.payloads import (
     sealed,
 )
 from cluster.admin.loading.replicas import find_replicas
-from cluster.admin.nodes.node_config import read_named_settings
+from cluster.admin.nodes.node_config import read_number
 from cluster.admin.nodes.types import has_type, module_names
 from cluster.admin.nodes.versions import is_hashslot, release, version_text
 from cluster.admin.printable import printable_name
@@ -111,14 +111,10 @@ class KeyLoader:
         for address, info in self.all_infos.items():
             if release(info) < (7, 0):
                 raise Refused(f"[ERR] {address} has version {version_text(info)}. A target needs 7.0 or later.")
-        limits = (min(self._limit(address, name) for address in self.infos) for name in _LIMITS)
+        limits = (min(read_number(router.link(address), *limit) for address in self.infos) for limit in _LIMITS.items())
         self.format = Format.of(list(self.all_infos.values()), *limits)
         self._modules: dict[str, bool] = {}
         self._changed_keys: set[tuple[int, bytes]] = set()
-
-    def _limit(self, address: Address, name: str) -> int:
-        text = read_named_settings(self.router.link(address), [name]).get(name, "")
-        return int(text) if text.isdecimal() else _LIMITS[name]
 
     def require_database(self, database: int) -> None:
         """Raise Refused if a node lacks a database."""

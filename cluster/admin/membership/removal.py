@@ -99,12 +99,11 @@ def _report_unreachable(context: Context, rows: list[NodeRow]) -> None:
     reason = "it does not answer, and still knows the removed node. Repeat this command when it is back"
     given_up = []
     for row in rows:
-        name = str(Address(row.host, row.port)) if row.host else row.node_id
         if "fail" in row.flags and not row.slot_ranges:
-            context.console.warn(f"*** WARNING: Node {name} has failed: {reason}.")
-            given_up.append(name)
+            context.console.warn(f"*** WARNING: Node {row.name} has failed: {reason}.")
+            given_up.append(row.name)
         else:
-            context.console.left_out("node", name, reason)
+            context.console.left_out("node", row.name, reason)
     if given_up:
         context.console.result({"silent_nodes": given_up})
 

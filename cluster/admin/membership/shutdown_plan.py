@@ -132,12 +132,11 @@ def _absent_nodes(reports: Sequence[Report]) -> Iterator[Blocker]:
     present = {report.myself.node_id for report in reports}
     absent = {row.node_id: row for report in reports for row in report.rows if row.node_id not in present}
     for row in absent.values():
-        name = f"{row.host}:{row.port}" if row.host else row.node_id
         if row.is_in_handshake:
-            yield Blocker(f"{name} is joining the cluster", is_transient=True)
+            yield Blocker(f"{row.name} is joining the cluster", is_transient=True)
         else:
-            remedy = f"Start {name}, or remove it: {cli_command('del-node', reports[0].address, row.node_id)}"
-            yield Blocker(f"{name} does not answer", remedy)
+            remedy = f"Start {row.name}, or remove it: {cli_command('del-node', reports[0].address, row.node_id)}"
+            yield Blocker(f"{row.name} does not answer", remedy)
 
 
 def _refusals(reports: Sequence[Report]) -> Iterator[Blocker]:

@@ -59,12 +59,12 @@ def switch_over(context: Context, view: ClusterView, name: str | None) -> bool:
 
 def spread(context: Context, view: ClusterView, accept: bool) -> bool:
     """Even out the masters over zones or hosts, one shard at a time."""
-    console, nodes = context.console, {node.node_id: node for node in view.nodes}
+    console = context.console
     _require_all_masters(view)
     kind, domains = _read_domains(view)
     masters = [node for node in view.masters if node.slots]
     plan = _plan(context, view, masters, domains)
-    moves = {nodes[master_id]: nodes[replica_id] for master_id, replica_id in plan.items()}
+    moves = {view.node(master_id): view.node(replica_id) for master_id, replica_id in plan.items()}
     before = Counter(domains[node.node_id] for node in masters)
     after = Counter(domains[moves.get(node, node).node_id] for node in masters)
     names = sorted(set(domains.values()))
@@ -107,10 +107,9 @@ def _plan(
         priority = read_replica_priority(master.link)
         eligible = _eligible_replicas(context, view, master)
         replicas[master.node_id] = [node.node_id for node in eligible if read_replica_priority(node.link) <= priority]
-    nodes = {node.node_id: node for node in view.nodes}
     while True:
         plan = plan_spread(replicas, domains)
-        behind = _wait_for_sync(context, {nodes[replica]: nodes[master] for master, replica in plan.items()})
+        behind = _wait_for_sync(context, {view.node(replica): view.node(master) for master, replica in plan.items()})
         if not behind:
             return plan
         for node, reason in behind.items():

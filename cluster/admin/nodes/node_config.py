@@ -57,10 +57,14 @@ def require_setting(link: Link, name: str, value: str) -> None:
         raise NodeError(link.address, f"{link.address} has accepted {name}, but reports another value.")
 
 
+def read_number(link: Link, name: str, default: int = 0) -> int:
+    """Return a numeric directive, or ``default`` if the node does not tell it."""
+    value = read_setting(link, name) or ""
+    return int(value) if value.isdecimal() else default
+
+
 def read_replica_priority(link: Link) -> int:
-    """Return ``cluster-replica-priority``, or its default if the node does not tell it."""
-    value = read_setting(link, "cluster-replica-priority") or ""
-    return int(value) if value.isdecimal() else 0
+    return read_number(link, "cluster-replica-priority")
 
 
 def read_settings(link: Link) -> dict[str, str]:

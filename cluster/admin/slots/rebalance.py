@@ -194,16 +194,14 @@ def _show_balances(context: Context, view: ClusterView, slots_of: Mapping[str, S
     for (source_id, target_id), slots in plan.items():
         balances[source_id] += len(slots)
         balances[target_id] -= len(slots)
-    addresses = {node.node_id: node.address for node in view.nodes}
     for node_id in sorted(balances, key=lambda node_id: balances[node_id]):
-        context.console.verbose(f"{addresses[node_id]} balance is {balances[node_id]} slots")
+        context.console.verbose(f"{view.node(node_id).address} balance is {balances[node_id]} slots")
 
 
 def _show_costs(
     context: Context, view: ClusterView, by: str, slots_of: Mapping[str, Set[int]], costs: Mapping[int, int], plan: Plan
 ) -> None:
     console, text = context.console, MEASURES[by].text
-    addresses = {node.node_id: node.address for node in view.nodes}
     before = loads_of(slots_of, costs)
     after, lines = dict(before), []
     for (source_id, target_id), slots in plan.items():
@@ -211,10 +209,11 @@ def _show_costs(
         after[source_id] -= cost
         after[target_id] += cost
         listed = ",".join(map(str, ranges[:_RANGES_SHOWN])) + (",..." if ranges[_RANGES_SHOWN:] else "")
-        lines.append(f"    {addresses[source_id]} gives {addresses[target_id]} {text(cost)} in slots {listed}")
+        source, target = view.node(source_id), view.node(target_id)
+        lines.append(f"    {source.address} gives {target.address} {text(cost)} in slots {listed}")
     console.info(f">>> Load by {by}, now and with the plan")
     for node_id, load in before.items():
-        console.line(f"    {addresses[node_id]}: {text(load)} -> {text(after[node_id])}")
+        console.line(f"    {view.node(node_id).address}: {text(load)} -> {text(after[node_id])}")
     for line in lines:
         console.line(line)
 

@@ -446,6 +446,7 @@ def test_hand_over_refuses_settings_that_change_results(name: str, old: str, new
 def test_hand_over_refuses_an_older_release_of_redis(new: str, is_refused: bool) -> None:
     cluster = six_nodes()
     cluster.nodes[3].info, cluster.nodes[9].info = {"redis_version": "8.4.2"}, {"redis_version": new}
+    cluster.nodes[3].replies = cluster.nodes[9].replies = {"ACL LIST": []}
     if is_refused:
         with pytest.raises(Refused, match=r"can miss writes of version 8\.4\.2"):
             run(cluster, f"{OLD[3]}={NEW[3]}")

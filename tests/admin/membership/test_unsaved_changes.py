@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.admin.address import Address
 from cluster.admin.errors import Refused
+from cluster.admin.membership.shutdown_plan import Report, cautions
 from tests.support.clusters import ClusterFixture
 from tests.support.loading import tool
 from tests.support.servers import OurNode
@@ -119,3 +121,11 @@ def test_a_hand_over_is_refused_until_its_advice_has_made_the_nodes_equal() -> N
         tool("hand-over", old.address, new.address, "--yes")
         assert new.call("AUTH", "app", "secret") == b"OK"
         assert new.call("CONFIG", "GET", "appendonly")[1] == b"yes"
+
+
+@pytest.mark.parametrize(("fields", "is_lost"), [({"durable_writes": "yes"}, False), ({}, True)])
+def test_shutdown_knows_that_nodes_conf_keeps_durable_writes(
+    fields: dict[str, str], is_lost: bool
+) -> None:
+    report = Report(Address("h", 7000), (), {"unsaved_directives": "durable-writes", **fields})
+    assert list(cautions([report])) == ["h:7000 will lose the change of durable-writes."] * is_lost

@@ -97,7 +97,7 @@ FORGOTTEN = OBSTACLES["masterauth is not set"]
 
 
 @table(
-    fails("fix cannot help", "check A", FORGOTTEN, terminal, says="doctor A"),
+    fails("fix cannot help", "check A", FORGOTTEN, terminal, says=["masterauth is not set", "doctor A"]),
     fails("password was set later", "check A", FORGOTTEN, says="masterauth is not set"),
     fails(
         "only the master shares users",

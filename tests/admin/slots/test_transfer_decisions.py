@@ -96,7 +96,7 @@ def test_every_command_that_moves_slots_refuses_before_its_first_change(line: st
         follows("E", "B"),
         memory("A", 5000),
         memory("BE", 1000, 1211),
-        says=["SET maxmemory 1515\n  redis-cli"],
+        says=[NO_ROOM, "SET maxmemory 1515", "SET maxmemory 1515"],
     ),
     fails(
         "target evicts after all",
