@@ -124,8 +124,6 @@ def test_a_hand_over_is_refused_until_its_advice_has_made_the_nodes_equal() -> N
 
 
 @pytest.mark.parametrize(("fields", "is_lost"), [({"durable_writes": "yes"}, False), ({}, True)])
-def test_shutdown_knows_that_nodes_conf_keeps_durable_writes(
-    fields: dict[str, str], is_lost: bool
-) -> None:
+def test_shutdown_knows_that_nodes_conf_keeps_durable_writes(fields: dict[str, str], is_lost: bool) -> None:
     report = Report(Address("h", 7000), (), {"unsaved_directives": "durable-writes", **fields})
     assert list(cautions([report])) == ["h:7000 will lose the change of durable-writes."] * is_lost
