@@ -94,9 +94,9 @@ _STORIES: Final = (
     {_SAVE_POINTS}; set save ''; set maxmemory 2500kb; set maxmemory-policy volatile-ttl
     cluster 1 1; clients sessions; burst 100; wait 150; writes off; send node1 EVAL "{_FILL}" 1 {{a}}
     send node0 SETRANGE {{b}}large 200000 x; migrate node1 every-slot; expect-moved""",
-    f"""# The target gets the libraries that it lacks, keeps its others, and gets the writes during the snapshot.
+    f"""# The target gets the libraries that it lacks, keeps its own, and gets the writes during the snapshot.
     {_SAVED}; load-library node0 0; load-library node0 1; wait 5; load-library node1 2; child-time 200
-    {_MOVE}; expect-moved""",
+    {_MOVE}; wait 50; load-library node0 2; expect-moved""",
     f"""# A source that returns from a snapshot with its grant ends the move again.
     {_SAVED}; {_MOVE}; until-move export:granted; send source BGSAVE; expect-moved; {_CRASH.format("node0")}""",
     f"""# A rewritten append-only file has the entry of an import beside its keys.
