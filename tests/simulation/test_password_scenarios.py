@@ -287,6 +287,7 @@ def is_heard(node: Node, by: Node) -> bool:
 
 
 @pytest.mark.parametrize("password", [OLD, NEW])
+@pytest.mark.ci
 def test_node_without_the_password_cannot_pose_as_a_member_that_was_down_when_another_one_joined(password: str) -> None:
     down, newcomer = joined_while_one_is_down(password)
     world = down.world
