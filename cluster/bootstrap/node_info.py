@@ -60,6 +60,8 @@ class Row(NamedTuple):
     """Node.second_port. Peers exchange it under this name."""
     bus_port: int = 0
     persistence_level: int = UNKNOWN
+    has_proved_key: bool = False
+    """As in gossip entries (key_reports.py). A new node must know this before it connects."""
 
 
 class NodeInfo(NamedTuple):

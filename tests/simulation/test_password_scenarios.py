@@ -364,6 +364,27 @@ def test_failed_replica_is_reported_and_vouched_for_although_gossip_rarely_names
     assert is_meshed(world.nodes)
 
 
+def test_node_that_joins_by_cluster_members_refuses_a_running_node_that_poses_as_a_member(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(discovery_view, "PATIENCE_MS", 0)
+    members = " ".join(f"10.0.0.{number}:{PORT}" for number in (1, 2, 3, 4))
+    world = World(1, cluster_members=members, cluster_replicas=3, masterauth=OLD)
+    nodes = [outsider(world, OLD) for _ in range(4)]
+    world.run(2000)
+    keyless, emptied, _ = [node for node in nodes if node.state.myself.is_replica]
+    keyless.kill()
+    nodes_conf = keyless.disk.read(NODES_CONF) or b""
+    erase(keyless)
+    keyless.disk.write(NODES_CONF, nodes_conf)
+    keyless.directives.update(protected_mode=False, masterauth="")
+    restart(keyless, "")
+
+    erase_and_restart(emptied, OLD)
+
+    assert not is_heard(keyless, by=emptied) and unproven(emptied, OLD) == 0
+
+
 def test_meet_of_an_administrator_admits_that_address_only_until_its_handshake_expires() -> None:
     world = started(OLD)
     member, stranger = world.nodes[0], outsider(world, NEW)

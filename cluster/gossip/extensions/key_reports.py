@@ -20,12 +20,17 @@ ASKS: Final = 4
 """The sender suspects the node, and wants the receiver's entry about it."""
 
 
+def has_proved_key(state: ClusterState, node: Node) -> bool:
+    """Return whether ``node`` has proved a key to this node, or is reported to have done so to another one."""
+    return node.node_id in state.proven_ids or node.node_id in state.reported_ids
+
+
 def flags_for(state: ClusterState, node: Node) -> int:
     """Return the ``key_flags`` of an entry about ``node``."""
     if not state.proven_ids and not state.reported_ids:
         return 0
     flags = ASKS if _is_in_question(state, node) else 0
-    if node.node_id in state.proven_ids or node.node_id in state.reported_ids:
+    if has_proved_key(state, node):
         flags |= HAS_PROVED_KEY
     if node.link is not None and node.link.has_member_key and not node.is_pfail:
         flags |= VOUCHES
@@ -48,4 +53,4 @@ def questions(state: ClusterState, peer: Node) -> list[Node]:
 def answers(state: ClusterState, gossip: Gossip) -> list[Node]:
     """Return the nodes that a PING asks about, and that are known to have a key."""
     asked = [state.find(entry.node_id) for entry in gossip.entries if entry.key_flags & ASKS]
-    return [node for node in asked if node is not None and flags_for(state, node) & HAS_PROVED_KEY]
+    return [node for node in asked if node is not None and has_proved_key(state, node)]
