@@ -13,7 +13,7 @@ from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
-from cluster.admin.slots.migration_checks import require_known_types
+from cluster.admin.slots.migration_checks import require_readable
 from cluster.admin.slots.slot_costs import count_keys
 from cluster.shell_commands import cli_command
 
@@ -23,7 +23,7 @@ def require_fit(master: ClusterNode, replica: ClusterNode) -> None:
     require_eligible(master, replica)
     require_can_follow(master, replica)
     require_databases(master, replica)
-    require_known_types(master, replica, master.slots)
+    require_readable(master, replica, master.slots)
 
 
 def require_other_copy(view: ClusterView, replica: ClusterNode) -> None:

@@ -194,8 +194,9 @@ def _show_balances(context: Context, view: ClusterView, slots_of: Mapping[str, S
     for (source_id, target_id), slots in plan.items():
         balances[source_id] += len(slots)
         balances[target_id] -= len(slots)
+    addresses = {node.node_id: node.address for node in view.nodes}
     for node_id in sorted(balances, key=lambda node_id: balances[node_id]):
-        context.console.verbose(f"{view.node(node_id).address} balance is {balances[node_id]} slots")
+        context.console.verbose(f"{addresses[node_id]} balance is {balances[node_id]} slots")
 
 
 def _show_costs(

@@ -57,7 +57,7 @@ def require_safe(
         source, target = route.source.master, route.target.master
         if not route.is_open:
             require_databases(source, target)
-        require_readable(source, target, set(route.slots), is_atomic=route.is_atomic)
+        require_readable(source, target, set(route.slots), is_key_by_key=not route.is_atomic)
         _require_durability(source, target)
         _require_persistence(route)
         if drops_msetex(source):
