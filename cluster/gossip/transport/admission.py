@@ -23,7 +23,6 @@ import socket
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from cluster import clock
 from cluster.gossip.extensions.invitations import bus_address
 from cluster.gossip.extensions.key_reports import HAS_PROVED_KEY, VOUCHES
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, Link, NodeFlags
@@ -80,10 +79,10 @@ class Admission:
     def tick(self, now_ms: int) -> None:
         """Forget the proofs that members cannot repeat with the present settings, and save the others."""
         self.refresh()
+        self._vouched_until_ms = {node_id: at_ms for node_id, at_ms in self._vouched_until_ms.items() if at_ms > now_ms}
         keys = self._keys
         if not keys.is_review_due(now_ms):
             return
-        self._vouched_until_ms = {node_id: at_ms for node_id, at_ms in self._vouched_until_ms.items() if at_ms > now_ms}
         if self.requires_token:
             keys.forget_all()
         elif not self._uses_certificates and any(map(is_certificate, set(keys.proven.values()))):
@@ -241,7 +240,7 @@ class Admission:
 
     def _must_prove(self, node_id: str) -> bool:
         """Return whether a member is reported to have a key, and no member vouches for it."""
-        return node_id in self._state.reported_ids and self._vouched_until_ms.get(node_id, 0) <= clock.monotonic_ms()
+        return node_id in self._state.reported_ids and node_id not in self._vouched_until_ms
 
     def has_proved(self, node_id: str) -> bool:
         """Return whether a member has shown a token, a certificate or an administrator's password."""

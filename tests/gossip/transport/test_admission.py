@@ -7,7 +7,6 @@ from pathlib import Path
 import attrs
 import pytest
 
-from cluster import clock
 from cluster.gossip.extensions.key_reports import HAS_PROVED_KEY, VOUCHES
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.state import new_state
@@ -161,7 +160,7 @@ def test_refusal_prints_a_meet_with_nothing_but_an_address(gate: Gate, announced
 def test_report_needs_a_current_key_but_any_key_vouches(gate: Gate) -> None:
     def hear(peer: Credentials, key_flags: int) -> str | None:
         entry = GossipEntry(PEER, 0, 0, IP, 1, 2, NodeFlags.MASTER, key_flags=key_flags)
-        gate.admission.note_gossip(peer, Gossip((entry,)), clock.monotonic_ms())
+        gate.admission.note_gossip(peer, Gossip((entry,)), 0)
         return gate.refusal(PLAIN, PEER)
 
     assert hear(PLAIN, HAS_PROVED_KEY) is hear(proving(NEW), HAS_PROVED_KEY) is None
@@ -169,12 +168,16 @@ def test_report_needs_a_current_key_but_any_key_vouches(gate: Gate) -> None:
     assert not gate.dials_plainly(gate.member) and not gate.admission.has_proved(PEER)
     assert hear(proving(NEW), VOUCHES) is None and gate.dials_plainly(gate.member)
 
+    gate.admission.tick(gate.settings.cluster_node_timeout)
+
+    assert gate.refusal(PLAIN, PEER) == MEMBER_LACKS_KEY
+
 
 def test_report_does_not_lock_out_a_member_that_has_connected_without_a_key(gate: Gate) -> None:
     gate.member.has_unproven_link = True
     entry = GossipEntry(PEER, 0, 0, IP, 1, 2, NodeFlags.MASTER, key_flags=HAS_PROVED_KEY)
 
-    gate.admission.note_gossip(proving(OLD), Gossip((entry,)), clock.monotonic_ms())
+    gate.admission.note_gossip(proving(OLD), Gossip((entry,)), 0)
 
     assert gate.refusal(PLAIN, PEER) is None
 
