@@ -34,7 +34,7 @@ def count_keys(node: ClusterNode, slots: Sequence[int]) -> dict[int, dict[int, i
 def keys_by_slot(node: ClusterNode, slots: Collection[int]) -> dict[int, int]:
     """Return the number of keys in each of these slots, in all databases."""
     counts = count_keys(node, list(slots))
-    return {slot: sum(counts.get(slot, {}).values()) for slot in slots}
+    return dict.fromkeys(slots, 0) | {slot: sum(by_database.values()) for slot, by_database in counts.items()}
 
 
 def _count_in_database(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
