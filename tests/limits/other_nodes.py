@@ -85,7 +85,7 @@ def _bus_keys() -> None:
     assert len(keys.current) == 32
 
 
-@raises("record on a link with a token", BusError)
+@raises("record on an authenticated bus link", BusError)
 def _record() -> None:
     MessageAuthenticator(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
 

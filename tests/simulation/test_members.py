@@ -368,7 +368,8 @@ def test_an_empty_node_at_the_outdated_address_of_an_unresponsive_member_does_no
     emptied.start()
     world.run(5000)
 
-    assert (field(emptied, "state"), field(emptied, "entry")) == ("empty", f"{moved.name}/{PORT}")
+    assert (field(emptied, "state"), emptied.server.bootstrap.engine.entry) == ("empty", f"{moved.name}:{PORT}")
+    assert field(emptied, "entry") == ""  # The hostname contradicts it.
     perform(world, f"hide-name nodes 0; start nodes; {WHOLE}")
 
 
