@@ -126,11 +126,14 @@ def test_requirepass_wins_against_nopass_and_a_missing_line(tmp_path: Path, line
         assert bench.connect().ask("PING").startswith(b"-NOAUTH")
 
 
-def test_config_rewrite_keeps_a_password_removed_that_acl_setuser_has_removed(tmp_path: Path) -> None:
-    (path := tmp_path / "redis.conf").write_text(f"requirepass {SECRET}\n")
+@pytest.mark.parametrize("is_included", [False, True])
+@pytest.mark.parametrize("removal", [("ACL", "SETUSER", "default", "nopass"), ("CONFIG", "SET", "requirepass", "")])
+def test_config_rewrite_keeps_a_removed_password_removed(tmp_path: Path, removal, is_included: bool) -> None:
+    (included := tmp_path / "included.conf").write_text(f"requirepass {SECRET}\n")
+    (path := tmp_path / "redis.conf").write_text(f"include {included}\n" if is_included else included.read_text())
     with ServerHarness(str(path)) as bench:
         client = admin_of(bench)
-        assert client.ask("ACL", "SETUSER", "default", "nopass") == client.ask("CONFIG", "REWRITE") == OK
+        assert client.ask(*removal) == client.ask("CONFIG", "REWRITE") == OK
     with ServerHarness(str(path)) as bench:
         assert bench.connect().ask("PING") == b"+PONG\r\n"
 

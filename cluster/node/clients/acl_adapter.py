@@ -66,6 +66,7 @@ class AclAdapter:
         self.password_changed()
         self._acl.on_change = self._rules_changed
         self._acl.on_removal = self._removed
+        server.config.default_user_has_nopass = lambda: self._acl.default.nopass
         server.config.rewriters.append(self._rewrite)
         server.config.after_rewrite.append(self._note_rewrite)
 
@@ -296,8 +297,6 @@ class AclAdapter:
     def _rewrite(self, conf: ConfText) -> None:
         """Write the ``user`` lines (CONFIG REWRITE), unless the users are in an ACL file."""
         conf.mark(b"user")
-        if self._acl.default.nopass:  # A command has removed the password, which the next start must not bring back.
-            conf.drop(b"requirepass")
         if not self._server.settings.aclfile:
             for line in lines_to_save(self._acl, self._server.config):
                 conf.put(b"user", line, force=True)

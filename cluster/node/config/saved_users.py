@@ -62,7 +62,7 @@ def _is_implied(acl: AccessControl, config: Config, user: User) -> bool:
     if user is not acl.default or config.is_reset_by_command_line("requirepass"):
         return False
     implied = acl.unrestricted_user(DEFAULT_NAME)
-    if config.settings.requirepass:
+    if config.settings.requirepass and not user.nopass:
         implied.apply(b">" + encode_text(config.settings.requirepass))
     return _is_same(user, implied)
 
