@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from cluster.node.process.start import _load
 from tests.support.sentinels import OurSentinel
@@ -18,6 +19,22 @@ from tests.support.servers import REPOSITORY, OurNode, StartFailure
 from tests.support.sessions import ServerHarness
 
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
+
+
+async def load(server) -> bool:
+    async with trio.open_nursery() as server.nursery:
+        return await _load(server, lambda: None)
+
+
+def test_no_other_task_runs_between_the_load_and_the_rest_of_the_start(tmp_path: Path, monkeypatch) -> None:
+    async def start(server) -> None:
+        async with trio.open_nursery() as server.nursery:
+            with trio.testing.assert_no_checkpoints():
+                assert await _load(server, lambda: None)
+
+    monkeypatch.chdir(tmp_path)
+    with ServerHarness() as bench:
+        trio.run(start, bench.server)
 
 
 @pytest.mark.parametrize(
@@ -38,7 +55,7 @@ def test_nobody_is_served_after_a_load_that_failed(
     monkeypatch.chdir(tmp_path)
     with ServerHarness(appendonly=appendonly) as bench:
         client = bench.connect()
-        assert trio.run(_load, bench.server, lambda: None) is False
+        assert trio.run(load, bench.server) is False
         assert client.ask("PING") == LOADING
         assert client.ask("SET", "a", "1") == LOADING
 
