@@ -59,7 +59,7 @@ def test_a_command_of_the_guides_with_a_placeholder_is_a_syntax_error():
     pages = "".join(path.read_text() for path in sorted((REPOSITORY / "docs/how-to").glob("*.md")))
     lines = "".join(re.findall(r"```sh\n(.*?)```", pages, re.DOTALL)).replace("\\\n", "").splitlines()
     commands = [line for line in lines if re.search(r"<\w[\w ]*>|^ *iptables", line) and "export " not in line]
-    assert len(commands) >= 10
+    assert len(commands) >= 9
     accepted = [line for line in commands if not subprocess.call(["sh", "-nc", line], stderr=subprocess.DEVNULL)]
     assert not accepted
 

@@ -241,6 +241,8 @@ def test_every_row_is_a_field_and_every_field_a_row() -> None:
 @pytest.mark.slow
 def test_defaults_are_read_back_from_what_is_shown_and_written(row: Directive) -> None:
     default = getattr(Settings(dir="/"), row.attribute)
+    if row.name == "failover-behavior":  # While it is unset, the value in effect is shown, and none is written.
+        default = Settings().failover_behavior_in_effect
     shown = row.kind.show(default)
     if default is not None:
         assert row.kind.parse(shown.split(b" ") if row.kind.takes_many else [shown], Settings(), default) == default

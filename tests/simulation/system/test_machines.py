@@ -68,7 +68,7 @@ def append(data: bytes, *, syncs: bool = False) -> None:
 @pytest.mark.parametrize(
     ("real", "simulated", "shared"),
     [
-        (FileSystem, SimulatedFiles, {"abspath", "exists", "isdir", "isfile"}),
+        (FileSystem, SimulatedFiles, {"abspath", "exists", "isdir", "isfile", "pin_working_directory"}),
         (RealNetwork, SimulatedNetwork, {"receive", "send"}),  # Set for each process.
         (Process, SimulatedProcess, {"new_random"}),
         (Loop, SimulatedLoop, set()),
