@@ -153,8 +153,9 @@ def hello(client: Session, argv: list[bytes]) -> bytes | None:
     try:
         return _hello(client, argv)
     except CommandError:
-        known = (b"auth", b"setname")  # The handler may not have reached AUTH, or that word may be mistyped.
-        client.redact(argv, *(position for position in range(2, len(argv)) if argv[position].lower() not in known))
+        # The handler may not have reached AUTH, or that word may be mistyped. So only a final name stays visible.
+        end = len(argv) - (len(argv) > 3 and argv[-2].lower() == b"setname" and argv[-3].lower() != b"auth")
+        client.redact(argv, *(at for at in range(2, end) if argv[at].lower() not in (b"auth", b"setname")))
         raise
 
 
