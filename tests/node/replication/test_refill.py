@@ -49,6 +49,15 @@ def test_refill_works_if_master_and_replica_share_a_directory(tmp_path: Path) ->
         in_sync(master, replica)
 
 
+@pytest.mark.parametrize("diskless", ["yes", "no"])
+def test_list_of_replicas_is_on_disk_before_a_replica_gets_a_write(diskless: str) -> None:
+    with OurNode(hz=1, repl_diskless_sync=diskless) as master, OurNode() as replica:
+        path = master.directory / f"node-{master.port}.replicas"
+        replica.call("REPLICAOF", "127.0.0.1", master.port)
+        eventually(lambda: b"state=online" in master.call("INFO", "replication"), interval=0.002)
+        assert f":{replica.port}" in path.read_text()
+
+
 def test_fresh_server_answers_no_queued_client_with_loading() -> None:
     node = OurNode()
     node.start(wait=False)
