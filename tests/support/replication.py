@@ -65,6 +65,8 @@ class HandMaster:
             command = self.command()
             if command[0] == b"PSYNC":
                 return command
+            if command[0] == b"INFO":  # A replica with keys asks for the master's history, on another connection.
+                return self.accept()
             self.send(b"+PONG\r\n" if command[0] == b"PING" else b"+OK\r\n")
 
     def greeting(self) -> list[bytes]:
