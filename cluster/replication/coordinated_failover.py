@@ -76,7 +76,7 @@ class CoordinatedFailover:
         self._state.failover = FailoverState.NONE
         self._effects.append(ResumeWrites())
 
-    def update(self, now_ms: int) -> None:
+    def update(self, now_ms: int, *, is_moving_keys: bool) -> None:
         """Check the timeout, and continue if a replica has all data. Call this before each sleep and once a second."""
         if self._state.failover is not FailoverState.WAIT_FOR_SYNC:
             return
@@ -95,7 +95,7 @@ class CoordinatedFailover:
             return
         offset = self._state.master_repl_offset
         replica = next((each for each in candidates if each.acknowledged_offset == offset), None)
-        if replica is None:
+        if replica is None or is_moving_keys:  # The replica would keep a key that MIGRATE has moved.
             return
         if self._target is None:
             self._target = (replica.host, replica.announced.listening_port)

@@ -71,6 +71,9 @@ class ServerView(Protocol):
     def writes_paused(self) -> bool:
         """Return True while clients are paused. The stream must not grow then."""
 
+    def is_moving_keys(self) -> bool:
+        """Return True while a MIGRATE has sent keys that it has yet to delete."""
+
     def is_master_unconfirmed(self) -> bool:
         """Return whether this replica of a cluster has data, and the bus has no sign of its master at that address."""
 

@@ -371,6 +371,9 @@ def migrate(shard: Shard) -> Phases:
     target.pause()
     client = shard.block("MIGRATE", "127.0.0.1", target.port, "f", 0, 60_000)
     yield
+    if shard.change is CHANGES["coordinated"]:  # FAILOVER must wait for the MIGRATE, so it times out.
+        eventually(lambda: shard.old.call("FAILOVER", "TIMEOUT", 200), ignore=NOT_YET)
+        shard.wait_for_log("Replica never caught up before timeout", [shard.old])
     target.resume()
     yield
     reply, places = outcome(client), [node for node in (shard.new, target) if node.call("GET", "f")]

@@ -94,6 +94,9 @@ class FakeServerView:
     def writes_paused(self) -> bool:
         return self.paused
 
+    def is_moving_keys(self) -> bool:
+        return False
+
     def is_master_unconfirmed(self) -> bool:
         return self.doubts_master
 
