@@ -149,6 +149,8 @@ class Faults:
             for node in list(server.cluster.nodes.values()):
                 if node.bus_port in ports and not node.is_myself:
                     server.engine.kill_links(node.node_id, outbound=True, inbound=True)
+                    if not node.is_suspected:  # The peer may have closed the links first, which is no crash.
+                        node.has_hung_up, node.refused_since_ms, node.crashed_ms = False, 0, 0
         state = server.replication.state
         if state.is_replica and state.master_port in ports:
             if state.link is LinkState.CONNECTED:
