@@ -67,10 +67,8 @@ def test_a_cluster_that_lacks_a_shard(fault):
             servers.wait_until_ok()
 
 
-@pytest.mark.parametrize(
-    ("count", "appendfsync", "elects"), [(2, "everysec", False), (2, "always", True), (3, "everysec", True)]
-)
-def test_a_partition_waits_for_an_election_only_with_enough_intact_logs(count, appendfsync, elects):
+@pytest.mark.parametrize(("count", "appendfsync"), [(2, "everysec"), (2, "always"), (3, "everysec")])
+def test_a_partition_waits_for_an_election_after_a_restart_whatever_appendfsync_says(count, appendfsync):
     with hashslot.Shard(replicas=count, directives={"appendonly": True, "appendfsync": appendfsync}) as shard:
         shard.master.call("SET", "order", "paid")
         replicas = shard.replicas
@@ -79,7 +77,7 @@ def test_a_partition_waits_for_an_election_only_with_enough_intact_logs(count, a
 
         shard.partition(replicas, noticed=True)
 
-        assert any(node.info("replication")["role"] == "master" for node in replicas) is elects
+        assert any(node.info("replication")["role"] == "master" for node in replicas)
         shard.heal()
         assert shard.master.call("GET", "order") == b"paid"
 
