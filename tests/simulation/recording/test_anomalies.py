@@ -53,7 +53,7 @@ def test_restart_of_a_single_server_loses_what_its_files_lack(setting: str, lost
 def test_master_that_returns_with_older_data_loses_its_new_writes_to_its_successor() -> None:
     run = Run("set appendonly no; servers 2")
     run.connect().send("SET k 1").send("SAVE").send("SET k 2")
-    run.steps("partition node0; kill node0; start node0; until node0 ready")
+    run.steps("partition node0; kill node0; start node0; until node0 ready 5000")  # It first waits for its replica.
     run.connect().send("SET k 3")
     run.steps("send node1 REPLICAOF NO ONE")
 
