@@ -15,7 +15,7 @@ from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
 from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
 from cluster.admin.nodes.memory import memory_shortage
-from cluster.admin.nodes.node_config import read_libraries_if_any, read_settings, read_users
+from cluster.admin.nodes.node_config import read_libraries_if_any, read_settings, read_unsaved, read_users
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.versions import is_hashslot, release, version_text
@@ -239,6 +239,4 @@ def _lost_at_restart(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
 
 
 def _unsaved(node: ClusterNode) -> set[str]:
-    info = read_info(node.link, "unsaved")
-    names = {name for name in info.get("unsaved_directives", "").split(",") if name in ("appendonly", "save")}
-    return names | {"users"} if info.get("unsaved_users") == "1" else names
+    return {"appendonly", "save", "users"}.intersection(read_unsaved(node.link) or ())

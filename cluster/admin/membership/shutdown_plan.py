@@ -10,6 +10,7 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.errors import ReplyError
 from cluster.admin.nodes.durable_shards import lacks_majority
+from cluster.admin.nodes.node_config import unsaved_in
 from cluster.admin.nodes.node_table import NodeRow, ownership, slots_text
 from cluster.admin.nodes.versions import release
 from cluster.admin.slots.open_migrations import describe_refusal
@@ -44,8 +45,7 @@ class Report:
     @property
     def unsaved(self) -> frozenset[str]:
         """The directives that a start sets back. Only Hashslot tells them."""
-        in_nodes_conf = {"durable-writes"} if "durable_writes" in self.fields else set()
-        return frozenset(filter(None, self.fields.get("unsaved_directives", "").split(","))) - in_nodes_conf
+        return (unsaved_in(self.fields) or frozenset()) - {"users"}
 
     @property
     def myself(self) -> NodeRow:

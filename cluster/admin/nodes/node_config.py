@@ -16,6 +16,7 @@ from cluster.admin.connection import (
     call_optional,
     call_text,
     info_field,
+    info_fields,
     raise_error,
     read_info,
 )
@@ -112,6 +113,26 @@ def read_libraries_if_any(link: Link) -> dict[str, str]:
         if error.is_temporary or read_info(link, "memory").get("number_of_libraries", "0") != "0":
             raise
         return {}
+
+
+def read_unsaved(link: Link) -> frozenset[str] | None:
+    """Return the directives that a restart would set back, and "users" if it would undo changes to the users.
+
+    Only Hashslot tells them. For other servers the result is None.
+    """
+    fields = read_info(link, "unsaved")
+    if "durable-writes" in fields.get("unsaved_directives", "") and read_setting(link, "cluster-enabled") == "yes":
+        fields |= info_fields(call_text(link, "CLUSTER", "INFO"))
+    return unsaved_in(fields)
+
+
+def unsaved_in(fields: Mapping[str, str]) -> frozenset[str] | None:
+    """Do the same as ``read_unsaved`` for the fields of INFO unsaved and CLUSTER INFO."""
+    if "unsaved_directives" not in fields:
+        return None
+    names = {*fields["unsaved_directives"].split(","), "users" if fields.get("unsaved_users") == "1" else ""}
+    in_nodes_conf = {"durable-writes"} if "durable_writes" in fields else set()
+    return frozenset(filter(None, names - in_nodes_conf))
 
 
 def save_changes(link: Link, *, has_settings: bool, has_users: bool) -> bool:
