@@ -2,12 +2,14 @@
 
 The format is text: comments that begin with ``#``, then the writes in their order, as redis-cli reads them.
 
-Each key has a comment: ``# key <database> "<name>" <number of writes>``.
+Each key has a comment: ``# key <database> "<name>" <number of writes>``. In a file with many keys, the later
+ones have such a comment before each of their writes, and the numbers add up.
 """
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -18,8 +20,8 @@ INFO_FIELD: Final = "lost_writes_files"
 INCOMPLETE: Final = "Not complete: "
 """The beginning of a remark about writes or facts that the file lacks."""
 
-_ESCAPES: Final = {0x5C: b"\\\\", 0x22: b'\\"', 0x0A: b"\\n", 0x0D: b"\\r", 0x09: b"\\t", 0x07: b"\\a", 0x08: b"\\b"}
-_SPECIAL: Final = re.compile(rb"[^ !#-\[\]-~]")
+_ESCAPES: Final = {0x5C: "\\\\", 0x22: '\\"', 0x0A: "\\n", 0x0D: "\\r", 0x09: "\\t", 0x07: "\\a", 0x08: "\\b"}
+_TEXTS: Final = [_ESCAPES.get(byte, chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in range(256)]
 _KEY_LINE: Final = re.compile(r'# key (\d{1,19}) ("(?:[^"\\]|\\.)*") (\d{1,19})\b')
 _NO_REMARKS: Final = ("# For each key", "# history ", "# end ")
 """Comments that are not for the listing. Only files of 0.8 and earlier have the last two."""
@@ -40,13 +42,15 @@ def key_line(database: int, name: bytes, writes: int) -> bytes:
 def parse(content: bytes) -> tuple[list[str], list[str]]:
     """Return the remarks of a file, and a description of each key."""
     remarks, keys = [], []
+    counts = Counter[tuple[str, str]]()
     for line in content.decode("utf-8", "replace").split("\n"):
         if match := _KEY_LINE.match(line):
-            database, name, writes = match.groups()
-            place = "" if database == "0" else f" in database {database}"
-            keys.append(f"{name}: {writes} write{'' if writes == '1' else 's'}{place}")
+            counts[match[1], match[2]] += int(match[3])
         elif line.startswith("#") and not line.startswith(_NO_REMARKS):
             remarks.append(line[1:].strip())
+    for (database, name), writes in counts.items():
+        place = "" if database == "0" else f" in database {database}"
+        keys.append(f"{name}: {writes} write{'' if writes == 1 else 's'}{place}")
     return remarks, keys
 
 
@@ -57,9 +61,4 @@ def command_line(words: Sequence[bytes]) -> bytes:
 
 def quote(word: bytes) -> bytes:
     """Return a word in double quotes, with escapes for bytes that are not printable."""
-    return b'"%b"' % _SPECIAL.sub(_escape, word)
-
-
-def _escape(match: re.Match[bytes]) -> bytes:
-    byte = match[0][0]
-    return _ESCAPES.get(byte) or b"\\x%02x" % byte
+    return b'"%b"' % word.decode("latin-1").translate(_TEXTS).encode()

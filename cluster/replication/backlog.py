@@ -84,6 +84,13 @@ class Backlog:
         index = bisect_left(self._starts, end - len(data), self._head)
         return index < len(self._chunks) and self._chunks[index] is data
 
+    def copy(self) -> Backlog:
+        """Return a backlog that shares the present chunks, and keeps them whatever happens to this one."""
+        other = Backlog(self.size_bytes, self.first_byte_offset)
+        for chunk in self._chunks[self._head :]:
+            other._append_chunk(chunk)
+        return other
+
     def resize(self, size_bytes: int, keep_from: int | None = None) -> None:
         """Apply a new ``repl-backlog-size`` and drop the oldest data that no longer fits."""
         self.size_bytes = max(size_bytes, MIN_SIZE_BYTES)

@@ -10,7 +10,6 @@ import pytest
 
 from cluster.node.replication import lost_writes
 from cluster.recovery.lost_writes_file import PREFIX, parse
-from cluster.replication.lost_writes import LostStream
 from hashslot import Cluster
 from tests.support.history import assert_failover
 from tests.support.replication import in_sync
@@ -182,8 +181,18 @@ def test_a_full_disk_leaves_no_part_of_a_file(tmp_path: Path, monkeypatch: pytes
 
     monkeypatch.setattr(os, "fsync", fail)
     with pytest.raises(OSError, match="No space left"):
-        lost_writes._write(str(tmp_path / f"{PREFIX}1.txt"), [], LostStream([(0, [b"DEL", b"k"])]))
+        lost_writes._write(str(tmp_path / f"{PREFIX}1.txt"), [], iter([b'"DEL" "k"\n']))
     assert not list(tmp_path.iterdir())
+
+
+def test_file_that_reaches_its_size_limit_says_how_many_commands_it_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lost_writes, "FILE_BYTES_MAX", 25)
+    path = tmp_path / f"{PREFIX}1.txt"
+    assert not lost_writes._write(str(path), [], iter([b'"DEL" "k"\n'] * 5))
+    assert path.read_bytes().count(b"DEL") == 2
+    assert parse(path.read_bytes())[0] == ["Not complete: 3 commands did not fit."]
 
 
 @pytest.mark.ci
@@ -211,5 +220,5 @@ def test_lost_writes_go_to_a_safety_snapshot_instead_of_displacing_an_unreviewed
 def test_lost_writes_files_of_another_server_in_the_directory_do_not_count(tmp_path: Path) -> None:
     names = [f"{PREFIX}20240101-0000{second}.000-{port}.txt" for port in (7000, 7001) for second in range(10, 20)]
     for name in names:
-        lost_writes._write(str(tmp_path / name), [], LostStream([]))
+        lost_writes._write(str(tmp_path / name), [], iter([]))
     assert {path.name for path in tmp_path.iterdir()} == set(names)

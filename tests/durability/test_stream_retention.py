@@ -59,7 +59,7 @@ def test_a_dead_member_costs_no_more_than_the_limit_and_nothing_beyond_it(
     shard = shard_with_absent_member()
     successor = shard.nodes[1]
     if limit == "constant":
-        monkeypatch.setattr(feed, "RESERVE_BYTES_MAX", LIMIT_BYTES)
+        monkeypatch.setattr(feed, "KEPT_BYTES_MAX", LIMIT_BYTES)
     else:
         successor.command("CONFIG", "SET", "client-output-buffer-limit", f"replica {2 * LIMIT_BYTES} 0 0")
     shard.run(200)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from cluster.keyspace.effects import Housekeeping
+from cluster.replication.backlog import Backlog
 from cluster.replication.feed import KEPT_BYTES_MAX
 from cluster.replication.lost_writes import (
     LostStream,
     OwnStream,
+    count_writes,
     divergence_offset,
-    find_lost,
-    keys_by_count,
 )
 from cluster.replication.replica import Replica
 from cluster.replication.requests import synchronise
@@ -82,12 +82,22 @@ def test_the_configured_size_decides_whether_a_replica_continues(
 @pytest.mark.ci
 def test_it_keeps_a_limited_amount() -> None:
     world, _ = given_partitioned_master()
-    for _ in range(70):
+    for _ in range(20):
         world.write(b"SET", b"k", bytes(1 << 20))
         world.sleep()
     backlog = world.replication.feed.backlog
     assert backlog is not None
     assert KEPT_BYTES_MAX <= backlog.histlen < KEPT_BYTES_MAX + (2 << 20)
+
+
+def test_backlog_keeps_at_most_a_twentieth_of_maxmemory_for_lost_writes() -> None:
+    world, _ = given_partitioned_master()
+    feed = world.replication.feed
+    feed.settings.maxmemory = 40 << 20
+    for _ in range(50):
+        world.write(b"SET", b"k", bytes(100_000))
+        world.sleep()
+    assert 2 << 20 <= feed.backlog.histlen < (40 << 20) // 16
 
 
 @pytest.mark.ci
@@ -137,7 +147,7 @@ def test_a_returning_master_takes_its_stream_once() -> None:
 
     assert own is not None
     assert own.confirmed_offset == shared
-    assert find_lost(own, shared + 1, is_exact=True).commands == [(0, [b"SET", b"lost", b"1"])]
+    assert list(LostStream(own, shared + 1, is_exact=True).commands()) == [(0, [b"SET", b"lost", b"1"])]
     assert world.replication.take_own_stream() is None
 
 
@@ -159,7 +169,9 @@ def test_there_is_nothing_to_take_after_a_partial_synchronisation() -> None:
 
 
 def own_stream(data: bytes, first_offset: int = 101) -> OwnStream:
-    return OwnStream("a" * 40, first_offset, 0, StreamMetadata(1), data)
+    backlog = Backlog(0, first_offset)
+    backlog.append(data)
+    return OwnStream("a" * 40, 0, StreamMetadata(1), backlog)
 
 
 def test_the_new_master_knows_where_its_history_begins() -> None:
@@ -180,16 +192,16 @@ def test_only_writes_count() -> None:
             command(b"REPLCONF", b"GETACK", b"*"),
         ]
     )
-    lost = find_lost(own_stream(stream), 101, is_exact=True)
-    assert lost.writes == 2
-    assert keys_by_count(lost.commands, lambda words: words[1:2]) == {(0, b"a"): 2}
+    lost = LostStream(own_stream(stream), 101, is_exact=True)
+    counts = count_writes(lost.commands(), lambda words: words[1:2])
+    assert (counts.total, counts.by_key) == (2, {(0, b"a"): 2})
 
 
-def lost_since(world: World, offset: int) -> LostStream:
+def lost_since(world: World, offset: int) -> list:
     world.input(world.replication.set_master, *NEW_MASTER)
     own = world.replication.take_own_stream()
     assert own is not None
-    return find_lost(own, offset + 1, is_exact=True)
+    return list(LostStream(own, offset + 1, is_exact=True).commands())
 
 
 def test_imported_keys_are_no_lost_writes() -> None:
@@ -199,7 +211,7 @@ def test_imported_keys_are_no_lost_writes() -> None:
         world.write(b"SET", key, b"v")
         if key == b"imported":
             world.replication.feed.note_imported(first_offset)
-    assert [words[1] for _, words in lost_since(world, shared).commands] == [b"own1", b"own2", b"own3"]
+    assert [words[1] for _, words in lost_since(world, shared)] == [b"own1", b"own2", b"own3"]
 
 
 @pytest.mark.ci
@@ -220,14 +232,14 @@ def test_each_write_has_its_database_although_the_select_has_left_the_backlog(is
     feed.feed_requests(lost)
     world.replication.feed.selected_database = -1  # As a full synchronisation does.
 
-    assert lost_since(world, shared).commands == lost
+    assert lost_since(world, shared) == lost
 
 
 def test_the_database_is_known_in_the_middle_of_a_pipeline() -> None:
     world, shared = given_partitioned_master()
     world.replication.feed.feed_requests([(0, list(SET)), (3, list(SET)), (3, [b"DEL", b"k"]), (0, list(SET))])
     shared += len(command(*SET) * 2 + command(b"SELECT", b"3"))
-    assert lost_since(world, shared).commands == [(3, [b"DEL", b"k"]), (0, list(SET))]
+    assert lost_since(world, shared) == [(3, [b"DEL", b"k"]), (0, list(SET))]
 
 
 def test_expired_and_evicted_keys_are_no_writes() -> None:
@@ -241,12 +253,18 @@ def test_expired_and_evicted_keys_are_no_writes() -> None:
 
     lost = lost_since(world, shared)
 
-    assert [write for write in lost.commands if len(write[1]) > 1] == [(2, deletion)] and len(lost.commands) == 3
+    assert [write for write in lost if len(write[1]) > 1] == [(2, deletion)] and len(lost) == 3
 
 
 def test_a_backlog_that_begins_too_late_says_how_much_is_missing() -> None:
     """It can begin in the middle of a value that looks like a command."""
     whole = command(b"SET", b"a", b"x\r\n*1\r\n$9\r\nSET") + command(*SET)
-    lost = find_lost(own_stream(whole[25:]), 91, is_exact=True)
+    lost = LostStream(own_stream(whole[25:]), 91, is_exact=True)
     assert lost.missing_bytes == 10
-    assert lost.commands[-1] == (0, list(SET))
+    assert list(lost.commands())[-1] == (0, list(SET))
+
+
+@pytest.mark.parametrize("length", [*range(65_530, 65_538), 200_000])
+def test_first_command_is_found_behind_the_rest_of_a_long_value(length: int) -> None:
+    lost = LostStream(own_stream(b"x" + b"*" * length + b"\r\n" + command(*SET)), 91, is_exact=True)
+    assert list(lost.commands()) == [(0, list(SET))]

@@ -10,7 +10,7 @@ import trio
 
 from cluster.node.replication import peer_commands
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.replication.lost_writes import parse_commands
+from cluster.replication.lost_writes import _parse
 from tests.support.sessions import ServerHarness
 
 
@@ -50,4 +50,4 @@ def test_a_reply_beyond_a_limit_ends_the_connection(
 
 def test_a_command_of_a_stored_stream_has_limits() -> None:
     with pytest.raises(ValueError, match="too many elements"):
-        parse_commands(b"*20000000\r\n")
+        list(_parse([b"*20000000\r\n"]))
