@@ -5,7 +5,8 @@ Sentinel has a new id at each start. Hashslot overwrites such a file in place. I
 ``sentinel myid``, they would ignore each other's messages as their own, and never fail over.
 
 Every server therefore holds a shared lock on its file. One that cannot get the exclusive lock is not alone: it adopts
-no id, and from then on never writes the file in place. A file system without locks counts as not shared.
+no id, and from then on never writes the file in place. Where locks fail or exclude nobody, as on some network
+file systems, a server cannot tell. It then behaves as Redis does: it adopts the id, but never writes in place.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class FileLock:
             if not MACHINE.files.isfile(path):
                 return  # A pipe can be read only once.
             try:
-                descriptor = MACHINE.files.open(path, os.O_RDONLY | os.O_CLOEXEC)
+                descriptor = _open(path)
             except OSError:
                 return
             self._hold(descriptor)
@@ -56,7 +57,7 @@ class FileLock:
         if self._descriptor is None:
             yield
             return
-        descriptor = MACHINE.files.open(temporary, os.O_RDONLY | os.O_CLOEXEC)
+        descriptor = _open(temporary)
         try:
             _lock(descriptor, is_shared=True)
             yield
@@ -67,7 +68,7 @@ class FileLock:
 
     @contextlib.contextmanager
     def exclusive(self, path: str) -> Iterator[None]:
-        """Keep other servers from reading the file during a write in place. Raises OSError if it is shared."""
+        """Keep other servers from reading the file during a write in place. Raises OSError if it may be shared."""
         if self._descriptor is not None and not _is_at(self._descriptor, path):
             self.acquire(path)  # An editor has replaced the file.
         descriptor = self._descriptor
@@ -78,6 +79,8 @@ class FileLock:
             self.is_shared = self.is_shared or not _lock(descriptor, is_shared=False)
             if self.is_shared:
                 raise OSError(errno.EBUSY, "The file is shared with another server. Give each one its own copy")
+            if not _is_locked(path):
+                raise OSError(errno.ENOLCK, "The file cannot be replaced, and its file system has no working locks")
             yield
         finally:
             _lock(descriptor, is_shared=True)  # Even a failed conversion gives up the former lock.
@@ -86,6 +89,23 @@ class FileLock:
         former, self._descriptor = self._descriptor, descriptor
         if former is not None:
             MACHINE.files.close(former)
+
+
+def _open(path: str) -> int:
+    """Open a file, if possible also for writing, which NFS requires for an exclusive lock."""
+    try:
+        return MACHINE.files.open(path, os.O_RDWR | os.O_CLOEXEC)
+    except OSError:
+        return MACHINE.files.open(path, os.O_RDONLY | os.O_CLOEXEC)
+
+
+def _is_locked(path: str) -> bool:
+    """Return whether a server that starts now would be refused its shared lock."""
+    descriptor = _open(path)
+    try:
+        return not _lock(descriptor, is_shared=True)
+    finally:
+        MACHINE.files.close(descriptor)
 
 
 def _lock(descriptor: int, *, is_shared: bool) -> bool:

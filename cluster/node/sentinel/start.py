@@ -46,7 +46,7 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
     loop = MACHINE.loop  # This imports a module, and an upgrade may remove the program's files after the start.
     engine = SentinelEngine(SentinelState(), MACHINE.process.new_random(), clock.monotonic_ms())
     try:
-        configuration.load(engine, config, has_image_defaults=options.has_image_defaults)
+        configuration.load(engine, config)
     except ConfigError as failure:
         print(failure, file=sys.stderr)
         return 1

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
+import fcntl
 import os
 import random
 from collections.abc import Callable, Iterator
@@ -13,7 +13,7 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.machine import MACHINE
-from cluster.node.config.command_line import LaunchOptions
+from cluster.node.config.command_line import LaunchOptions, parse_command_line
 from cluster.node.config.live import Config
 from cluster.node.sentinel import configuration
 from cluster.sentinel.engine import SentinelEngine
@@ -58,9 +58,9 @@ def mounted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MACHINE.files, "rename", failing(errno.EBUSY))
 
 
-def state_of(config: Config, *, has_image_defaults: bool = False) -> SentinelState:
+def state_of(config: Config) -> SentinelState:
     engine = SentinelEngine(SentinelState(), random.Random(0), 0)
-    configuration.load(engine, config, has_image_defaults=has_image_defaults)
+    configuration.load(engine, config)
     engine.started(0)
     return engine.state
 
@@ -82,15 +82,14 @@ def test_a_sentinel_with_a_mounted_file_of_its_own_saves_and_keeps_its_id(start:
 
 
 @pytest.mark.usefixtures("mounted")
-@pytest.mark.parametrize(("is_in_image", "word"), [(True, "yes"), (True, "no"), (False, "yes")])
-def test_resolve_hostnames_keeps_a_mounted_file_unchanged_only_in_the_image(start, file, is_in_image, word) -> None:
-    text = f"{file.read_text()}sentinel resolve-hostnames {word}\n"
-    file.write_text(text)
-    config = start()
-    state_of(config, has_image_defaults=is_in_image)
-    with contextlib.suppress(CommandError):
+@pytest.mark.parametrize("program", ["redis-server", "redis-sentinel"])
+def test_the_image_never_overwrites_a_mounted_file(file: Path, monkeypatch: pytest.MonkeyPatch, program: str) -> None:
+    monkeypatch.setenv("HASHSLOT_IMAGE", "redis")
+    file.write_text(text := "logfile /dev/null\n")
+    config = Config.load(parse_command_line([program, str(file)]))
+    with pytest.raises(CommandError, match="Rewriting config file: Device or resource busy"):
         config.rewrite()
-    assert (file.read_text() == text) is (is_in_image and word == "yes")
+    assert file.read_text() == text
 
 
 @pytest.mark.usefixtures("mounted")
@@ -130,8 +129,26 @@ def test_a_file_that_an_editor_has_replaced_is_still_found_shared(start: Start, 
 
 
 @pytest.mark.usefixtures("mounted")
-def test_a_file_system_without_locks_counts_as_not_shared(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(MACHINE.files, "lock", failing(errno.ENOLCK))
+@pytest.mark.parametrize("flock", [failing(errno.ENOLCK), lambda *_: None], ids=["fails", "excludes nobody"])
+def test_a_mounted_file_is_not_overwritten_without_working_locks(start, file, monkeypatch, flock) -> None:
+    monkeypatch.setattr(fcntl, "flock", flock)
+    before = file.read_text()
+    with pytest.raises(CommandError, match="no working locks"):
+        start().rewrite()
+    assert file.read_text() == before
+
+
+def test_a_sentinel_without_working_locks_replaces_its_file_and_keeps_its_id(start: Start, monkeypatch) -> None:
+    monkeypatch.setattr(fcntl, "flock", failing(errno.ENOLCK))
     config = start()
     config.rewrite()
     assert state_of(config).my_id == SAVED_ID
+
+
+def test_a_shared_file_is_found_on_nfs_where_an_exclusive_lock_needs_write_access(start: Start, monkeypatch) -> None:
+    def flock(descriptor: int, operation: int, real=fcntl.flock) -> None:
+        is_read_only = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDONLY
+        (failing(errno.EBADF) if operation & fcntl.LOCK_EX and is_read_only else real)(descriptor, operation)
+
+    monkeypatch.setattr(fcntl, "flock", flock)
+    assert state_of(start()).my_id != state_of(start()).my_id
