@@ -119,7 +119,7 @@ def test_protected_mode_refuses_only_public_addresses_until_there_is_a_password(
     assert refused(bench) == PUBLIC
     refusal = refusal_for_remote(bench.server, PUBLIC[0]) or b""
     assert refusal.startswith(b"DENIED ")
-    assert b"--requirepass" in refusal
+    assert b"--requirepass" in refusal and b"127.0.0.1:6379:6379" in refusal
     bench.server.config.set([(b"requirepass", b"secret")])
     assert refused(bench) == []
 
