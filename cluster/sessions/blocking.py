@@ -392,7 +392,7 @@ class BlockingTable:
         XREAD of several streams waits until the slot has moved, because it would get TRYAGAIN until then. Clients that
         wait for a list or a sorted set do so too: their keys do not exist, so none of them moves.
         """
-        if cluster.owners[slot] is cluster.myself and slot not in cluster.migrating:
+        if slot in cluster.importing or (cluster.owners[slot] is cluster.myself and slot not in cluster.migrating):
             return
         for waiter in list(self.waiters.get((index, key)) or ()):
             if waiter.kind == "stream" and (waiter.if_gone is not None or len(waiter.keys) == 1):

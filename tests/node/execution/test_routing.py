@@ -107,6 +107,22 @@ def test_a_group_reader_hears_of_a_deletion_only_from_the_owner_of_the_slot(
     assert client.read().startswith(expected)
 
 
+def test_xread_stays_blocked_on_an_importing_node_when_its_stream_is_deleted(
+    bench: ServerHarness, state: ClusterState, client: HarnessClient
+) -> None:
+    state.assign_slot(SLOT, state.nodes[OTHER])
+    state.set_importing(SLOT, state.nodes[OTHER])
+    waiter = bench.connect()
+    client.pipeline(("ASKING",), ("XADD", "b", "1-1", "f", "old"))
+    assert waiter.pipeline(("ASKING",), ("XREAD", "BLOCK", 0, "STREAMS", "b", "$")) == b"+OK\r\n"
+
+    client.pipeline(("ASKING",), ("DEL", "b"))
+    assert waiter.read() == b""
+
+    client.pipeline(("ASKING",), ("XADD", "b", "2-1", "f", "new"))
+    assert b"new" in waiter.read()
+
+
 def test_no_client_is_sent_to_a_node_without_an_address(state: ClusterState, client: HarnessClient) -> None:
     master, replica = state.nodes[OTHER], Node("c" * 40, NodeFlags.SLAVE | NodeFlags.NOADDR, repl_offset=1)
     state.add_node(replica)
