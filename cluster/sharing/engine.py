@@ -5,7 +5,8 @@ with its versions. A's next request then carries the records that B lacks, and a
 requests are repeated, and nodes that agree send nothing more.
 
 A node may have missed changes (it was *away*) after a start, after a stall, or if it hears a peer again while it
-reaches no majority. It then catches up with the reachable peers while its clients wait.
+reaches no majority. It then catches up with the reachable peers while its clients wait. After a stall, a majority
+is enough: the node has lost nothing, so it or one of that majority has each acknowledged change.
 
 Some kinds need no directive to be shared. Their engine also *invites* the peers that do not share them yet: it sends
 them a request, on which they start sharing. Redis nodes never answer.
@@ -73,6 +74,7 @@ class SharingEngine:
         self.peers: dict[str, Peer] = {}
         self.away_ms = 0
         """The time since which this node catches up; 0: it has done so."""
+        self._has_only_stalled = False
         self.has_caught_up = False
         """True after this process has caught up with at least one peer."""
         self.lines: Mapping[bytes, bool] | None = None
@@ -219,8 +221,9 @@ class SharingEngine:
         heard = sum(not node.is_myself and not _is_down(node) and self._peer(node).heard_ms > 0 for node in nodes)
         return self._state.health is ClusterHealth.FAIL or 2 * (heard + 1) <= len(nodes)
 
-    def catch_up(self, now_ms: int) -> None:
+    def catch_up(self, now_ms: int, *, has_stalled: bool = False) -> None:
         """Begin to compare the records with all peers, because this node may have missed a change."""
+        self._has_only_stalled = has_stalled and (self._has_only_stalled or not self.away_ms)
         self.away_ms = now_ms
 
     def receive(self, node: Node, link: Link, message: SharingMessage) -> list[bytes]:
@@ -264,6 +267,8 @@ class SharingEngine:
 
     def awaited(self, now_ms: int) -> list[Node]:
         """Return the peers for which this node waits while it catches up."""
+        if self._has_only_stalled and self._has_copied_majority():
+            return []
         waited_ms = now_ms - self.away_ms
         return [
             node
@@ -273,6 +278,15 @@ class SharingEngine:
             and (node.data_received_ms >= self.away_ms or (waited_ms < UNRESPONSIVE_PEER_MS and not _is_down(node)))
             and not self._has_nothing_to_send(node, peer)
         ]
+
+    def _has_copied_majority(self) -> bool:
+        """Return whether this node has the present records of most masters with slots, and of most nodes.
+
+        Masters alone would not do: this node may be the only one that it knows, although a replica has replaced it.
+        """
+        copied = {self._state.myself, *(node for node, peer in self._sharing_peers() if peer.copied_ms >= self.away_ms)}
+        votes = [node in copied for node in self._state.nodes.values() if node.slot_count]
+        return 2 * sum(votes) > len(votes) and 2 * len(copied) > len(self._state.nodes)
 
     def _has_nothing_to_send(self, node: Node, peer: Peer) -> bool:
         """Return whether a peer has exited, or is shutting down with the records that this node has.

@@ -44,3 +44,33 @@ def test_catching_up_after_a_handover_does_not_wait_for_a_master_that_has_exited
 
     is_awaited = news == "none" or (news != "port refuses" and not is_stopping)
     assert sharing.awaited(bench.now_ms + UNRESPONSIVE_PEER_MS) == ([former] if is_awaited else [])
+
+
+@pytest.mark.parametrize(
+    ("has_stalled", "answering", "is_over"),
+    [
+        ([True], "abcd", True),
+        ([True], "acd", True),  # A master is unresponsive.
+        ([True], "cde", False),  # The two other masters may have acknowledged a change.
+        ([True], "ab", False),
+        ([False], "abcd", False),  # After a start or a promotion, this node's own records prove nothing.
+        ([False, True], "abcd", False),
+    ],
+)
+def test_a_majority_ends_the_wait_for_unresponsive_peers_only_after_a_stall(
+    has_stalled: list[bool], answering: str, is_over: bool
+) -> None:
+    bench = EngineHarness()
+    bench.state.assign_slot(0, bench.myself)
+    peers = {"a": bench.peer("a", slots=[1]), "b": bench.peer("b", slots=[2])}
+    peers |= {
+        letter: bench.peer(letter, of=one) for letter, one in zip("cde", [bench.myself, *peers.values()], strict=True)
+    }
+    sharing = SharingEngine(bench.engine.state)
+    for each in has_stalled:
+        sharing.catch_up(bench.now_ms, has_stalled=each)
+
+    for peer in map(peers.get, answering):
+        sharing.receive(peer, bench.link_to(peer), SharingMessage(True, bench.now_ms, 0, sharing.records.digest))
+
+    assert sharing.awaited(bench.now_ms) == [peers[one] for one in peers if one not in answering and not is_over]

@@ -387,7 +387,7 @@ class Sharing:
         """Detect a process stall. Call this before clients are served."""
         if self._alive_ms:
             if now_ms - self._alive_ms >= self._pause_ms:
-                self._catch_up(now_ms)
+                self._catch_up(now_ms, has_stalled=True)
             self._alive_ms = now_ms
 
     def hold_if_overdue(self) -> None:
@@ -400,9 +400,9 @@ class Sharing:
             self._hold_requests()
             self._step_soon()
 
-    def _catch_up(self, now_ms: int) -> None:
+    def _catch_up(self, now_ms: int, *, has_stalled: bool = False) -> None:
         for kind in self.kinds.values():
-            kind.engine.catch_up(now_ms)
+            kind.engine.catch_up(now_ms, has_stalled=has_stalled)
         self._hold_requests()
         self._step_soon()
 
