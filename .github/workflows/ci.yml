@@ -27,7 +27,7 @@ jobs:
     steps:
       - name: Install git, so that the checkout has its history
         run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git ca-certificates
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -39,10 +39,10 @@ jobs:
     continue-on-error: true # Remove this when the job has passed once.
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       # Under CI=true a skipped test is an error, and macOS skips the tests that need Linux.

@@ -23,7 +23,7 @@ jobs:
     runs-on: ubuntu-24.04
     container: {image: "python:${{ matrix.python }}-bookworm", options: --init}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Compare the tag with the version
@@ -31,30 +31,35 @@ jobs:
         run: test "$GITHUB_REF_NAME" = "v$(python -c 'import cluster; print(cluster.__version__)')"
       - run: make dist PYTHON=/usr/local/bin/python REPOSITORY_URL="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
         env: {TARGETS: "${{ matrix.targets }}"}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: "dist-${{ matrix.python }}", path: "dist/${{ matrix.files }}"}
 
   images:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - {architecture: amd64, runner: ubuntu-24.04}
+          - {architecture: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - run: make images
       - name: Save the images. Those built on stand-ins have no version tag, and fail here
         run: |
           version=$(python3 -c 'import cluster; print(cluster.__version__)')
-          docker save --output images.tar {hashslot,hashslot-redis,hashslot-test-cluster}:"$version"
-      - uses: actions/upload-artifact@v4
-        with: {name: images, path: images.tar}
+          docker save --output ${{ matrix.architecture }}.tar {hashslot,hashslot-redis,hashslot-test-cluster}:"$version"
+      - uses: actions/upload-artifact@v7
+        with: {name: "images-${{ matrix.architecture }}", path: "${{ matrix.architecture }}.tar"}
 
   manual:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - run: sudo .ci/install-packages libjs-lunr
       - run: make docs
-      - uses: actions/upload-pages-artifact@v4
+      - uses: actions/upload-pages-artifact@v5
         with: {path: build/site}
 
   # The jobs from here on publish. PyPI never accepts a version twice, so it follows the images.
@@ -64,18 +69,22 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: {packages: write}
     steps:
-      - uses: actions/download-artifact@v5
-        with: {name: images}
+      - uses: actions/download-artifact@v8
+        with: {pattern: images-*, merge-multiple: true}
       - env: {TOKEN: "${{ github.token }}"}
         run: |
-          docker load --input images.tar
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          version=${GITHUB_REF_NAME#v}
-          for image in hashslot hashslot-redis hashslot-test-cluster; do
-            for tag in "$version" latest; do
-              docker tag "$image:$version" "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/$image:$tag"
-              docker push "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/$image:$tag"
+          version=${GITHUB_REF_NAME#v} registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}
+          images=(hashslot hashslot-redis hashslot-test-cluster)
+          for architecture in amd64 arm64; do
+            docker load --input "$architecture.tar"
+            for image in "${images[@]}"; do
+              docker tag "$image:$version" "$registry/$image:$version-$architecture"
+              docker push "$registry/$image:$version-$architecture"
             done
+          done
+          for image in "${images[@]/#/$registry/}"; do
+            docker buildx imagetools create --tag "$image:$version" --tag "$image:latest" "$image:$version"-{amd64,arm64}
           done
 
   pypi:
@@ -87,7 +96,7 @@ jobs:
     environment: pypi-${{ matrix.project }} # PyPI lets one environment of a workflow create only one project.
     permissions: {id-token: write}
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: {pattern: dist-*, merge-multiple: true, path: all}
       - run: mkdir dist && mv all/${{ matrix.project }}-* dist
       - uses: pypa/gh-action-pypi-publish@release/v1
@@ -98,4 +107,4 @@ jobs:
     environment: github-pages
     permissions: {pages: write, id-token: write}
     steps:
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@v5

@@ -15,7 +15,7 @@ jobs:
     outputs:
       steps: ${{ steps.list.outputs.steps }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
@@ -30,6 +30,7 @@ jobs:
       fail-fast: false
       matrix:
         step: ${{ fromJSON(needs.list.outputs.steps) }}
+        exclude: [{step: containers}]
     runs-on: ubuntu-24.04
     timeout-minutes: 75
     container:
@@ -42,7 +43,7 @@ jobs:
     steps:
       - name: Install git, so that the checkout has its history
         run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git ca-certificates
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -52,7 +53,7 @@ jobs:
         run: .ci/install-packages python3-dev
       - name: Install Node.js
         if: matrix.step == 'clients-npm'
-        uses: actions/setup-node@v5
+        uses: actions/setup-node@v7
         with:
           node-version: 20
       - run: .ci/install-tools
@@ -60,7 +61,17 @@ jobs:
         env:
           STEP: ${{ matrix.step }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.step }}
           path: build/release/*.log
+
+  containers: # This step needs the runner's Docker engine and its network, which a job in a container lacks.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 75
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: sudo .ci/install-packages iproute2 python3-venv redis-tools
+      - run: sudo make test-containers PYTHON=/usr/bin/python3

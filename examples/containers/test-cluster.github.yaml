@@ -17,5 +17,5 @@ jobs:
       REDIS_URL: redis://:only-for-tests@127.0.0.1:7000
       HASHSLOT_CONTROL_URL: redis://:only-for-tests@127.0.0.1:7100
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: npm ci && npm test
