@@ -23,8 +23,11 @@ COPY --from=build /installed/usr/local /usr/local
 
 # With --target redis: the image hashslot-redis, which replaces the official image redis.
 FROM installed AS redis
-COPY examples/containers/docker-entrypoint.sh /usr/local/bin/
-RUN cd /usr/local/bin && chmod 755 docker-entrypoint.sh \
+RUN apt-get update && apt-get install -y --no-install-recommends gosu && rm -rf /var/lib/apt/lists/*
+# Health checks and start scripts expect the programs where the official image has them.
+COPY examples/containers/docker-entrypoint.sh examples/containers/redis-cli /usr/local/bin/
+RUN cd /usr/local/bin && chmod 755 docker-entrypoint.sh redis-cli \
+    && ln -s /usr/sbin/gosu /usr/bin/redis-benchmark /usr/bin/redis-check-aof /usr/bin/redis-check-rdb . \
     && ln -s redis-cluster-node redis-server && ln -s redis-cluster-node redis-sentinel
 # Under those two names, the node then has this image's defaults.
 ENV HASHSLOT_IMAGE=redis
@@ -40,7 +43,7 @@ USER 999:999
 COPY --chown=999:999 examples/containers/test-cluster.sh /
 COPY --chown=999:999 examples/containers/test-cluster.py /
 EXPOSE 7000-7005 7100
-# The control port opens when the cluster is ready, and stays open whatever faults a test injects.
+# The control port opens when the cluster is ready or waits for its announcement, and stays open through all faults.
 HEALTHCHECK --interval=3s --start-period=2m CMD ["bash", "-c", ": </dev/tcp/127.0.0.1/7100"]
 CMD ["sh", "/test-cluster.sh"]
 

@@ -1,6 +1,7 @@
-"""The parts of test-cluster.sh that talk to the control port.
+"""The parts of test-cluster.sh that need sockets.
 
 logs                    print the nodes' logs until DOWN, which thereby stops the container
+wait FILE PORT...       listen on the ports in place of the cluster, until the file exists
 announce FILE ADDRESS   pass the published ports to the waiting script, and wait until the cluster is ready
 """
 
@@ -20,6 +21,7 @@ from hashslot.server import LOG_FILE
 
 CONTROL_PORT = ("127.0.0.1", 7100)
 POLL_S = 0.1
+NOT_STARTED = b"-ERR The cluster starts when its ports are announced; see /test-cluster.sh\r\n"
 
 
 class Log:
@@ -57,9 +59,21 @@ def print_logs() -> None:
                 log.print_new_lines()
 
 
+def hold_ports(path: Path, ports: list[int]) -> None:
+    if path.exists():
+        return
+    listeners = [socket.create_server(("", port)) for port in ports]
+    while not path.exists():
+        for listener in select.select(listeners, [], [], POLL_S)[0]:
+            with contextlib.suppress(OSError), listener.accept()[0] as client:
+                client.sendall(NOT_STARTED)
+
+
 def is_ready() -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(CONTROL_PORT) == 0
+    with contextlib.suppress(OSError), socket.create_connection(CONTROL_PORT) as control:
+        control.sendall(resp.pack([b"PING"]))
+        return control.recv(len(NOT_STARTED)) not in (b"", NOT_STARTED)
+    return False
 
 
 def announce(path: Path, address: str) -> None:
@@ -76,6 +90,8 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["logs"]:
             print_logs()
+        case ["wait", file, *ports]:
+            hold_ports(Path(file), list(map(int, ports)))
         case ["announce", file, address]:
             announce(Path(file), address)
         case _:

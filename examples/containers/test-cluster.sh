@@ -4,7 +4,7 @@
 #   HASHSLOT_ANNOUNCE   the name or address under which clients reach the container, or "later". It must be set
 #
 # A container cannot see the numbers under which its ports are published. If they differ, as with Testcontainers, set
-# HASHSLOT_ANNOUNCE=later. No port then opens until this command names the published port of each node:
+# HASHSLOT_ANNOUNCE=later. The ports then open, but answer with an error until this command names those of the nodes:
 #   docker exec CONTAINER sh /test-cluster.sh announce localhost 32768 32769 32770 32771 32772 32773
 # It returns when the cluster is ready, and must be repeated after each start of the container.
 #
@@ -21,9 +21,9 @@ ignore() { echo "[WARNING] The variable $1 is ignored: $2." >&2; }
 case $first_port$masters$replicas in
 *[!0-9]*) fail "INITIAL_PORT, MASTERS and SLAVES_PER_MASTER must be numbers." ;;
 esac
+nodes=$((masters * (replicas + 1)))
 
 if [ $# -gt 0 ]; then
-    nodes=$((masters * (replicas + 1)))
     [ "$1" = announce ] && [ $# -eq $((nodes + 2)) ] || fail "Give announce, a host, and the ports of the $nodes nodes."
     [ "$announce" = later ] || fail "The container was not started with HASHSLOT_ANNOUNCE=later."
     host=$2
@@ -61,7 +61,9 @@ esac
 if [ "$announce" = later ]; then
     echo "Waiting for the published ports. /test-cluster.sh describes the command that announces them."
     trap 'exit 143' TERM INT # Process 1 ignores the signals that it does not handle.
-    until [ -e "$announcement" ]; do sleep 0.1; done
+    # Testcontainers for Java and Node.js tell the published ports only when all exposed ports listen.
+    python "$helper" wait "$announcement" 7100 $(seq "$first_port" $((first_port + nodes - 1))) &
+    wait $!
     announce=$(cat "$announcement")
     rm "$announcement" # After a restart of the container, these ports may belong to another one.
 else
