@@ -261,7 +261,8 @@ def _peak_resident_bytes() -> int:
 def memory_limit_bytes(root: str = "") -> int:
     """Return the lowest memory limit of this process's control group and its ancestors, or 0; see cgroups(7).
 
-    A container may see the host's name of its group, although that group is mounted as the top directory.
+    A container may see the host's name of its group, although that group is mounted as the top directory. It
+    then sees no ancestor, but with version 1 of cgroups, ``memory.stat`` has their limit.
     """
     limits = []
     for line in (read_setting(f"{root}/proc/self/cgroup") or "").splitlines():
@@ -270,7 +271,11 @@ def memory_limit_bytes(root: str = "") -> int:
             top, name = ("/memory", "memory.limit_in_bytes") if controllers else ("", "memory.max")
             parts = group.rstrip("/").split("/")
             for count in range(1, len(parts) + 1):
-                limits.append(read_setting(f"{root}/sys/fs/cgroup{top}{'/'.join(parts[:count])}/{name}") or "")
+                directory = f"{root}/sys/fs/cgroup{top}{'/'.join(parts[:count])}"
+                limits.append(read_setting(f"{directory}/{name}") or "")
+                if controllers:
+                    statistics = read_setting(f"{directory}/memory.stat") or ""
+                    limits += statistics.partition("hierarchical_memory_limit ")[2].split()[:1]
     return min((int(text) for text in limits if text.isdecimal()), default=0)
 
 

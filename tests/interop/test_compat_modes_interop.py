@@ -126,7 +126,7 @@ def test_directives_take_the_same_values(pair: Pair) -> None:
 def test_info_has_the_same_fields_but_for_the_documented_ones(pair: Pair) -> None:
     pair.begin()
     ours, theirs = map(parse_info, both(pair, "INFO"))
-    optional = {"module", "hashslot_memory_limit", "hashslot_memory_for_save"}
+    optional = {"module", "hashslot_memory_limit", "hashslot_memory_for_save", "hashslot_safe_maxmemory"}
     assert ours.keys() - theirs.keys() - optional == {"hashslot_version", "hashslot_build", "python_version"}
     assert [name for name in theirs if name not in ours and not is_documented(name)] == []
     ours, theirs = map(as_dict, both(pair, "MEMORY", "STATS"))

@@ -315,7 +315,8 @@ def test_names_of_all_commands_are_names_in_redis(talking: list[RawConnection]) 
 # INFO -----------------------------------------------------------------------------------------------------------
 
 OUR_OWN_FIELDS = {"hashslot_build", "hashslot_version", "python_version", "module"}
-OUR_OWN_FIELDS |= {"hashslot_memory_limit", "hashslot_memory_for_save"}  # Only under a memory limit.
+# Only under a memory limit:
+OUR_OWN_FIELDS |= {"hashslot_memory_limit", "hashslot_memory_for_save", "hashslot_safe_maxmemory"}
 SECTIONS = ("server", "clients", "memory", "persistence", "stats", "replication", "cpu", "modules", "cluster")
 
 

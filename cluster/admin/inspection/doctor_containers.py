@@ -30,9 +30,11 @@ def memory_limits(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     for report in reports:
         limit_bytes, needed_bytes = report.number("hashslot_memory_limit"), report.number("hashslot_memory_for_save")
         if 0 < limit_bytes < needed_bytes:
+            safe_mib = report.number("hashslot_safe_maxmemory") >> 20
             yield Finding(
                 Severity.WARNING,
                 f"{report.node.address} has a memory limit of {limit_bytes >> 20} MB, "
                 f"but a save or full sync can need {needed_bytes >> 20} MB",
-                "raise the limit of its container or service, or lower maxmemory: a save can double the data",
+                "a save or fragmentation can double the data, so raise the limit of its container or service"
+                + (f", or set maxmemory to at most {safe_mib}mb" if safe_mib else ""),
             )

@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from cluster.admin.inspection.doctor import examine
-from cluster.admin.inspection.doctor_containers import changed_addresses
+from cluster.admin.inspection.doctor_containers import changed_addresses, memory_limits
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics
 from tests.admin.inspection.test_doctor import facts_of, healthy, texts, with_info
 
@@ -34,3 +34,10 @@ def test_a_memory_limit_without_room_for_a_save_is_a_warning(needed_mib: int, co
     first = with_info(first, f"hashslot_memory_limit:{100 << 20}", f"hashslot_memory_for_save:{needed_mib << 20}")
     warning = "WARNING: 10.0.0.1:7000 has a memory limit of 100 MB, but a save or full sync can need 150 MB"
     assert texts(examine([first, *others])) == [warning] * count
+
+
+def test_the_warning_about_a_memory_limit_names_the_largest_safe_maxmemory() -> None:
+    fields = {"memory_limit": 100, "memory_for_save": 150, "safe_maxmemory": 34}
+    report = with_info(facts_of(healthy())[0], *(f"hashslot_{name}:{mib << 20}" for name, mib in fields.items()))
+    (finding,) = memory_limits([report])
+    assert "set maxmemory to at most 34mb" in repr(finding)
