@@ -65,7 +65,7 @@ def select(client: Session, argv: list[bytes]) -> bytes:
     if not 0 <= index < len(databases):
         raise CommandError(errors.DB_INDEX_OUT_OF_RANGE)
     check_plain_database(client, index)
-    client.db, client.knows_databases = databases[index], True
+    client.db, client.listed_database = databases[index], None
     return OK
 
 

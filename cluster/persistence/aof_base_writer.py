@@ -37,7 +37,7 @@ from cluster.native.table import PackedValue
 from cluster.persistence.added_types import added_type_of
 from cluster.persistence.dump_payload import dump
 from cluster.persistence.snapshot import Log, SnapshotOptions, SyncingFile, delay_save, write_snapshot
-from cluster.slots.ledger import entry_command
+from cluster.slots.ledger import line_command
 
 ITEMS_PER_COMMAND: Final = 64
 CHUNK_BYTES: Final = 1 << 16
@@ -171,8 +171,8 @@ def write_commands(
     """Write the data set as commands, with an annotation of the time at the beginning if one is given."""
     if timestamp_unix_s is not None:
         write(b"#TS:%d\r\n" % timestamp_unix_s)
-    for entry in options.ledger:
-        write(_encode(tuple(entry_command(entry))))
+    for line in options.ledger:
+        write(_encode(tuple(line_command(line))))
     for words in options.indexes:  # Before the keys, so that SKIPINITIALSCAN skips none.
         write(_encode(tuple(words)))
     for source in options.functions:

@@ -28,7 +28,6 @@ from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildR
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, saved_use, write_snapshot
 from cluster.replication.server_view import SaveInfo
 from cluster.settings import Settings
-from cluster.slots.ledger import Entry
 
 BGSAVE_RETRY_DELAY_S: Final = 5
 """The time after a failed snapshot before a save point starts the next one."""
@@ -55,7 +54,7 @@ class SnapshotScheduler:
     """Returns the replication histories from which the data comes, or nothing."""
     history_within_a_write: Callable[[], str] = str
     """The same while a write is running that the stream does not have yet."""
-    ledger: Callable[[], Sequence[Entry]] = tuple
+    ledger: Callable[[], Sequence[str]] = tuple
     """Returns the entries about atomic slot migrations, which are part of every snapshot."""
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
     """Returns the commands that create the search indexes, which are part of every snapshot."""

@@ -41,7 +41,6 @@ from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import RdbWriter
 from cluster.persistence.slot_parts import parts_of_slots
 from cluster.settings import Settings
-from cluster.slots.ledger import Entry, format_entry
 
 if TYPE_CHECKING:
     from cluster.replication.server_view import SaveInfo
@@ -84,7 +83,7 @@ class SnapshotOptions:
     """The position in a durable shard."""
     repl_history: str = ""
     """The replication histories from which the data comes (replication/history.py)."""
-    ledger: Sequence[Entry] = ()
+    ledger: Sequence[str] = ()
     """The atomic slot migrations that the shard knows."""
     indexes: Sequence[Sequence[bytes]] = ()
     """The commands that create the search indexes and their aliases."""
@@ -163,7 +162,7 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
     if options.repl_history and options.include_keys:
         yield HISTORY_FIELD, options.repl_history.encode()
     if options.ledger and options.include_keys:
-        yield LEDGER_FIELD, "\n".join(map(format_entry, options.ledger)).encode()
+        yield LEDGER_FIELD, "\n".join(options.ledger).encode()
     if options.indexes and options.include_keys:
         yield INDEXES_FIELD, encode_indexes(options.indexes)
     yield b"aof-base", b"%d" % options.is_aof_base

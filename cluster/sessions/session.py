@@ -174,11 +174,11 @@ class Session:
         "is_monitor",
         "is_plain",
         "is_script",
-        "knows_databases",
         "last_active_ms",
         "last_command",
         "lib_name",
         "lib_version",
+        "listed_database",
         "local_address",
         "must_queue_output",
         "name",
@@ -284,8 +284,11 @@ class Session:
         self.commands_run = 0
         self.is_durable = False
         """True after CLIENT DURABLE ON."""
-        self.knows_databases = False
-        """True after SELECT or CONFIG GET cluster-databases, which a tool sends if it can migrate all databases."""
+        self.listed_database: int | None = 0
+        """The database whose keys CLUSTER GETKEYSINSLOT has listed, and from which MIGRATE therefore moves them.
+
+        None after SELECT or CONFIG GET cluster-databases, which a tool sends if it migrates each database itself.
+        """
         self.is_durable_once = False
         """True if the replies of this event-loop iteration are treated like those of a durable client."""
         self.shows_data = False

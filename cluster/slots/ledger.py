@@ -129,9 +129,9 @@ def format_entry(entry: Entry) -> str:
     return " ".join([*words, quote(entry.message), str(entry.epoch)])
 
 
-def entry_command(entry: Entry) -> list[bytes]:
-    """Return the command that carries the entry in the stream and in the append-only file."""
-    return [b"PING", ENTRY_PREFIX + format_entry(entry).encode()]
+def line_command(line: str) -> list[bytes]:
+    """Return the command that carries a line, such as an entry, in the stream and in the append-only file."""
+    return [b"PING", ENTRY_PREFIX + line.encode()]
 
 
 def parse_entry(text: str) -> Entry:

@@ -8,56 +8,163 @@ from cluster.errors import CommandError
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.story import perform
 from cluster.simulation.world import World
-from tests.support.simulated_clusters import given_cluster
 
 pytestmark = pytest.mark.ci
 
 SLOT = 10
-KEY = tag_of(SLOT) + b"key"
+KEY = tag_of(SLOT) + b"key \xff\n"
+CHANGES = {
+    "restart from a snapshot": ({"appendonly": False, "save": "3600 1"}, "stop node0; start node0"),
+    "restart from the AOF": ({"appendonly": True}, "kill node0; start node0"),
+    "restart from a rewritten AOF": (
+        {"appendonly": True, "aof_use_rdb_preamble": False},
+        "send node0 BGREWRITEAOF; wait 300; kill node0; start node0",
+    ),
+    "failover": ({"appendonly": False}, "kill node0; send node3 CLUSTER FAILOVER TAKEOVER"),
+    "failover and restart": (
+        {"appendonly": True},
+        "kill node0; send node3 CLUSTER FAILOVER TAKEOVER; wait 50; kill node3; start node3",
+    ),
+}
 
 
-def open_slot(database: int = 0) -> tuple[World, Node, Node]:
-    world = given_cluster(2, 0, appendonly=False, cluster_databases=2, cluster_node_timeout=15000)
-    source, target = world.nodes
+def open_slot(shards: str = "1 1", **settings: int | bool | str) -> tuple[World, Node, Node]:
+    world = World(1, cluster_databases=3, **settings)
+    perform(world, f"cluster {shards}")
+    source, target = world.nodes[:2]
     source.command("SET", KEY, "old")
-    if database:
-        source.command("MOVE", KEY, database)
     target.command("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.node_id, wait_ms=100)
     source.command("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.node_id, wait_ms=100)
     return world, source, target
 
 
-def fix(world: World, node: Node) -> None:
-    world.cli.start("fix", contact(node), "--yes")
-    assert world.cli.wait(10_000) == 0, world.cli.lines
-
-
-@pytest.mark.parametrize("in_script", [False, True])
-def test_key_deleted_after_a_migrate_timeout_does_not_return_from_the_target(in_script: bool) -> None:
-    world, source, target = open_slot()
-    migrate = ("MIGRATE", target.ip, PORT, KEY, 0, 100)
-    script = ("EVAL", "return redis.call(unpack(ARGV))", 1, KEY) if in_script else ()
+def time_out(world: World, source: Node, target: Node, *script: bytes | str | int) -> None:
+    """Let the target store the key after the source has given up."""
     target.stop()
     with pytest.raises(CommandError, match="IOERR"):
-        source.command(*script, *migrate, wait_ms=500)
+        source.command(*script, "MIGRATE", target.ip, PORT, KEY, 0, 100, wait_ms=500)
     target.resume()
     world.run_until(lambda: target.command("CLUSTER", "COUNTKEYSINSLOT", SLOT) == 1)
+
+
+def change_master(world: World, steps: str) -> Node:
+    """Return the node that serves the slot after these steps."""
+    perform(world, f"wait 50; {steps}; expect-service {SLOT} 8000")
+    return next(node for node in world.nodes if node.serves(SLOT))
+
+
+def value_after_fix(world: World, target: Node) -> bytes | None:
+    world.cli.start("fix", contact(target), "--yes")
+    assert world.cli.wait(20_000) == 0, world.cli.lines
+    assert target.serves(SLOT)
+    return target.command("GET", KEY)
+
+
+@pytest.mark.parametrize("script", [(), ("EVAL", "return redis.call(unpack(ARGV))", 1, KEY)], ids=["plain", "script"])
+def test_key_deleted_after_a_migrate_timeout_does_not_return_from_the_target(script: tuple[str, ...]) -> None:
+    world, source, target = open_slot()
+    time_out(world, source, target, *script)
 
     assert source.command("DEL", KEY) == 1
 
     assert source.command("GET", KEY) is None
     assert source.command("CLUSTER", "GETKEYSINSLOT", SLOT, 10) == [KEY]
-    fix(world, source)
-    assert target.serves(SLOT) and target.command("GET", KEY) is None
+    assert value_after_fix(world, target) is None
 
 
-def test_getkeysinslot_stops_a_tool_that_would_migrate_only_database_0() -> None:
-    world, source, target = open_slot(database=1)
+def test_key_that_gets_an_expiry_after_a_migrate_timeout_does_not_return_from_the_target() -> None:
+    world, source, target = open_slot()
+    time_out(world, source, target)
 
-    with pytest.raises(CommandError, match="has keys in database 1"):
+    source.command("PEXPIRE", KEY, 10)
+    world.run(300)
+
+    assert value_after_fix(world, target) is None
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("is_deleted_first", [True, False])
+def test_key_deleted_after_a_migrate_timeout_stays_deleted_if_the_source_changes(
+    change: str, is_deleted_first: bool
+) -> None:
+    settings, steps = CHANGES[change]
+    world, source, target = open_slot("2 1 1" if "failover" in change else "1 1 1", **settings)
+    time_out(world, source, target)
+    if is_deleted_first:
+        source.command("DEL", KEY)
+
+    source = change_master(world, steps)
+
+    assert source.command("DEL", KEY) == (0 if is_deleted_first else 1)
+    assert source.command("GET", KEY) is None
+    assert value_after_fix(world, target) is None
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_key_in_doubt_that_a_later_migrate_has_moved_survives_a_change_of_the_source(change: str) -> None:
+    settings, steps = CHANGES[change]
+    world, source, target = open_slot("2 1 1" if "failover" in change else "1 1 1", **settings)
+    time_out(world, source, target)
+    source.command("SET", KEY, "new")
+    assert source.command("MIGRATE", target.ip, PORT, KEY, 0, 100, "REPLACE", wait_ms=500) == b"OK"
+
+    source = change_master(world, steps)
+
+    with pytest.raises(CommandError, match="ASK"):
+        source.command("GET", KEY)
+    assert value_after_fix(world, target) == b"new"
+
+
+def test_key_deleted_in_a_migration_without_failures_gets_ask_as_in_redis() -> None:
+    _, source, _ = open_slot()
+
+    source.command("DEL", KEY)
+
+    with pytest.raises(CommandError, match="ASK"):
+        source.command("GET", KEY)
+    assert source.command("CLUSTER", "GETKEYSINSLOT", SLOT, 10) == []
+
+
+def with_keys_in_two_databases() -> tuple[World, Node, Node]:
+    world = World(1, cluster_databases=3)
+    perform(world, "cluster 1 1")
+    source, target = world.nodes
+    source.command("SET", KEY, "in 2")
+    source.command("MOVE", KEY, 2)
+    source.command("SET", KEY, "in 0")
+    target.command("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.node_id, wait_ms=100)
+    source.command("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.node_id, wait_ms=100)
+    return world, source, target
+
+
+def test_getkeysinslot_and_migrate_move_all_databases_for_a_tool_that_selects_none() -> None:
+    _, source, target = with_keys_in_two_databases()
+
+    while keys := source.command("CLUSTER", "GETKEYSINSLOT", SLOT, 10):
+        assert source.command("MIGRATE", target.ip, PORT, "", 0, 1000, "KEYS", *keys, wait_ms=500) == b"OK"
+    for node in (target, source):
+        node.command("CLUSTER", "SETSLOT", SLOT, "NODE", target.node_id, wait_ms=100)
+
+    assert target.command("GET", KEY) == b"in 0"
+    target.command("SELECT", 2)
+    assert target.command("GET", KEY) == b"in 2"
+
+
+def test_getkeysinslot_lists_only_the_selected_database_after_select() -> None:
+    _, source, _ = with_keys_in_two_databases()
+
+    source.command("SELECT", 1)
+
+    assert source.command("CLUSTER", "GETKEYSINSLOT", SLOT, 10) == []
+
+
+def test_getkeysinslot_refuses_a_user_who_may_not_select_the_database_with_the_remaining_keys() -> None:
+    _, source, _ = with_keys_in_two_databases()
+    source.command("DEL", KEY)
+
+    source.command("ACL", "SETUSER", "default", "-select", wait_ms=500)
+
+    with pytest.raises(CommandError, match="NOPERM"):
         source.command("CLUSTER", "GETKEYSINSLOT", SLOT, 10)
-
-    fix(world, source)
-    target.command("SELECT", 1)
-    assert target.command("GET", KEY) == b"old"

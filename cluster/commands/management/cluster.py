@@ -28,7 +28,6 @@ from cluster.commands.management.cluster_shared import (
     subcommand_syntax_error,
 )
 from cluster.commands.management.debug import subcommand
-from cluster.commands.management.migrate import deleted_keys_in_doubt
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.extensions import duplicates
@@ -36,6 +35,7 @@ from cluster.gossip.extensions.causes import Cause, Trigger
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.nodes_conf.checkpoint import Scope, scope_of_removal, scope_of_slots
 from cluster.gossip.nodes_conf.serializer import describe_nodes, node_line
+from cluster.keyspace.database import Database
 from cluster.keyspace.strings import atoll
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.sessions.arguments import parse_integer
@@ -183,7 +183,7 @@ def cluster_countkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     ):
         if migrations.engine.ledger.slots_in(Phase.IMPORTING, Phase.COMPLETE) >> slot & 1:
             return integer(client.db.stored_slot_size(slot))
-    return integer(client.db.visible_slot_size(slot) + len(deleted_keys_in_doubt(client, slot)))
+    return integer(client.db.visible_slot_size(slot) + len(_deleted_keys_in_doubt(client, client.db, slot)))
 
 
 @command("cluster|getkeysinslot")
@@ -197,31 +197,34 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
         limit = parse_integer(argv[3])
         if limit < 0:
             raise CommandError(b"ERR Invalid slot or number of keys")
-        several = chain.from_iterable(_keys_to_move(client, slot, limit) for slot in parse_slots(argv[2]))
+        several = chain.from_iterable(_keys_to_move(client, client.db, slot, limit) for slot in parse_slots(argv[2]))
         return bulk_array(list(islice(several, limit)))
     slot, limit = parse_integer(argv[2]), parse_integer(argv[3])
     if not 0 <= slot < SLOT_COUNT or limit < 0:
         raise CommandError(b"ERR Invalid slot or number of keys")
-    if slot in state.migrating and not client.knows_databases:
-        _refuse_other_databases(client, slot)
-    return bulk_array(_keys_to_move(client, slot, limit))
+    if client.listed_database is None:
+        return bulk_array(_keys_to_move(client, client.db, slot, limit))
+    # redis-cli knows only database 0, and the slot's other keys would be deleted once it has assigned the slot.
+    client.listed_database, server = 0, client.server
+    for database in server.keyspace.databases if slot in state.migrating else [client.db]:
+        if keys := _keys_to_move(client, database, slot, limit):
+            select = [b"SELECT", b"%d" % database.index]
+            row = server.commands.resolve(select)
+            if database.index and row is not None and (denial := server.acl.check(client.user, row, select)):
+                raise CommandError(denial.reply_text())
+            client.listed_database = database.index
+            break
+    return bulk_array(keys)
 
 
-def _keys_to_move(client: Session, slot: int, limit: int) -> list[bytes]:
-    return (client.db.visible_slot_keys(slot, limit) + deleted_keys_in_doubt(client, slot))[:limit]
+def _keys_to_move(client: Session, database: Database, slot: int, limit: int) -> list[bytes]:
+    keys = database.visible_slot_keys(slot, limit)
+    return keys if len(keys) == limit else (keys + _deleted_keys_in_doubt(client, database, slot))[:limit]
 
 
-def _refuse_other_databases(client: Session, slot: int) -> None:
-    """Stop a tool that would move only database 0 and then assign the slot, which deletes its other keys.
-
-    CLUSTER SETSLOT MIGRATING is too early for that, because valkey-cli asks for the databases only afterwards.
-    """
-    for database in client.db.keyspace.databases[1:]:
-        if database.visible_slot_size(slot):
-            raise CommandError(
-                b"ERR Slot %d has keys in database %d, which redis-cli would lose. Finish the migration with "
-                b"redis-cluster-cli fix, or send SELECT and move the keys of each database" % (slot, database.index)
-            )
+def _deleted_keys_in_doubt(client: Session, database: Database, slot: int) -> list[bytes]:
+    doubts = client.server.keys_in_doubt.in_slot(slot)
+    return sorted(key for index, key in doubts if index == database.index and database.peek(key) is None)
 
 
 def _set_slots(client: Session, slots: list[int], operation: Callable[[], list[LocalEffect]]) -> bytes:

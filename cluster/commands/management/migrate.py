@@ -5,10 +5,6 @@ It is replicated as DEL of exactly the keys that the target acknowledged, even i
 The keys move in slices, and this server serves other clients while it waits for the target. Only writes to the slots of
 the keys under way wait. In Redis, and here in a transaction or script, all clients wait until the end.
 
-A key of a migrating slot that was sent but not acknowledged is *in doubt*: after a timeout, the target may store it
-still. If a client then deletes it here, ASK would lead to that copy. So until the slot closes, this node keeps serving
-the deleted key, lists it in CLUSTER GETKEYSINSLOT, and lets MIGRATE delete it at the target.
-
 Source: cluster.c of Redis 7.0. Units: milliseconds; expiry times are Unix time.
 """
 
@@ -54,6 +50,7 @@ class Migration:
 
     def __init__(
         self,
+        source: Database,
         host: bytes,
         port: bytes,
         database: int,
@@ -63,6 +60,7 @@ class Migration:
         replace: bool,
         credentials: list[bytes],
     ) -> None:
+        self.source = source
         self.host = host
         self.port = port
         self.database = database
@@ -115,7 +113,7 @@ def migrate(client: Session, argv: list[bytes]) -> bytes | None:
     keys = [
         key
         for key in migration.keys
-        if client.db.lookup_without_touch(key) is not None or _is_in_doubt(client, migration, key)
+        if migration.source.lookup_without_touch(key) is not None or _is_in_doubt(client, migration, key)
     ]
     if not keys:
         return NO_KEY
@@ -129,29 +127,9 @@ def migrate(client: Session, argv: list[bytes]) -> bytes | None:
     return None
 
 
-def deleted_keys_in_doubt(client: Session, slot: int) -> list[bytes]:
-    """Return the keys of the client's database that are gone here, and that MIGRATE must delete at the target."""
-    state, database = client.server.cluster, client.db
-    doubts = () if state is None else state.doubts_in(slot)
-    return sorted(key for index, key in doubts if index == database.index and database.peek(key) is None)
-
-
 def _is_in_doubt(client: Session, migration: Migration, key: bytes) -> bool:
-    state = client.server.cluster
-    return state is not None and not migration.copy and (client.db.index, key) in state.doubts_in(key_slot(key))
-
-
-def _note_doubts(client: Session, database: Database, moved: _Slice) -> None:
-    state = client.server.cluster
-    if state is None or not (state.keys_in_doubt or len(moved.accepted) < len(moved.keys)):
-        return
-    accepted = set(moved.accepted)
-    for key in moved.keys:
-        slot = key_slot(key)
-        if key in accepted:
-            state.keys_in_doubt.get(slot, set()).discard((database.index, key))
-        elif slot in state.migrating:
-            state.keys_in_doubt.setdefault(slot, set()).add((database.index, key))
+    doubts = client.server.keys_in_doubt
+    return not migration.copy and (migration.source.index, key) in doubts.in_slot(key_slot(key))
 
 
 def _parse(client: Session, argv: list[bytes]) -> Migration:
@@ -201,7 +179,10 @@ def _parse_words(client: Session, argv: list[bytes]) -> Migration:
     if timeout_ms <= 0:
         timeout_ms = DEFAULT_TIMEOUT_MS
     timeout_ms = min(timeout_ms, TIMEOUT_MS_MAX)
-    return Migration(argv[1], argv[2], database, timeout_ms, keys, copy, replace, credentials)
+    source = client.db
+    if client.listed_database and not database:
+        source, database = source.keyspace.databases[client.listed_database], client.listed_database
+    return Migration(source, argv[1], argv[2], database, timeout_ms, keys, copy, replace, credentials)
 
 
 class _Slice:
@@ -232,7 +213,7 @@ def _next_slice(
 
     ``in_pieces``: a large value forms a slice of its own, and is not serialized as a whole.
     """
-    database, settings = client.db, client.server.settings
+    database, settings = migration.source, client.server.settings
     name = b"RESTORE" if client.server.cluster is None else b"RESTORE-ASKING"
     head = b"*%d\r\n$%d\r\n%b\r\n$" % (5 if migration.replace else 4, len(name), name)
     end = b"\r\n$7\r\nREPLACE\r\n" if migration.replace else b"\r\n"
@@ -290,11 +271,11 @@ def _encoded(requests: list[Sequence[bytes]]) -> bytes:
     return b"".join([bulk_array(list(request)) for request in requests])
 
 
-def _delete_accepted(client: Session, migration: Migration, database: Database, moved: _Slice) -> None:
+def _delete_accepted(client: Session, migration: Migration, moved: _Slice) -> None:
     """Delete the keys that the target has stored."""
     if migration.copy:
         return
-    _note_doubts(client, database, moved)
+    database, doubts = migration.source, client.server.keys_in_doubt
     frees_later = len(moved.data) > SLICE_BYTES or moved.steps is not None
     deleted: list[bytes] = []
     try:
@@ -302,6 +283,10 @@ def _delete_accepted(client: Session, migration: Migration, database: Database, 
             if database.delete(key, lazily=frees_later):  # MIGRATE KEYS may name a key twice.
                 database.notify("g", b"del", key)
                 deleted.append(key)
+            if doubts.by_slot:
+                doubts.note(database.index, key, is_in_doubt=False)
+        if len(moved.accepted) < len(moved.keys):
+            doubts.watch_open_slots()
         if deleted:
             deletion = [b"DEL", *deleted]
             database.keyspace.propagate(
@@ -345,7 +330,7 @@ def _migrate_at_once(client: Session, migration: Migration, moving: _Slice) -> b
     outcome = _exchange(connections, migration, moving)
     if outcome.may_retry:
         outcome = _exchange(connections, migration, moving)
-    _delete_accepted(client, migration, client.db, moving)
+    _delete_accepted(client, migration, moving)
     if moving.to_repeat:
         _migrate_at_once(client, migration, _next_slice(client, migration, moving.to_repeat, is_limited=False))
     if outcome.failure is not None:
@@ -404,7 +389,6 @@ class _SlicedMigration:
 
     def __init__(self, client: Session, migration: Migration, first: _Slice, left: list[bytes]) -> None:
         self._client = client
-        self._database = client.db
         self._migration = migration
         self._left = left
         """The keys that are not in a slice yet, the last one first."""
@@ -517,7 +501,7 @@ class _SlicedMigration:
         server = self._client.server
         # After a change of the role, the keys belong to another master.
         if not server.replication.state.is_replica:
-            _delete_accepted(self._client, self._migration, self._database, ended)
+            _delete_accepted(self._client, self._migration, ended)
             server.dispatcher.end_unit()
             self._client.write_offset = server.replication.state.master_repl_offset  # For WAIT.
         server.pauses.release_slots(ended.hold)

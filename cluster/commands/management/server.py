@@ -41,7 +41,8 @@ def time(client: Session, argv: list[bytes]) -> bytes:
 @command("config|get")
 def config_get(client: Session, argv: list[bytes]) -> bytes:
     pairs = client.server.config.get(argv[2:], hides_passwords=not client.user.may_run(b"config|set"))
-    client.knows_databases |= b"cluster-databases" in argv
+    if b"cluster-databases" in argv:
+        client.listed_database = None
     if client.is_plain and client.server.plain is not None:
         pairs = client.server.plain.directives(client, pairs)
     return client.encoder.map([bulk(word) for pair in pairs for word in pair])

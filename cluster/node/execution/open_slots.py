@@ -1,7 +1,7 @@
 """Counts the keys of a request that this node lacks, which decide the routing in a slot that is being migrated.
 
 A count of None means that the request would put a key into another database, whose keys may have been migrated already.
-Such a request gets TRYAGAIN. A key in doubt (commands/management/migrate.py) never counts as missing.
+Such a request gets TRYAGAIN. A key in doubt (node/migration/keys_in_doubt.py) never counts as missing.
 
 Source: getNodeByQuery in cluster.c of Valkey 9.1.
 """

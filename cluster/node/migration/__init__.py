@@ -5,4 +5,5 @@
 * Target: import_link.py, import_stream.py, headroom.py.
 * Both sides: ledger_records.py, held_replies.py, libraries.py, trimming.py.
 * Valkey as the target: target_types.py, valkey_replicas.py.
+* The source of a key-by-key migration: keys_in_doubt.py.
 """

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from cluster.node.migration.import_stream import OUT_OF_MEMORY
-from cluster.slots.ledger import Entry, Peer, Phase, entry_command
+from cluster.slots.ledger import Entry, Peer, Phase, format_entry, line_command
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.replication import in_sync, link_is
 from tests.support.servers import Kind, Server
@@ -251,7 +251,7 @@ def test_other_clients_cannot_send_messages_or_entries(source: HandSource) -> No
     link.call("MULTI")
     link.call(*source.greeting)
     assert isinstance(link.call("EXEC")[0], ReplyError)
-    ping = entry_command(Entry(source.name, False, Phase.IMPORTING, 1, Peer(), 0))
+    ping = line_command(format_entry(Entry(source.name, False, Phase.IMPORTING, 1, Peer(), 0)))
     assert link.call(*ping) == source.replica.call(*ping) == ping[1]
     assert link.call("EVAL", "return redis.call('PING', ARGV[1])", 0, ping[1]) == ping[1]
     assert source.job(source.target) == source.job(source.replica) == {}
