@@ -85,6 +85,8 @@ class Event:
     """The name of a safety snapshot that has raised an alarm, or that a refill has left."""
     missing_keys: int = 0
     """Their number; 0 if the node cannot count them."""
+    is_replaced: bool = False
+    """True if another node had taken the address of ``node`` by then. Only the merged history knows that."""
 
     @property
     def known_lost_writes(self) -> int | None:

@@ -58,7 +58,8 @@ def headline(event: Event) -> str:
     if event.kind is EventKind.KEPT:
         keys = f"{_counted(event.missing_keys, 'key')} that the cluster lacks"
         return f"{event.node} keeps {keys if event.missing_keys else 'writes that the cluster lacks'} in {event.file}"
-    text = f"{event.node} {_VERBS[event.kind]}"
+    former = f"the former node {event.node.node_id[:8]} (replaced at {event.node})"
+    text = f"{former if event.is_replaced else event.node} {_VERBS[event.kind]}"
     if event.kind is EventKind.STARTED and event.cause is Cause.CRASH:
         return f"{text} after a crash"
     reason = _ABSENCES.get(event.cause, "") if event.kind is EventKind.FAILED else _order(event)

@@ -72,7 +72,18 @@ def merge(event_reports: Sequence[EventReport]) -> list[Event]:
         *map(_failover, _views_by_failover([one for one in seen if one.event.kind is EventKind.FAILOVER])),
         *_moves(seen),
     ]
-    return sorted(events, key=lambda event: (event.at_ms, event.kind is EventKind.STOPPED))
+    return list(_with_replacements(sorted(events, key=lambda event: (event.at_ms, event.kind is EventKind.STOPPED))))
+
+
+def _with_replacements(events: list[Event]) -> Iterator[Event]:
+    """Mark the failure or departure of a node whose address another node has taken."""
+    holders: dict[str, str] = {}
+    for event in events:
+        node_id, address = event.node
+        if address and event.kind in (EventKind.JOINED, EventKind.STARTED, EventKind.BACK):
+            holders[address] = node_id
+        is_replaced = event.kind in (EventKind.FAILED, EventKind.LEFT) and holders.get(address, node_id) != node_id
+        yield attrs.evolve(event, is_replaced=True) if is_replaced else event
 
 
 def _located(event: Event, event_report: EventReport) -> Event:

@@ -16,6 +16,7 @@ from cluster.admin.watch.live_model import LiveModel
 from cluster.admin.watch.live_poller import Poller
 from cluster.gossip.extensions.causes import Cause
 from cluster.history.events import Event, EventKind, Party, encode
+from cluster.history.wording import headline
 from tests.support.history import history
 from tests.support.servers import OurNode, RealRedis
 from tests.support.waiting import eventually
@@ -141,3 +142,19 @@ def test_a_node_of_redis_is_named_as_one_without_events() -> None:
         document, lines = history(node.port)
         assert document["ok"] and not document["events"]
         assert f"{node.address} runs Redis 7.0.15 and does not report events" in lines
+
+
+@pytest.mark.parametrize("arrival", [EventKind.STARTED, EventKind.JOINED])
+def test_history_tells_a_replaced_node_from_its_replacement(arrival: EventKind) -> None:
+    new = Party("e" * 40, D.address)
+    steps = (EventKind.FAILED, D), (arrival, new), (EventKind.LEFT, D), (EventKind.FAILED, new), (EventKind.LEFT, new)
+
+    events = merge([told(A, *(Event(kind, at_ms, node) for at_ms, (kind, node) in enumerate(steps)))])
+
+    assert list(map(headline, events)) == [
+        "d:1 has failed",
+        f"d:1 {arrival.value}",
+        "the former node dddddddd (replaced at d:1) left",
+        "d:1 has failed",
+        "d:1 left",
+    ]
