@@ -8,6 +8,7 @@ shares.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Set
 from itertools import pairwise
 
@@ -20,17 +21,22 @@ def loads_of(slots_of: Mapping[str, Set[int]], costs: Mapping[int, int]) -> dict
     return {node_id: sum(costs.get(slot, 0) for slot in slots) for node_id, slots in slots_of.items()}
 
 
-def _shares(total: int, weights: Mapping[str, float]) -> dict[str, float]:
+def _shares(total: float, weights: Mapping[str, float]) -> dict[str, float]:
     total_weight = sum(weights.values())
     return {node_id: total * weight / total_weight for node_id, weight in weights.items() if weight}
 
 
 def plan_by_cost(
-    slots_of: Mapping[str, Set[int]], costs: Mapping[int, int], weights: Mapping[str, float], threshold_percent: float
+    slots_of: Mapping[str, Set[int]],
+    costs: Mapping[int, int],
+    weights: Mapping[str, float],
+    threshold_percent: float,
+    least_share: float = 0,
 ) -> dict[tuple[str, str], list[int]] | None:
     """Return the slots that move, by the ids of source and target. Return None if all masters are within the threshold.
 
-    The plan is empty if no move helps, as when one slot costs more than a master's share.
+    The plan is empty if no move helps, as when one slot costs more than a master's share. However costly a master's
+    other slots are, a plan leaves it ``least_share`` of its share of the ordinary ones.
     """
     plan = _Plan(slots_of, costs, weights, threshold_percent)
     if threshold_percent <= 0:
@@ -40,6 +46,7 @@ def plan_by_cost(
     plan.set_hot_slots_apart()  # First, because that changes the shares of the other masters.
     plan.empty_masters_of_weight_zero()  # These slots must move anyway, and may be all that the others lack.
     plan.even_out()
+    plan.keep_ordinary_slots(least_share)
     plan.close_holes()  # Last, because it moves only slots without a cost.
     return plan.moves()
 
@@ -110,6 +117,22 @@ class _Plan:
             self._sweep(self._fits)
             while self._sweep(self._narrows_the_gap):
                 pass
+
+    def keep_ordinary_slots(self, least_share: float) -> None:
+        """Plan the ordinary slots again if a master gets too few. The costly ones stay where they are planned."""
+        self._movable = [slot for slot in self._movable if slot not in self._costly]
+        planned, first = Counter[str](), Counter[str]()
+        for slot in self._movable:
+            planned[self._owners[slot]] += self._costs.get(slot, 0)
+            first[self._first_owners[slot]] += self._costs.get(slot, 0)
+        least = _shares(planned.total() * least_share, self._weights)
+        if (short := {node_id: load for node_id, load in least.items() if planned[node_id] < load}) and self.moves():
+            others = {node_id: planned[node_id] for node_id in least if node_id not in short}
+            self._shares = short | _shares(planned.total() - sum(short.values()), others)
+            self._excess = {node_id: first[node_id] - share for node_id, share in self._shares.items()}
+            self._owners |= {slot: self._first_owners[slot] for slot in self._movable}
+            self.empty_masters_of_weight_zero()
+            self.even_out()
 
     def close_holes(self) -> None:
         """Let the slots without a cost between two ordinary slots go with them, so that a range stays whole."""

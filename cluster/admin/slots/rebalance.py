@@ -135,7 +135,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     plan: Plan | None = None
     if options.by in MEASURES:
         costs = MEASURES[options.by].read(context, view.masters)
-        plan = plan_by_cost(slots_of, costs, weights, options.threshold_percent)
+        plan = plan_by_cost(slots_of, costs, weights, options.threshold_percent, MEASURES[options.by].least_share)
         _show_costs(context, view, options.by, slots_of, costs, plan or {})
     else:
         slot_counts = {node_id: len(slots) for node_id, slots in slots_of.items()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
@@ -11,6 +12,7 @@ from cluster.admin.connection import ErrorReply, call_each, raise_error
 from cluster.admin.errors import Refused, UnexpectedReply
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.view import ClusterNode
+from cluster.admin.printable import printable_name
 from cluster.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -19,6 +21,9 @@ SAMPLED_KEYS: Final = 32
 SAMPLE_S: Final = 5
 """The time for which requests are measured."""
 _SLOTS_AT_ONCE: Final = 256
+_LARGE_SHARE: Final = 0.25
+"""A slot is large if it exceeds this part of the average master's memory."""
+_KEYS_OF_A_LARGE_SLOT: Final = 10_000
 
 
 def count_keys(node: ClusterNode, slots: Sequence[int]) -> dict[int, dict[int, int]]:
@@ -50,8 +55,19 @@ def _keys(_context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
 
 
 def _memory(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
+    """Measure all slots, and name each that is large enough to distort a plan."""
     tracked = context.console.track("Measuring slots", masters)
-    return {slot: size for node in tracked for slot, size in memory_by_slot(node, node.slots).items()}
+    costs = {slot: size for node in tracked for slot, size in memory_by_slot(node, node.slots).items()}
+    limit = sum(costs.values()) / max(sum(bool(node.slots) for node in masters), 1) * _LARGE_SHARE
+    for node in masters:
+        # In a small sample, one large key counts many times.
+        large = sorted(slot for slot in node.slots if costs[slot] > limit)
+        for slot, sample in _sample_memory(node, large, _KEYS_OF_A_LARGE_SLOT).items():
+            costs[slot] = sample.total()
+            for key, _ in sample.most_common(1):
+                text = f"Slot {slot} of {node.address} has {short_bytes(costs[slot])}, and cannot be split"
+                context.console.warn(f"*** WARNING: {text}. Its largest key: {printable_name(key)}")
+    return costs
 
 
 def memory_by_slot(node: ClusterNode, slots: Iterable[int]) -> dict[int, int]:
@@ -60,26 +76,29 @@ def memory_by_slot(node: ClusterNode, slots: Iterable[int]) -> dict[int, int]:
     costs = {slot: known[slot] for slot in wanted if slot in known}
     rest = [slot for slot in wanted if slot not in known]
     for start in range(0, len(rest), _SLOTS_AT_ONCE):
-        costs |= _sample_memory(node, rest[start : start + _SLOTS_AT_ONCE])
+        samples = _sample_memory(node, rest[start : start + _SLOTS_AT_ONCE], SAMPLED_KEYS)
+        costs |= {slot: sample.total() for slot, sample in samples.items()}
     return costs
 
 
-def _sample_memory(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
-    costs = dict.fromkeys(slots, 0)
+def _sample_memory(node: ClusterNode, slots: Sequence[int], key_count: int) -> dict[int, Counter[bytes]]:
+    """Return up to ``key_count`` keys of each slot and database, with the bytes that each stands for."""
+    results = {slot: Counter[bytes]() for slot in slots}
     for index in used_databases(node):
         with selected(node, index):
             counts = _count_in_database(node, slots)
-            replies = call_each(node.link, [("CLUSTER", "GETKEYSINSLOT", slot, SAMPLED_KEYS) for slot in counts])
+            replies = call_each(node.link, [("CLUSTER", "GETKEYSINSLOT", slot, key_count) for slot in counts])
             samples = [raise_error(node.link, reply) for reply in replies]
             sizes = iter(call_each(node.link, [("MEMORY", "USAGE", key) for keys in samples for key in keys]))
         for (slot, count), keys in zip(counts.items(), samples, strict=True):
-            found = [next(sizes) for _ in keys]
+            found = [next(sizes) or 0 for _ in keys]
             if error := next((size for size in found if isinstance(size, ErrorReply)), None):
                 raise Refused(
                     f"[ERR] {node.address} cannot report the memory usage of its slots. MEMORY USAGE: {error}"
                 )
-            costs[slot] += sum(size or 0 for size in found) * count // max(len(keys), 1)
-    return costs
+            for key, size in zip(keys, found, strict=True):
+                results[slot][key] += size * count // len(keys)
+    return results
 
 
 def _requests(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
@@ -128,10 +147,11 @@ class Measure(NamedTuple):
 
     read: Callable[[Context, Sequence[ClusterNode]], dict[int, int]]
     text: Callable[[int], str]
+    least_share: float = 0  # See plan_by_cost. A master with nothing but a large key would waste its CPU.
 
 
 MEASURES: Final = {
     "keys": Measure(_keys, lambda count: f"{short_count(count)} keys"),
-    "memory": Measure(_memory, short_bytes),
+    "memory": Measure(_memory, short_bytes, least_share=0.5),
     "requests": Measure(_requests, lambda microseconds: f"{microseconds / 1000:.1f} ms"),
 }

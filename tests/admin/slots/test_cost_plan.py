@@ -64,10 +64,54 @@ def test_the_other_masters_share_what_the_hot_slots_leave(hot_slots: set[int]) -
     slots_of = {"a": set(range(200)), "b": set(range(200, 600)), "c": {600}, "d": {601}}
     costs = dict.fromkeys(range(602), 1) | dict.fromkeys(hot_slots, 10_000)
 
-    for (source, target), moved in (plan_by_cost(slots_of, costs, dict.fromkeys("abcd", 1.0), 2) or {}).items():
-        slots_of[source] -= set(moved)
-        slots_of[target] |= set(moved)
+    move(slots_of, plan_by_cost(slots_of, costs, dict.fromkeys("abcd", 1.0), 2))
 
     loads = sorted(loads_of(slots_of, costs).values())
     others = loads[: -len(hot_slots)]
     assert slots_of["a"] >= {0} and loads[-1] <= 10_001 and max(others) - min(others) <= 1
+
+
+def move(slots_of: dict[str, set[int]], plan: dict[tuple[str, str], list[int]] | None) -> None:
+    for (source, target), moved in (plan or {}).items():
+        slots_of[source] -= set(moved)
+        slots_of[target] |= set(moved)
+
+
+@pytest.mark.parametrize(
+    ("large", "weights", "fewest"),
+    [
+        pytest.param([5000], (1, 1, 1, 0), 100, id="one slot above a share"),
+        pytest.param([290], (1, 1, 1, 0), 100, id="one slot just below a share"),
+        pytest.param([60], (1, 1, 1, 0), 160, id="a slot that others can offset"),
+        pytest.param([5000] * 4, (1, 1, 1, 0), 100, id="more large slots than masters"),
+        pytest.param([5000] * 2, (1, 1, 1, 1), 75, id="a new master gets a large slot"),
+        pytest.param([5000], (0, 1, 1, 0), 150, id="the owner has weight 0"),
+    ],
+)
+def test_large_slots_leave_each_master_half_of_its_share_of_the_small_ones(
+    large: list[int], weights: tuple[int, ...], fewest: int
+) -> None:
+    small, by_id = dict.fromkeys(range(600), 1), dict(zip("abcd", weights, strict=True))
+    costs = small | dict(enumerate(large, start=600))
+    slots_of = {"a": costs.keys() - range(200, 600), "b": set(range(200, 400)), "c": set(range(400, 600)), "d": set()}
+
+    for _run in range(2):  # A second run must not take more.
+        move(slots_of, plan_by_cost(slots_of, costs, by_id, 2, least_share=0.5))
+
+        loads = [load for name, load in loads_of(slots_of, small).items() if by_id[name]]
+        assert min(loads) == pytest.approx(fewest, abs=2)
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from("abc"), st.sampled_from([0, 1, 2, 3, 5000])), max_size=60),
+    st.tuples(st.integers(0, 3), st.integers(0, 3), st.integers(1, 3)),
+)
+def test_least_share_still_empties_the_masters_of_weight_zero(
+    slots: list[tuple[str, int]], parts: tuple[int, ...]
+) -> None:
+    weights, costs = dict(zip("abc", parts, strict=True)), {slot: cost for slot, (_, cost) in enumerate(slots)}
+    slots_of = {name: {slot for slot, (owner, _) in enumerate(slots) if owner == name} for name in "abc"}
+
+    move(slots_of, plan_by_cost(slots_of, costs, weights, 2, least_share=0.5))
+
+    assert not any(slots_of[name] for name in "abc" if not weights[name])

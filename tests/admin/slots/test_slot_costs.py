@@ -1,0 +1,24 @@
+"""The measurement of ``rebalance --by memory``, and the keys that it names."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.admin.nodes.view import load_view
+from cluster.admin.slots.slot_costs import MEASURES
+from tests.admin.decisions import K0, K1, World, has
+
+
+@pytest.mark.parametrize("neighbours", [0, 99], ids=["alone", "in a slot with more keys than the sample"])
+def test_a_large_key_is_named_as_text_and_counts_once(neighbours: int) -> None:
+    world = World(())
+    small = [K0 + b"%d" % number for number in range(neighbours)]
+    world.apply([has("A", K0 + b"\x1b\n", value=bytes(5000)), has("A", K1, *small)])
+    view = load_view(world.user.context, world.nodes["A"].address)
+    view.contact.slots = {0, 1}
+
+    costs = MEASURES["memory"].read(world.user.context, [view.contact])
+
+    assert costs == {0: 5000 + neighbours, 1: 1}
+    (warning,) = world.output.splitlines()
+    assert "Slot 0 of A" in warning and warning.endswith(r"Its largest key: {06S}\x1b\x0a")
