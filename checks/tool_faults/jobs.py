@@ -14,7 +14,9 @@ from checks.tool_faults.tool import run_cli
 from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
 from tests.support.servers import Server
 
-READ_ONLY: Final = frozenset({"check", "info", "watch", "doctor", "history", "monitor", "hotkeys", "lost-writes"})
+READ_ONLY: Final = frozenset(
+    {"check", "info", "watch", "doctor", "history", "monitor", "hotkeys", "bigkeys", "slowlog", "lost-writes"}
+)
 """The commands that change nothing. The local commands, which start and break servers for tests, need no job either."""
 
 

@@ -234,6 +234,11 @@ def _hotkeys_options(parser: argparse.ArgumentParser) -> None:
     json_option(parser)
 
 
+def _ranking_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--count", type=int, default=10, metavar="N", help="rows to list, at most 1000 (default 10)")
+    json_option(parser)
+
+
 def _shutdown_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--wait", type=int, default=60, metavar="SECONDS", help="time to wait for migrations and replicas (default 60)"
@@ -448,7 +453,8 @@ COMMANDS: dict[str, Command] = {
         add_options=_doctor_options,
         example="doctor 127.0.0.1:7000",
         more="In addition to what check finds, this reports masters without replicas, replicas that lag or share\n"
-        "their master's host, suspected nodes, and differences in settings, users, functions and versions.\n"
+        "their master's host, suspected nodes, clients that hold much memory, settings that a restart would undo,\n"
+        "and differences in settings, member lists, users, functions and versions.\n"
         "On a standalone server of Hashslot, it examines only safety snapshots, saves, memory and the refill.",
     ),
     "copy-config": Command(
@@ -501,6 +507,23 @@ COMMANDS: dict[str, Command] = {
         add_options=_hotkeys_options,
         example="hotkeys 127.0.0.1:7000 --duration 10 --by net",
         more="A master that lacks HOTKEYS, or is already tracking keys, is skipped, and the exit status is 1.",
+    ),
+    "bigkeys": Command(
+        _CONTACT,
+        "scan all masters, and list the largest keys with slot and node",
+        at_most=2,
+        add_options=_ranking_options,
+        example="bigkeys 127.0.0.1:7000 --count 20",
+        more="Sizes are the estimates of MEMORY USAGE. A scan can miss the keys of a slot that moves meanwhile.",
+    ),
+    "slowlog": Command(
+        _CONTACT,
+        "merge the slow logs of all nodes, slowest first",
+        at_most=2,
+        add_options=_ranking_options,
+        example="slowlog 127.0.0.1:7000 --count 20",
+        more="Each node logs its last slowlog-max-len commands that took longer than slowlog-log-slower-than.\n"
+        "The table shortens a command to 100 characters, and --json has all that the node has logged.",
     ),
     "lost-writes": Command(
         "host:port [file ...]",
@@ -671,7 +694,8 @@ COMMAND_GROUPS: dict[str, tuple[str, ...]] = {
     "Create a cluster and change its nodes": ("create", "add-node", "del-node", "meet", "replicate"),
     "Choose the masters": ("switchover",),
     "Shrink a cluster, or replace its nodes": ("shrink", "hand-over"),
-    "Inspect a cluster": ("info", "check", "doctor", "watch", "history", "monitor", "hotkeys"),
+    "Inspect a cluster": ("info", "check", "doctor", "watch", "history", "monitor"),
+    "Find out why it is slow": ("slowlog", "hotkeys", "bigkeys"),
     "Move slots": ("reshard", "rebalance"),
     "Repair after a failure": ("fix", "lost-writes"),
     "Back up and load data": ("backup", "restore", "import"),

@@ -404,13 +404,27 @@ def run_monitor(context: Context, arguments: argparse.Namespace) -> bool:
 def run_hotkeys(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.hot_keys import show_hot_keys
 
-    seconds, count = arguments.duration, arguments.count
+    seconds, count = arguments.duration, _count(arguments, 64)
     if not 1 <= seconds <= 1_000_000:
         raise UsageError("[ERR] --duration must be between 1 and 1000000 seconds.")
-    if not 1 <= count <= 64:
-        raise UsageError("[ERR] --count must be between 1 and 64.")
     view = load_view(context, _contact(arguments))
     return show_hot_keys(context, view, by=arguments.by, seconds=seconds, count=count, replace=arguments.replace)
+
+
+@_runs("bigkeys")
+def run_bigkeys(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.inspection.big_keys import show_big_keys
+
+    count = _count(arguments, 1000)
+    return show_big_keys(context, _load(context, arguments), count)
+
+
+@_runs("slowlog")
+def run_slowlog(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.inspection.slow_log import show_slow_log
+
+    count = _count(arguments, 1000)
+    return show_slow_log(context, _load(context, arguments), count)
 
 
 @_runs("copy-config", waits_for_loads=True, takes_addresses=True)
@@ -456,6 +470,12 @@ def run_call(context: Context, arguments: argparse.Namespace) -> bool:
 
 def _load(context: Context, arguments: argparse.Namespace) -> ClusterView:
     return load_view(context, _contact(arguments))
+
+
+def _count(arguments: argparse.Namespace, most: int) -> int:
+    if not 1 <= arguments.count <= most:
+        raise UsageError(f"[ERR] --count must be between 1 and {most}.")
+    return int(arguments.count)
 
 
 def _contact(arguments: argparse.Namespace) -> Address:

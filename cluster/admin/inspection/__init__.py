@@ -4,5 +4,6 @@
 - ``doctor``, with ``doctor_diagnostics``, ``doctor_differences``, ``doctor_notices``, ``doctor_containers`` and
   ``doctor_duplicates``.
 - ``history``, with ``history_merge``.
-- ``bus_monitor``, ``hot_keys``, ``copy_config``, and ``overview`` for ``info``, ``call`` and ``set-timeout``.
+- ``hot_keys``, ``big_keys`` and ``slow_log``, with ``listing``.
+- ``bus_monitor``, ``copy_config``, and ``overview`` for ``info``, ``call`` and ``set-timeout``.
 """

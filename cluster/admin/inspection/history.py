@@ -106,9 +106,9 @@ def _remarks(event_reports: list[EventReport], gaps: list[Gap]) -> Iterator[str]
 
 
 def _show(console: Console, event: Event) -> None:
-    moment = _local_time(event.at_ms)
+    moment = local_time(event.at_ms)
     show = console.info if event.kind is EventKind.FAILOVER else console.line
-    span = f" (until {_local_time(event.until_ms)})" if event.until_ms - event.at_ms >= 1000 else ""
+    span = f" (until {local_time(event.until_ms)})" if event.until_ms - event.at_ms >= 1000 else ""
     show(printable_name(f"{moment}  {wording.headline(event)}{span}"))
     for label, text in wording.details(event).items():
         console.line(printable_name(f"    {label + ':':18}{text}"))
@@ -116,7 +116,7 @@ def _show(console: Console, event: Event) -> None:
         console.line(f"    {'source:':18}other nodes, because the new master has no record of it")
 
 
-def _local_time(unix_ms: int) -> str:
+def local_time(unix_ms: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", MACHINE.process.local_time(unix_ms // 1000)) + f".{unix_ms % 1000:03}"
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from cluster.admin.address import Address
@@ -16,8 +15,9 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
+from cluster.admin.inspection.listing import left_out_on_error, node_fields, report_missing_masters, show_table
 from cluster.admin.interrupt import interrupted_by_signals
-from cluster.admin.nodes.view import ClusterNode, ClusterView, report_absent
+from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.admin.printable import printable_name
 from cluster.slots.hashing import key_slot
 
@@ -32,12 +32,11 @@ _TRUNCATED_NAME: Final = re.compile(rb".{16384}\.\.\. \(\d+ bytes, crc32 \w{8}, 
 class _Metric(NamedTuple):
     reply_field: bytes
     json_field: str
-    heading: str
 
 
 _METRICS: Final = {
-    "cpu": _Metric(b"by-cpu-time-us", "cpu_us", "CPU (us)"),
-    "net": _Metric(b"by-net-bytes", "net_bytes", "BYTES"),
+    "cpu": _Metric(b"by-cpu-time-us", "cpu_us"),
+    "net": _Metric(b"by-net-bytes", "net_bytes"),
 }
 
 
@@ -61,16 +60,13 @@ class _HotKey(NamedTuple):
 def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int, count: int, replace: bool) -> bool:
     """Sample the masters for ``seconds``, and print the ``count`` hottest keys."""
     console = context.console
-    report_absent(context, view, replicas=False, given_up=False)
-    for node in view.failed_nodes:
-        if node.is_master:
-            console.left_out("node", str(node.address), "it is marked as failed")
+    report_missing_masters(context, view)
     sampler = _Sampler(context, by)
     started: list[ClusterNode] = []
     keys: list[_HotKey] = []
     with interrupted_by_signals(), contextlib.closing(sampler):
         for node in view.masters:
-            with _left_out_on_error(console, node):
+            with left_out_on_error(console, node, _UNSUPPORTED):
                 sampler.start(node.link, seconds, count, replace=replace)
                 started.append(node)
         if not started:
@@ -79,20 +75,11 @@ def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int,
         console.flush()
         context.sleep_s(seconds)
         for node in started:
-            with _left_out_on_error(console, node):
+            with left_out_on_error(console, node, _UNSUPPORTED):
                 keys += [_HotKey(weight, name, node) for name, weight in sampler.results(node.link).items()]
     console.result({"by": by, "seconds": seconds})
     _report(console, _METRICS[by], sorted(keys, key=lambda key: (-key.weight, key.name))[:count])
     return True
-
-
-@contextlib.contextmanager
-def _left_out_on_error(console: Console, node: ClusterNode) -> Iterator[None]:
-    try:
-        yield
-    except AdminError as error:
-        reason = error.reason if isinstance(error, ReplyError) else str(error)
-        console.left_out("node", str(node.address), _UNSUPPORTED if "unknown command" in reason else reason)
 
 
 class _Sampler:
@@ -163,20 +150,9 @@ def _pairs(link: Link, flat: object) -> dict[bytes, object]:
 
 def _report(console: Console, metric: _Metric, keys: list[_HotKey]) -> None:
     rows = [
-        {
-            "key": printable_name(key.name),
-            metric.json_field: key.weight,
-            "slot": key.slot,
-            "node": str(key.node.address),
-            "node_id": key.node.node_id,
-        }
+        {"key": printable_name(key.name), metric.json_field: key.weight, "slot": key.slot, **node_fields(key.node)}
         for key in keys
     ]
     console.result({"keys": rows})
-    if not keys:
-        console.line("The sample has no key that this user may read.")
-        return
-    width = max(len(str(key.node.address)) for key in keys)
-    console.line(f"{metric.heading:>12}   SLOT  {'NODE':<{width}}  KEY")
-    for key, row in zip(keys, rows, strict=True):
-        console.line(f"{key.weight:>12}  {key.slot:>5}  {row['node']:<{width}}  {row['key']}")
+    columns = metric.json_field, "slot", "node", "key"
+    show_table(console, columns, rows, "The sample has no key that this user may read.")

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator, Set
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.connection import call, call_text
-from cluster.admin.errors import UnexpectedReply, UsageError
+from cluster.admin.connection import call_text
+from cluster.admin.errors import UsageError
 from cluster.admin.loading.key_loader import BATCH_KEYS
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.payloads import matcher
-from cluster.admin.nodes.databases import key_counts
+from cluster.admin.nodes.databases import key_counts, scan_keys
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.admin.printable import printable_name
 from cluster.slots.hashing import SLOT_COUNT, key_slot
@@ -66,16 +66,8 @@ def parse_slots(text: str) -> frozenset[int]:
 
 def scan(router: KeyRouter, address: Address, database: int, *options: bytes) -> Iterator[list[bytes]]:
     """Yield the keys of one database of a node, in batches."""
-    cursor = b"0"
     count = BATCH_KEYS - 24  # SCAN can return a few keys more, which would need a batch of their own.
-    while True:
-        match call(router.link(address, database), "SCAN", cursor, "COUNT", count, *options):
-            case [bytes(cursor), list(keys)]:
-                yield keys
-            case _:
-                raise UnexpectedReply(address, "SCAN")
-        if cursor == b"0":
-            return
+    return scan_keys(lambda: router.link(address, database), *options, count=count)
 
 
 def selected_keys(router: KeyRouter, selection: Selection) -> Iterator[tuple[Address, int, list[bytes]]]:

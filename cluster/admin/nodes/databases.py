@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
-from cluster.admin.connection import Argument, call, call_int, call_text
-from cluster.admin.errors import AdminError, Refused, ReplyError
+from cluster.admin.connection import Argument, Link, call, call_int, call_text
+from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
 from cluster.admin.nodes.view import ClusterNode
 
 _KEYSPACE_LINE = re.compile(r"^db(\d{1,10}):keys=(\d{1,20})", re.MULTILINE)
@@ -58,6 +58,19 @@ def selected(node: ClusterNode, index: int) -> Iterator[None]:
         if index:
             with contextlib.suppress(AdminError):  # The next command reports a lost connection.
                 call(node.link, "SELECT", 0)
+
+
+def scan_keys(link: Callable[[], Link], *options: Argument, count: int = 500) -> Iterator[list[bytes]]:
+    """Yield the keys of the selected database in batches. ``link`` returns the connection for each batch."""
+    cursor = b"0"
+    while True:
+        match call(link(), "SCAN", cursor, "COUNT", count, *options):
+            case [bytes(cursor), list(keys)]:
+                yield keys
+            case _:
+                raise UnexpectedReply(link().address, "SCAN")
+        if cursor == b"0":
+            return
 
 
 def sum_over_databases(node: ClusterNode, *command: Argument) -> int:
