@@ -6,8 +6,7 @@ import contextlib
 import enum
 import functools
 import re
-from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import attrs
 
@@ -16,12 +15,14 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, Link, call, call_text, info_field, info_fields
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.nodes.indexes import HiddenIndexes, Indexes, read_indexes
+from cluster.admin.nodes.memory import is_much_memory
 from cluster.admin.nodes.node_config import (
     read_categories,
     read_libraries,
     read_named_settings,
     read_number,
     read_settings,
+    read_unsaved,
     read_users,
 )
 from cluster.admin.nodes.node_table import NodeRow
@@ -70,7 +71,8 @@ class Diagnostics:
     certificate_left_s: int | None = None  # The time until its first certificate expires; None if it reports none.
     shares_users: bool = False
     login_settings: Mapping[str, str] = attrs.field(factory=dict)  # Those that ``settings`` can lack.
-    disabled_connections: Mapping[str, int] = attrs.field(factory=dict)  # Disabled user → its open connections.
+    clients: Sequence[Mapping[str, str]] = ()  # Its CLIENT LIST, if there was a reason to ask for it.
+    unsaved: frozenset[str] = frozenset()  # The settings that a restart would undo. Only Hashslot tells them.
 
     @functools.cached_property
     def fields(self) -> Mapping[str, str]:
@@ -147,7 +149,8 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         certificate_left_s=_certificate_left_s(node.link, info),
         shares_users=shares_users(login_settings),
         login_settings=login_settings,
-        disabled_connections=_disabled_connections(node.link, users or {}, refusals),
+        clients=read_clients(node.link, info, users or {}, refusals),
+        unsaved=read_unsaved(node.link) or frozenset(),
     )
 
 
@@ -157,16 +160,18 @@ def _ping_due_ms(info: str, settings: Mapping[str, str]) -> int:
     return int(now_us) // 1000 - int(timeout_ms) if now_us.isdecimal() and timeout_ms.isdecimal() else 0
 
 
-def _disabled_connections(link: Link, users: Mapping[str, str], refusals: dict[str, str]) -> dict[str, int]:
-    """Count the open connections of each disabled user. CLIENT LIST is long, so most nodes are not asked for it."""
-    disabled = {name for name, rules in users.items() if "off" in rules.split(" ")}
+def read_clients(link: Link, info: str, users: Mapping[str, str], refusals: dict[str, str]) -> list[dict[str, str]]:
+    """Return the rows of CLIENT LIST. It is long, so a node is asked only if its users or its memory give a reason."""
+    fields, has_disabled = info_fields(info), any("off" in rules.split(" ") for rules in users.values())
+    if not has_disabled and not is_much_memory(int(fields.get("mem_clients_normal", 0)), fields):
+        return []
     try:
-        clients = call(link, "CLIENT", "LIST") if disabled else b""
+        reply = call(link, "CLIENT", "LIST")
     except ReplyError as refusal:
         refusals["connections"] = refusal.reason
-        return {}
-    text = clients.decode("utf-8", "surrogateescape") if isinstance(clients, bytes) else ""
-    return Counter(name for name in re.findall(r" user=([^ \n]+)", text) if name in disabled)
+        return []
+    text = reply.decode("utf-8", "surrogateescape") if isinstance(reply, bytes) else ""
+    return [dict(re.findall(r"([^ =]+)=([^ ]*)", line)) for line in text.split("\n")]
 
 
 def _certificate_left_s(link: Link, info: str) -> int | None:

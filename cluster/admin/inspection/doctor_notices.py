@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import os
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.acl.passwords import hash_password, matches
+from cluster.admin.address import Address
+from cluster.admin.amounts import short_bytes
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
 from cluster.admin.nodes.indexes import build_percent
+from cluster.admin.nodes.memory import is_much_memory
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.replica_links import Access, sync_obstacle
+from cluster.admin.printable import printable_name
 from cluster.recovery import lost_writes_file
 from cluster.shell_commands import cli_command
 
@@ -69,12 +74,12 @@ def unconfigured_users(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 
 def disabled_users(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the disabled users that still have connections."""
-    for name in sorted({name for report in reports for name in report.disabled_connections}):
-        counts = {
-            report.node.address: report.disabled_connections[name]
-            for report in reports
-            if name in report.disabled_connections
-        }
+    connections: defaultdict[str, Counter[Address]] = defaultdict(Counter)
+    for report in reports:
+        for client in report.clients:
+            if "off" in (report.users or {}).get(client.get("user", ""), "").split(" "):
+                connections[client["user"]][report.node.address] += 1
+    for name, counts in sorted(connections.items()):
         places = ", ".join(f"{count} on {address}" for address, count in counts.items())
         note = " (including clients that have not logged in yet)" if name == "default" else ""
         yield Finding(
@@ -101,6 +106,21 @@ def ignored_passwords(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             yield Finding(Severity.ERROR, f"{text}: clients need no password", remedy)
         elif not has_it and not report.shares_users:  # A shared password is changed on one node only.
             yield Finding(Severity.WARNING, f"{text}: its default user has another password", remedy)
+
+
+def large_clients(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    """Find the clients that hold much of a node's memory. Replication links are no such clients."""
+    for report in reports:
+        for client in report.clients:
+            size, address = int(client.get("tot-mem", 0)), report.node.address
+            if is_much_memory(size, report.fields) and not {"M", "S"} & set(client["flags"]):
+                text = (
+                    f"the client {client['name'] or 'without a name'} at {client['addr']} holds {short_bytes(size)} "
+                    f"on {address}, of which {short_bytes(int(client['omem']))} are unread replies"
+                )
+                advice = "make it read its replies and send less at once, set maxmemory-clients, or disconnect it"
+                command = redis_cli(address, "CLIENT", "KILL", "ID", int(client["id"]))
+                yield Finding(Severity.WARNING, printable_name(text), advice, (command,), (address,))
 
 
 def unbounded_replies(reports: Sequence[Diagnostics]) -> Iterator[Finding]:

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from typing import Final
 
 _FULL_PERCENT: Final = 95
+_MUCH_PERCENT: Final = 10
+_MUCH_BYTES_MIN: Final = 4 << 20
 
 
 def used_bytes(info: Mapping[str, str]) -> int:
@@ -15,6 +17,11 @@ def used_bytes(info: Mapping[str, str]) -> int:
 
 def is_full(info: Mapping[str, str]) -> bool:
     return 0 < int(info.get("maxmemory", 0)) * _FULL_PERCENT <= used_bytes(info) * 100
+
+
+def is_much_memory(size: int, info: Mapping[str, str]) -> bool:
+    """Return whether so many bytes are a notable part of a node's memory."""
+    return size >= max(_MUCH_BYTES_MIN, int(info.get("used_memory", 0)) * _MUCH_PERCENT // 100)
 
 
 def evicts(info: Mapping[str, str]) -> bool:

@@ -569,3 +569,31 @@ def test_the_connections_of_a_disabled_user_are_found_and_can_be_closed(capsys: 
         (command,) = finding["commands"]
         assert node.call(*shlex.split(command)[5:]) == 1
         assert findings() == []
+
+
+@pytest.mark.parametrize(
+    ("used_mb", "client_mb", "flags", "name", "expected"),
+    [
+        (100, 60, "N", "report-job", "report-job"),
+        (100, 60, "P", "", "without a name"),
+        (100, 60, "N", "\x1b[2J", r"\x1b[2J"),
+        (100, 9, "N", "small-share", None),
+        (4, 3, "N", "small-node", None),
+        (100, 60, "S", "replica", None),
+    ],
+)
+def test_a_client_that_holds_much_memory_is_named(
+    used_mb: int, client_mb: int, flags: str, name: str, expected: str | None
+) -> None:
+    cluster, size = healthy(), client_mb << 20
+    cluster.nodes[0].info = {"used_memory": used_mb << 20, "mem_clients_normal": used_mb << 20}
+    line = f"id=7 addr=10.9.9.9:50000 name={name} flags={flags} omem={size} tot-mem={size} user=default\n"
+    cluster.nodes[0].replies = {"CLIENT LIST": line.encode()}
+
+    found = examine(facts_of(cluster))
+
+    assert len(found) == bool(expected)
+    for finding in found:
+        assert finding.text.startswith(f"the client {expected} at 10.9.9.9:50000 holds 60.0 MB on 10.0.0.1:7000")
+        assert finding.commands == ("redis-cli -h 10.0.0.1 -p 7000 CLIENT KILL ID 7",)
+    assert [address for address, words in cluster.trace if words == [b"CLIENT", b"LIST"]] == ["10.0.0.1:7000"]
