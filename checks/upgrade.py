@@ -3,10 +3,10 @@
     python -m checks.upgrade                    from the last release, which git supplies
     python -m checks.upgrade --from FOLDER      from another checkout
 
-Three ordinary shards go through the steps of the manual, and slots move between the two versions in both directions.
-No acknowledged write, key or user may be lost, and `doctor` must tell the versions apart. They do so again with a
-password, which must cause no further failover, and must close the bus at the end. Then checks.chaos
-upgrades a durable shard, once with the replicas first and once with the master first.
+One of three ordinary shards gets a new master, and slots move between the two versions in both directions. Then
+`rolling-restart` upgrades all nodes. No acknowledged write, key or user may be lost, and `doctor` must tell the
+versions apart. They do so again with a password, which must cause no further failover, and must close the bus at the
+end. Then checks.chaos upgrades a durable shard, once with the replicas first and once with the master first.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from typing import Any, Final
 from checks.chaos import runs
 from checks.chaos.shard_operator import Member
 from cluster import __version__
-from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
+from tests.support.clusters import ClusterFixture, key_slot
+from tests.support.restarts import restart_command
 from tests.support.servers import REPOSITORY, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.wire import Argument
@@ -66,16 +67,18 @@ class UpgradedCluster(ClusterFixture):
     def upgrade(self, replica: Server) -> None:
         """Restart a replica with the sources of this checkout."""
         assert isinstance(replica, Member)
-        assert replica.info("server")["hashslot_version"] != __version__, f"{replica} has this version already"
         replica.sources = None
         replica.restart()
         assert replica.info("server")["hashslot_version"] == __version__
-        self.wait_ok()
-        self.wait_in_sync()
+
+    def upgrade_all(self) -> None:
+        with restart_command(self.nodes, self.upgrade) as command:
+            done = hashslot_cli("rolling-restart", self.nodes[0].address, "--command", command, "--yes", *self._login)
+        assert done.returncode == 0, done.stdout + done.stderr
 
     def promote(self, replica: Server) -> None:
-        replica.call("CLUSTER", "FAILOVER")
-        eventually(lambda: self.is_master(replica), ignore=NOT_YET, message=f"{replica} to be the master")
+        done = hashslot_cli("switchover", replica.address, *self._login)
+        assert done.returncode == 0, done.stdout + done.stderr
         self.wait_ok()
         self.wait_in_sync()
 
@@ -121,7 +124,7 @@ def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
     """Upgrade a cluster shard by shard, and return the faults."""
     faults = []
     with UpgradedCluster(sources, password) as cluster:
-        cluster.prevent_failovers()
+        cluster.prevent_failovers().each(lambda node: node.call("CONFIG", "REWRITE"))
         masters, replicas = cluster.nodes[:SHARDS], cluster.nodes[SHARDS:]
         ports = [node.port for node in cluster.nodes]
         with contextlib.closing(RedirectingClient(ports, password=password)) as client:
@@ -130,16 +133,15 @@ def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
             keys = (f"written:{number}" for number in range(WRITES_MAX))
             of_writer = RedirectingClient(ports, password=password)
             with ContinuousWriter(ports, keys, key_slot, pause=0.001, client=of_writer) as writer:
-                for master, replica in zip(masters, replicas, strict=True):
-                    cluster.upgrade(replica)
-                    if not cluster.has_mixed_versions():
-                        faults.append("doctor does not tell the versions apart")
-                    cluster.promote(replica)
-                    if master is masters[0]:
-                        cluster.move_slots(replica, masters[1])
-                        cluster.move_slots(masters[2], replica)
-                    cluster.upgrade(master)
-                    writer.wait_for_writes(500)
+                cluster.upgrade(replicas[0])
+                cluster.wait_ok()
+                if not cluster.has_mixed_versions():
+                    faults.append("doctor does not tell the versions apart")
+                cluster.promote(replicas[0])
+                cluster.move_slots(replicas[0], masters[1])
+                cluster.move_slots(masters[2], replicas[0])
+                cluster.upgrade_all()
+                writer.wait_for_writes(500)
             after = _samples(client, READ)
             faults += [f"{key} has changed" for key in before if after[key] != before[key]]
             for key, value in writer.account.acknowledged.items():
@@ -152,8 +154,8 @@ def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
                 faults.append(f"{node} has lost its user")
             if "Traceback" in node.log_text():
                 faults.append(f"{node} has logged an exception")
-        if [node for node in cluster.nodes if cluster.is_master(node)] != replicas:
-            faults.append("the masters are not those of the manual failovers")
+        if [node for node in cluster.nodes if cluster.is_master(node)] != [*masters[1:], replicas[0]]:
+            faults.append("the masters are not those from before the rolling restart")
         if password:
             faults += _faults_of_the_bus(cluster)
     account = writer.account

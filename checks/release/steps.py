@@ -96,6 +96,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         _check("chaos", f"chaos --minutes {minutes:g} --seed {seed} --only {_CHAOS_SETUPS}"),
         _check("backups", "backups"),
         _check("cli-faults", f"tool_faults --seed {seed}"),
+        _check("rolling-restart", f"rolling_restart --seed {seed}"),
         _check("bootstrap", f"forming --seed {seed}"),
         Step(
             "spurious-elections",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -11,7 +12,9 @@ from checks.tool_faults import contents
 from checks.tool_faults.contents import Contents, Entry, Key, differences, lacking_libraries, lacking_users, read_keys
 from checks.tool_faults.site import CLUSTER, FEW, SLOTS_OF, Site, wait_for_copy
 from checks.tool_faults.tool import run_cli
+from cluster.admin.membership.rolling_restart_plan import Origin
 from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
+from tests.support.restarts import restart_command
 from tests.support.servers import Server
 
 READ_ONLY: Final = frozenset(
@@ -252,6 +255,24 @@ def _shutdown(site: Site) -> Task:
     return attrs.evolve(_keeping(site, ["shutdown", contact, "--wait", 5], effect), may_stop_nodes=True)
 
 
+def _rolling_restart(site: Site) -> Task:
+    """Give ``second`` a replica. With ``--resume``, a repetition continues the first run."""
+    site.has_databases &= all(node.kind != "real" for node in site.servers.values())
+    contact, now_unix_s = _filled(site), int(time.time())
+    ending = run_cli(["add-node", site.address("new"), contact, "--master-id", site.address("second")])
+    assert ending.status == 0, ending
+    wait_for_copy(site["second"], site["new"])
+    pids = {node: node.pid for node in site.servers.values()}
+
+    def effect() -> list[str]:
+        problems = [f"{node.address} has not restarted" for node, pid in pids.items() if node.pid == pid]
+        return problems + _follows(site, "replica", "first") + _follows(site, "new", "second")
+
+    command = site.stack.enter_context(restart_command(site.servers.values()))
+    origin = Origin(now_unix_s, tuple(map(site.node_id, SLOTS_OF)))
+    return _keeping(site, ["rolling-restart", contact, "--command", command, "--resume", origin, "--wait", 60], effect)
+
+
 # --- settings ---------------------------------------------------------------------------------------------------------
 
 
@@ -271,6 +292,15 @@ def _call(site: Site) -> Task:
     contact, extra = _filled(site), Contents(libraries=site.draw("other").libraries)
     words = ["call", "--only-masters", contact, "FUNCTION", "LOAD", "REPLACE", extra.libraries["other"]]
     return _keeping(site, words, lambda: _extras(site, extra))
+
+
+def _config_set(site: Site) -> Task:
+    def effect() -> list[str]:
+        lacking = [node for node in site.servers.values() if node.call("CONFIG", "GET", "hz")[1] != b"11"]
+        lacking += [node for node in site.servers.values() if "hz 11" not in node.write_conf().read_text()]
+        return [f"{node.address} or its file has the old value" for node in lacking]
+
+    return _keeping(site, ["config", "set", _filled(site), "hz", 11], effect)
 
 
 def _set_timeout(site: Site) -> Task:
@@ -372,12 +402,14 @@ JOBS: Final = {
     "shrink": Job(_shrink, 5),
     "switchover": Job(_switchover, 2, is_repeatable=False),
     "shutdown": Job(_shutdown, 8),
+    "rolling-restart": Job(_rolling_restart, 4, _WITH_NEW),
     "reshard": Job(_reshard(), 1),
     "reshard --key-by-key": Job(_reshard(*_KEY_BY_KEY), 10),
     "rebalance": Job(_rebalance(), 1),
     "rebalance --key-by-key": Job(_rebalance(*_KEY_BY_KEY), 10),
     "fix": Job(_fix, 6),
     "copy-config": Job(_copy_config, 3),
+    "config set": Job(_config_set, 6),
     "call": Job(_call, 2),
     "set-timeout": Job(_set_timeout, 6),
     "backup": Job(_backup, 6, (*CLUSTER, "spare"), bystanders=("spare",)),

@@ -37,6 +37,8 @@ class Site:
     directory: Path
     has_databases: bool
     """True if the data has keys in database 1."""
+    stack: contextlib.ExitStack
+    """Closed at the end of the run, before the servers."""
     data: Contents = attrs.field(factory=Contents)
     """The contents of the cluster."""
     was_sound_at_start: bool = False
@@ -119,7 +121,8 @@ def started(roles: Sequence[str], kinds: Mapping[str, Kind], rng: random.Random)
             stack.callback(server.kill9)  # A master that stops in order waits for its replicas.
         for server in servers.values():
             server.wait_ready()
-        yield Site(servers, rng, Path(stack.enter_context(tempfile.TemporaryDirectory())), rng.random() < 0.7)
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        yield Site(servers, rng, directory, rng.random() < 0.7, stack)
 
 
 def _server(role: str, kind: Kind) -> Server:

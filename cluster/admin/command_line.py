@@ -119,6 +119,10 @@ def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
     own = _own_options(name, parser, line)
     arguments = _parse_options(parser, own)
     arguments.words = _with_standard_input(line)
+    if name == "config":
+        arguments.action = arguments.words.pop(0).lower() if arguments.words else ""
+        if arguments.action not in ("get", "set"):
+            raise CommandLineError(f"[ERR] config needs get or set.\n{_usage(name)}")
     notes = unused_options.notes(name, line.options, _takes_value(parser), arguments)
     notes.append(_note_on_call(line) if name == "call" else "")
     if not COMMANDS[name].is_local:

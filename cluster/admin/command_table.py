@@ -247,6 +247,15 @@ def _shutdown_options(parser: argparse.ArgumentParser) -> None:
     json_option(parser)
 
 
+def _rolling_restart_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--command", dest="shell_command", default="", metavar="TEXT", help="shell command that restarts one node")
+    add("--resume", metavar="STATE", help="continue the run that has printed this value")
+    add("--wait", type=int, default=600, metavar="SECONDS", help="time for a node to return and sync (default 600)")
+    add("--allow-unsaved", action="store_true", help="restart even if that undoes changes to settings or users")
+    json_option(parser)
+
+
 def _hand_over_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--allow-differences", action="store_true", help="accept other users and settings, and too little memory"
@@ -457,6 +466,14 @@ COMMANDS: dict[str, Command] = {
         "and differences in settings, member lists, users, functions and versions.\n"
         "On a standalone server of Hashslot, it examines only safety snapshots, saves, memory and the refill.",
     ),
+    "config": Command(
+        "get host:port pattern ... | set host:port name value ...",
+        "show settings of all nodes, or change and save them",
+        at_least=2,
+        add_options=json_option,
+        example="config set 127.0.0.1:7000 maxmemory 4gb maxmemory-policy allkeys-lru",
+        more="If a node refuses a value, the others get their former values back. Passwords are never shown.",
+    ),
     "copy-config": Command(
         "source_host:port target_host:port ...",
         "copy settings, users or functions to other nodes",
@@ -464,6 +481,14 @@ COMMANDS: dict[str, Command] = {
         add_options=_copy_config_options,
         example="copy-config 127.0.0.1:7000 127.0.0.1:7006 --acl-user app",
         more="The targets save the changes to their files. Passwords are never shown.",
+    ),
+    "rolling-restart": Command(
+        _CONTACT,
+        "restart one node at a time, without losing a write or changing roles",
+        at_most=2,
+        add_options=_rolling_restart_options,
+        example="""rolling-restart 10.0.0.1:7000 --command 'ssh "$HOST" systemctl restart "hashslot@$PORT"'""",
+        more="The command finds its node in the environment variables HOST, PORT, NODE_ID and NODE_HOSTNAME.",
     ),
     "shutdown": Command(
         _CONTACT,
@@ -699,7 +724,8 @@ COMMAND_GROUPS: dict[str, tuple[str, ...]] = {
     "Move slots": ("reshard", "rebalance"),
     "Repair after a failure": ("fix", "lost-writes"),
     "Back up and load data": ("backup", "restore", "import"),
-    "Configure or stop all nodes": ("call", "set-timeout", "copy-config", "shutdown"),
+    "Configure all nodes": ("config", "call", "set-timeout", "copy-config"),
+    "Restart or stop all nodes": ("rolling-restart", "shutdown"),
     "Run local test servers": ("up", "run", "status", "reset", "down", "record"),
     "Control their clocks": ("advance",),
     "Inject process and network faults": ("kill", "restart", "pause", "resume", "partition", "delay", "refuse"),

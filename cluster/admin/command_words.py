@@ -57,7 +57,7 @@ def split(argv: Sequence[str], name: str, takes_value: Mapping[str, bool]) -> Li
             start = index if name == "run" and len(line.arguments) > 1 else index + 1
             line.arguments.update(enumerate(argv[start:], start))
             break
-        if is_for_nodes:
+        if is_for_nodes or (name == "config" and _awaits_value(list(line.arguments.values()))):
             # A mistyped filter must not be sent: ACL DELUSER app --only-replica would run on the masters too.
             is_option = bool(_LONG_OPTION.fullmatch(word)) or (line.is_of_redis_cli and word in takes_value)
         else:
@@ -69,6 +69,11 @@ def split(argv: Sequence[str], name: str, takes_value: Mapping[str, bool]) -> Li
             line.arguments[index] = word
             index += 1
     return line
+
+
+def _awaits_value(words: Sequence[str]) -> bool:
+    """Return whether ``config set host:port`` ends with a name. The value may be a password with a leading hyphen."""
+    return len(words) >= 4 and len(words) % 2 == 0 and words[1].lower() == "set"
 
 
 def _read_option(argv: Sequence[str], index: int, takes_value: Mapping[str, bool], options: list[Option]) -> int:

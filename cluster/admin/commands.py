@@ -339,7 +339,7 @@ def _has_sentinel_info(link: Link) -> bool:
 
 @_runs("set-timeout", waits_for_loads=True)
 def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.inspection.overview import set_node_timeout
+    from cluster.admin.inspection.config import set_node_timeout
 
     contact, timeout_text = _address(arguments.words[0]), arguments.words[1]
     # No timeout has more digits than 64 bits, and Python refuses to read thousands of them.
@@ -427,6 +427,15 @@ def run_slowlog(context: Context, arguments: argparse.Namespace) -> bool:
     return show_slow_log(context, _load(context, arguments), count)
 
 
+@_runs("config", waits_for_loads=True)
+def run_config(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.inspection.config import set_settings, show_settings
+
+    contact, *words = arguments.words
+    view = load_view(context, _address(contact))
+    return set_settings(context, view, words) if arguments.action == "set" else show_settings(context, view, words)
+
+
 @_runs("copy-config", waits_for_loads=True, takes_addresses=True)
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.copy_config import copy_config
@@ -439,9 +448,20 @@ def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
 def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.shutdown import shut_down
 
-    if not 0 <= arguments.wait < 10**9:
-        raise UsageError(f"[ERR] Not a number of seconds to wait: {arguments.wait}")
-    return shut_down(context, _load(context, arguments), arguments.yes, arguments.wait * 1000, arguments.allow_unsaved)
+    wait_ms = _wait_ms(arguments)
+    return shut_down(context, _load(context, arguments), arguments.yes, wait_ms, arguments.allow_unsaved)
+
+
+@_runs("rolling-restart")
+def run_rolling_restart(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.membership.rolling_restart import RollingRestart
+    from cluster.admin.membership.rolling_restart_plan import Origin
+
+    if not arguments.shell_command.strip():
+        raise UsageError("[ERR] Give the shell command that restarts one node with --command.")
+    origin = None if arguments.resume is None else Origin.parse(arguments.resume)
+    restart = RollingRestart(context, arguments.shell_command, _wait_ms(arguments), arguments.allow_unsaved)
+    return restart.run(_contact(arguments), origin, arguments.yes)
 
 
 @_runs("lost-writes")
@@ -490,6 +510,12 @@ def _address(text: str) -> Address:
     if address is None:
         raise UsageError(_INVALID_CONTACT)
     return address
+
+
+def _wait_ms(arguments: argparse.Namespace) -> int:
+    if not 0 <= arguments.wait < 10**9:
+        raise UsageError(f"[ERR] Not a number of seconds to wait: {arguments.wait}")
+    return int(arguments.wait) * 1000
 
 
 def _move_options(arguments: argparse.Namespace) -> MigrationOptions:

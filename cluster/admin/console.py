@@ -10,6 +10,8 @@ writes raw bytes to a pipe.
 
 from __future__ import annotations
 
+import contextlib
+import io
 import os
 import re
 import shutil
@@ -95,6 +97,16 @@ class Console:
         self.has_colours = self.has_colours and self.is_terminal
         if not self.is_terminal:
             self.progress_stream = None
+
+    @contextlib.contextmanager
+    def muted(self) -> Iterator[None]:
+        """Discard the output of the block, such as complaints about a node that is expected to be down."""
+        usual = self.out, self.err, self.progress_stream
+        self.out, self.err, self.progress_stream = io.StringIO(), io.StringIO(), None
+        try:
+            yield
+        finally:
+            self.out, self.err, self.progress_stream = usual
 
     def result(self, value: Mapping[str, object]) -> None:
         """Add fields to the document of ``--json``. The fields are printed also if the operation fails later."""

@@ -11,7 +11,7 @@ from cluster.admin.command_words import Line
 from cluster.admin.passwords import shown_arguments
 from cluster.shell_commands import Placeholder, shell_command
 
-_WITH_ONE_ADDRESS = ("call", "set-timeout", "backup", "restore", "lost-writes")
+_WITH_ONE_ADDRESS = ("call", "config", "set-timeout", "backup", "restore", "lost-writes")
 _FOR_ANY_CLUSTER = {"status": "check", "down": "shutdown", "heal": "fix"}
 """The closest command for a cluster that ``up`` has not started."""
 
@@ -21,6 +21,8 @@ def correction(program: str, argv: Sequence[str], line: Line) -> str:
     (_, name), *arguments = line.arguments.items()
     if COMMANDS[name].is_local:
         return _for_local_command(program, name, [word for _, word in arguments])
+    if name == "config":
+        del arguments[0]  # get or set
     changes = _as_addresses(arguments, only_first=name in _WITH_ONE_ADDRESS)
     count = len(arguments) + sum(len(words) - 1 for words in changes.values())
     if not changes or not COMMANDS[name].takes(count):

@@ -52,6 +52,8 @@ def shown_arguments(arguments: Sequence[str]) -> Iterator[str]:
         elif word == "call":
             yield word
             yield from shown_command(list(shown_arguments(list(words))))
+        elif word == "config":
+            yield from shown_command([word, *shown_arguments(list(words))])
         elif word.startswith("-") and (start := secret_start(word)) and re.match(r"[\s=:].", word[start:]):
             yield word[: start + 1] + HIDDEN
         else:

@@ -185,11 +185,13 @@ class ModelNode:
         return b"OK"
 
     def do_config(self, command: Sequence[bytes]) -> Reply:
+        if command[1] == b"REWRITE":
+            return b"OK"
         name = command[-1 if command[1] == b"GET" else -2].decode()
         if command[1] == b"GET":
             return [word.encode() for pair in self.settings.items() if name in (pair[0], "*") for word in pair]
         if command[1] == b"SET" and name in self.settings:
-            self.settings[name] = command[-1].decode()
+            self.settings |= zip(map(bytes.decode, command[2::2]), map(bytes.decode, command[3::2]), strict=True)
             if name == "durable-writes":
                 shard = [node for node in self.cluster.nodes if self.node_id in (node.node_id, node.master_id)]
                 self.cluster.make_durable(shard)
@@ -528,7 +530,7 @@ class ModelCluster:
                 server.server_close()
 
 
-@attrs.define
+@attrs.define(eq=False)
 class ModelLink:
     """A connection to a node of the model, without a socket."""
 

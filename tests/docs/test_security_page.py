@@ -16,11 +16,11 @@ PAGE = (REPOSITORY / "docs/how-to/security.md").read_text()
 
 def steps_of(heading):
     section = PAGE.partition(f"# {heading}\n")[2].partition("\n#")[0]
-    return re.findall(r"redis-cluster-cli call \S+ ([^`\n]*)", section)
+    return re.findall(r"redis-cluster-cli ([^`\n]*)", section)
 
 
 def test_a_step_with_a_placeholder_cannot_run_as_it_is():
-    steps = [step for step in re.findall(r"redis-cluster-cli call [^`\n]*", PAGE) if "<" in step]
+    steps = [step for step in re.findall(r"redis-cluster-cli [^`\n]*", PAGE) if "<" in step]
     assert len(steps) == 5
     assert all(subprocess.run(["sh", "-nc", step], capture_output=True, check=False).returncode for step in steps)
 
@@ -31,13 +31,12 @@ def test_an_added_and_then_rotated_password_survives_a_restart_with_an_aclfile(t
     with OurNode(cluster=True, aclfile=str(tmp_path / "users.acl")) as node:
 
         def call(step, password, *login):
-            words = shlex.split(re.sub(r"<\w+>", password, step))
-            assert main([*login, "call", f"127.0.0.1:{node.port}", *words]) == 0
+            words = shlex.split(re.sub(r"<\w+>", password, step).replace("10.0.0.1:7000", node.address))
+            assert main([*login, *words]) == 0
 
         node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         for step, password in zip(steps_of("Add a password to a running cluster"), ("of-app", "old"), strict=True):
             call(step, password)
-        call("ACL SAVE", "", "-a", "old")
         for number, step in enumerate(steps_of("Without shared users")):
             call(step, "new", "-a", "new" if number else "old")
         node.kill9()

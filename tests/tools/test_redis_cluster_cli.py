@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -80,7 +81,7 @@ def test_help_of_a_command(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name in cli.COMMANDS if name != "call"])
 def test_every_example_can_be_parsed(name: str) -> None:
-    words = cli.COMMANDS[name].example.split()
+    words = shlex.split(cli.COMMANDS[name].example)
 
     assert cli.parse(words)[0] == name
 

@@ -5,5 +5,6 @@
   ``doctor_duplicates``.
 - ``history``, with ``history_merge``.
 - ``hot_keys``, ``big_keys`` and ``slow_log``, with ``listing``.
-- ``bus_monitor``, ``copy_config``, and ``overview`` for ``info``, ``call`` and ``set-timeout``.
+- ``bus_monitor``, and ``overview`` for ``info`` and ``call``.
+- ``config``, which also has ``set-timeout``, and ``copy_config``.
 """

@@ -1,7 +1,6 @@
-"""The commands that address every node: ``info``, ``call`` and ``set-timeout``.
+"""The commands that address every node: ``info`` and ``call``.
 
-Based on clusterManagerShowClusterInfo, clusterManagerCommandCall, clusterManagerCommandSetTimeout and cliFormatReplyRaw
-in redis-cli.c.
+Based on clusterManagerShowClusterInfo, clusterManagerCommandCall and cliFormatReplyRaw in redis-cli.c.
 """
 
 from __future__ import annotations
@@ -11,16 +10,14 @@ from collections.abc import Callable, Sequence
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, Reply, call
-from cluster.admin.errors import NodeError, ReplyError, UsageError
+from cluster.admin.connection import ErrorReply, Reply
+from cluster.admin.errors import NodeError
 from cluster.admin.nodes.databases import sum_over_databases
-from cluster.admin.nodes.node_config import require_setting
-from cluster.admin.nodes.view import ClusterNode, ClusterView, report_absent
+from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.admin.passwords import shown_command, without_arguments
 from cluster.admin.printable import printable_name
 from cluster.slots.hashing import SLOT_COUNT
 
-SHORTEST_NODE_TIMEOUT_MS = 100
 # The user's command can be a slow one.
 _CALL_TIMEOUT_S = 600.0
 
@@ -117,27 +114,3 @@ def raw_text(reply: Reply) -> str:
     if isinstance(reply, dict):
         return "\n".join(f"{raw_text(key)} {raw_text(value)}" for key, value in reply.items())
     return str(reply)
-
-
-def set_node_timeout(context: Context, view: ClusterView, timeout_ms: int) -> bool:
-    """Set cluster-node-timeout on every node, at once and in its redis.conf. Return False if a node refused."""
-    if timeout_ms < SHORTEST_NODE_TIMEOUT_MS:
-        raise UsageError(f"Setting a node timeout of less than {SHORTEST_NODE_TIMEOUT_MS} milliseconds is a bad idea.")
-    console = context.console
-    console.info(">>> Reconfiguring node timeout in every cluster node...")
-    report_absent(context, view)
-    nodes, failures = [*view.nodes, *view.failed_nodes], 0
-    for node in nodes:
-        try:
-            call(node.link, "CONFIG", "SET", "cluster-node-timeout", timeout_ms)
-            call(node.link, "CONFIG", "REWRITE")
-            require_setting(node.link, "cluster-node-timeout", str(timeout_ms))
-        except NodeError as error:
-            reason = error.text if isinstance(error, ReplyError) else str(error)
-            console.error(f"ERR setting node-timeout for {node.address}: {reason}")
-            console.left_out("node", str(node.address), reason)
-            failures += 1
-        else:
-            console.warn(f"*** New timeout set for {node.address}")
-    console.info(f">>> New node timeout set. {len(nodes) - failures} OK, {failures} ERR.")
-    return failures == 0

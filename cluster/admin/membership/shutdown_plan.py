@@ -24,10 +24,9 @@ _BUSY: Final = (
     ("loading", "1", "is loading its data"),
     ("async_loading", "1", "is loading its data"),
     ("master_link_status", "down", "is not connected to its master"),
-    ("aof_rewrite_in_progress", "1", "is rewriting its append-only file"),
-    ("aof_rewrite_scheduled", "1", "is about to rewrite its append-only file"),
 )
 """Fields of INFO, each with a value that marks a transient state, and its meaning."""
+_REWRITES: Final = {"aof_rewrite_in_progress": "is rewriting", "aof_rewrite_scheduled": "is about to rewrite"}
 
 
 @attrs.frozen
@@ -76,7 +75,12 @@ class Blocker:
 
 def blockers(reports: Sequence[Report]) -> list[Blocker]:
     """Return all reasons why a start after a stop might not bring back the same cluster."""
-    checks = (_absent_nodes, _refusals, _files, _moves, _busy_nodes, _opinions)
+    return [*unrest(reports), *_refusals(reports), *_rewrites(reports)]
+
+
+def unrest(reports: Sequence[Report]) -> list[Blocker]:
+    """Return the reasons against stopping even a single node."""
+    checks = (_absent_nodes, _files, _moves, _busy_nodes, _opinions)
     return list(dict.fromkeys(blocker for check in checks for blocker in check(reports)))
 
 
@@ -143,6 +147,13 @@ def _refusals(reports: Sequence[Report]) -> Iterator[Blocker]:
     for report in reports:
         if report.refusal:
             yield Blocker(f"{report.address} refuses SHUTDOWN: {report.refusal}")
+
+
+def _rewrites(reports: Sequence[Report]) -> Iterator[Blocker]:
+    for report in reports:
+        for field, meaning in _REWRITES.items():
+            if report.fields.get(field) == "1":
+                yield Blocker(f"{report.address} {meaning} its append-only file", is_transient=True)
 
 
 def _files(reports: Sequence[Report]) -> Iterator[Blocker]:

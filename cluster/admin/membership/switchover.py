@@ -51,7 +51,7 @@ def switch_over(context: Context, view: ClusterView, name: str | None) -> bool:
     if node is master:
         node = _best_replica(context, view, master)
     else:
-        _require_successor(context, master, node)
+        require_successor(context, master, node)
     _execute(context, view, {master: node})
     report_absent(context, view, given_up=False)
     return True
@@ -105,11 +105,11 @@ def _plan(
     replicas = {}
     for master in context.console.track("Checking the replicas", masters):
         priority = read_replica_priority(master.link)
-        eligible = _eligible_replicas(context, view, master)
+        eligible = eligible_replicas(context, view, master)
         replicas[master.node_id] = [node.node_id for node in eligible if read_replica_priority(node.link) <= priority]
     while True:
         plan = plan_spread(replicas, domains)
-        behind = _wait_for_sync(context, {view.node(replica): view.node(master) for master, replica in plan.items()})
+        behind = wait_for_sync(context, {view.node(replica): view.node(master) for master, replica in plan.items()})
         if not behind:
             return plan
         for node, reason in behind.items():
@@ -118,7 +118,7 @@ def _plan(
 
 
 def _best_replica(context: Context, view: ClusterView, master: ClusterNode) -> ClusterNode:
-    replicas = _eligible_replicas(context, view, master)
+    replicas = eligible_replicas(context, view, master)
     if not replicas:
         raise Refused(
             f"[ERR] {master.address} has no replica that can take over.",
@@ -126,13 +126,13 @@ def _best_replica(context: Context, view: ClusterView, master: ClusterNode) -> C
             if master.replica_count
             else _doctor_hint(view),
         )
-    behind = _wait_for_sync(context, dict.fromkeys(replicas, master), enough=any)
+    behind = wait_for_sync(context, dict.fromkeys(replicas, master), enough=any)
     if len(behind) == len(replicas):
         raise _not_in_sync(view, behind)
     return next(node for node in replicas if node not in behind)
 
 
-def _eligible_replicas(context: Context, view: ClusterView, master: ClusterNode) -> list[ClusterNode]:
+def eligible_replicas(context: Context, view: ClusterView, master: ClusterNode) -> list[ClusterNode]:
     """Return the replicas that the command may choose: by priority, and then those on other hosts first."""
     replicas = []
     for node in (node for node in view.nodes if node.master_id == master.node_id):
@@ -146,7 +146,7 @@ def _eligible_replicas(context: Context, view: ClusterView, master: ClusterNode)
     return replicas
 
 
-def _require_successor(context: Context, master: ClusterNode, replica: ClusterNode) -> None:
+def require_successor(context: Context, master: ClusterNode, replica: ClusterNode) -> None:
     """Raise Refused if a replica would lose data as a master."""
     require_fit(master, replica)
     require_memory(master, replica)
@@ -158,7 +158,7 @@ def _objection(context: Context, master: ClusterNode, replica: ClusterNode) -> s
     if "nofailover" in replica.flags:
         return f"{replica.address} has cluster-replica-no-failover."
     try:
-        _require_successor(context, master, replica)
+        require_successor(context, master, replica)
     except Refused as refusal:
         return str(refusal).removeprefix("[ERR] ").removesuffix(" Nothing was changed.")
     return ""
@@ -191,7 +191,7 @@ def _require_electable(view: ClusterView, master: ClusterNode) -> None:
         raise Refused("[ERR] A failover needs the votes of most masters, and too few answer.", hint=_doctor_hint(view))
 
 
-def _wait_for_sync(
+def wait_for_sync(
     context: Context, masters: Mapping[ClusterNode, ClusterNode], enough: Callable[[Iterable[bool]], bool] = all
 ) -> dict[ClusterNode, str]:
     """Wait until replicas have what their ``masters`` had one poll earlier. Return the others, each with the cause."""
@@ -241,15 +241,24 @@ def _execute(context: Context, view: ClusterView, moves: Mapping[ClusterNode, Cl
     context.console.result({"switchovers": done})
     with StopAtNextStep(context.console, "shard") as stop:
         for master, replica in moves.items():
-            if behind := _wait_for_sync(context, {replica: master}):
-                raise _not_in_sync(view, behind)
+            require_in_sync(context, view, replica, master)
             if stop.is_requested:
                 raise Aborted("*** Stopped before the next failover. The cluster works.")
-            _require_electable(view, master)  # The question and the other shards have taken time.
-            HandOver(context, view.nodes, [], [], []).promote(replica, master)
+            promote(context, view, replica, master)
             done.append({"master": str(replica.address), "former_master": str(master.address)})
             _wait_for_roles(context, view, replica, master)
             context.console.ok(f"[OK] {replica.address} is the master now, and {master.address} its replica.")
+
+
+def require_in_sync(context: Context, view: ClusterView, replica: ClusterNode, master: ClusterNode) -> None:
+    if behind := wait_for_sync(context, {replica: master}):
+        raise _not_in_sync(view, behind)
+
+
+def promote(context: Context, view: ClusterView, replica: ClusterNode, master: ClusterNode) -> None:
+    """Let a replica that is in sync take over, and wait until all nodes know the new owner of the slots."""
+    _require_electable(view, master)  # Earlier checks may be outdated.
+    HandOver(context, view.nodes, [], [], []).promote(replica, master)
 
 
 def _wait_for_roles(context: Context, view: ClusterView, master: ClusterNode, former: ClusterNode) -> None:
@@ -266,7 +275,7 @@ def _wait_for_roles(context: Context, view: ClusterView, master: ClusterNode, fo
 
     if not context.wait_until(agree, _AGREEMENT_TIMEOUT_MS, _POLL_MS):
         problem = f"{', '.join(str(node.address) for node in unaware)} report other roles"
-    elif behind := _wait_for_sync(context, {former: master}):
+    elif behind := wait_for_sync(context, {former: master}):
         problem = f"{former.address} {behind[former]}"
     else:
         return

@@ -33,6 +33,11 @@ _OWN_DIRECTIVES: Final = (
     "save-lost-writes",
 )
 """The directives that CONFIG GET * leaves out."""
+OF_ONE_NODE: Final = re.compile(
+    r"(tls-|cluster-)?port|bind(-source-addr)?|(cluster|replica|slave)-announce-.*|(replica|slave)of"
+    r"|dir|(db|append)filename|appenddirname|tls-(client-)?(cert|key)-file|availability-zone"
+)
+"""Directives with a node's own place or files. Another node's value would disconnect it, or overwrite files."""
 
 
 def followers(info: Mapping[str, str]) -> list[Address]:
@@ -49,6 +54,12 @@ def read_setting(link: Link, name: str) -> str | None:
 def read_named_settings(link: Link, names: Iterable[str]) -> dict[str, str]:
     """Return those of the named directives that the node tells now."""
     replies = call_each(link, [("CONFIG", "GET", name) for name in names])
+    return {name: value for reply in replies for name, value in _text_pairs(reply).items()}
+
+
+def read_matching(link: Link, patterns: Iterable[str]) -> dict[str, str]:
+    """Return the directives that match any of the patterns. Raises ReplyError."""
+    replies = [raise_error(link, reply) for reply in call_each(link, [("CONFIG", "GET", one) for one in patterns])]
     return {name: value for reply in replies for name, value in _text_pairs(reply).items()}
 
 
@@ -70,10 +81,7 @@ def read_replica_priority(link: Link) -> int:
 
 def read_settings(link: Link) -> dict[str, str]:
     """Return all directives with their values, passwords included. Raises ReplyError."""
-    settings = _text_pairs(call(link, "CONFIG", "GET", "*"))
-    for reply in call_each(link, [("CONFIG", "GET", name) for name in _OWN_DIRECTIVES]):
-        settings |= _text_pairs(raise_error(link, reply))
-    return settings
+    return read_matching(link, ("*", *_OWN_DIRECTIVES))
 
 
 def read_users(link: Link) -> dict[str, str]:

@@ -12,10 +12,8 @@ from cluster.admin.commands import run_check
 from cluster.admin.connection import Credentials, ErrorReply, Link, Reply
 from cluster.admin.errors import Refused
 from cluster.admin.inspection.copy_config import copy_config
-from cluster.admin.inspection.overview import set_node_timeout
 from cluster.admin.membership.additions import add_node, meet, replicate
 from cluster.admin.membership.removal import delete_node
-from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
 from tests.admin.fake_user import person_at
 
@@ -380,8 +378,6 @@ def test_a_setting_that_is_not_read_back_is_a_failure(monkeypatch: pytest.Monkey
     monkeypatch.setattr(ModelNode, "do_config", config)
     person = person_at(without_slots())
 
-    assert not set_node_timeout(person.context, load_view(person.context, A), 5000)
-    assert "2 OK, 1 ERR" in person.seen
     assert not copy_config(person.context, A, [B], ["timeout"], [], [])
     assert "timeout, but reports another value" in person.complaints
 

@@ -1,0 +1,256 @@
+"""``rolling-restart``: runs the operator's command for one node at a time, and ends with the roles that it found.
+
+Only a node without slots is restarted, and only while all others are in sync. The command keeps no state, because the
+nodes' roles and uptimes show what remains to be done. It discovers the cluster anew for each step, because a node can
+return at another address.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.errors import Aborted, AdminError, NodeError, Refused, ReplyError, refusing_os_errors
+from cluster.admin.interrupt import StopAtNextStep, interrupted_by_signals
+from cluster.admin.membership import switchover
+from cluster.admin.membership.data_checks import require_fit
+from cluster.admin.membership.rolling_restart_plan import (
+    Origin,
+    Step,
+    caution,
+    obstacles,
+    plan_steps,
+    unsaved_settings,
+    vote_delay_s,
+)
+from cluster.admin.membership.shutdown import read_report, refusal, wait_out
+from cluster.admin.membership.shutdown_plan import Blocker, Report
+from cluster.admin.membership.successors import wait_until_idle
+from cluster.admin.nodes.node_config import OF_ONE_NODE, read_number, read_settings, read_users, unsaved_in
+from cluster.admin.nodes.replica_links import replica_pairs
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
+from cluster.clock import unix_ms
+from cluster.shell_commands import cli_command
+
+_POLL_MS: Final = 250
+
+
+@attrs.define
+class RollingRestart:
+    """A rolling restart in progress."""
+
+    context: Context
+    command: str
+    wait_ms: int  # The limit for each wait.
+    allows_unsaved: bool
+    _view: ClusterView = attrs.field(init=False)
+    _reports: dict[str, Report] = attrs.field(factory=dict)  # By id, from the last time that the cluster was ready.
+    _asked_unix_s: int = 0  # A time just before these reports.
+
+    def run(self, contact: Address, origin: Origin | None, accept: bool) -> bool:
+        """Restart all nodes or, with ``origin``, those that an earlier run has left."""
+        console = self.context.console
+        self._view = load_view(self.context, contact)
+        console.info(">>> Checking the cluster")
+        self._wait_until_ready(is_patient=origin is not None)
+        origin = origin or Origin(self._asked_unix_s, tuple(self._masters()))
+        homes = self._homes(origin)
+        steps = self._plan(origin, homes)
+        if steps and not accept and not console.confirm("Can I restart these nodes?"):
+            raise Aborted("*** Not accepted. Nothing was changed.")
+        resume_hint = f"To continue, and end with the first roles, repeat the command with: --resume {origin}"
+        console.line(f"This run can be interrupted. {resume_hint}")
+        console.result({"resume": str(origin)})
+        try:
+            with interrupted_by_signals():
+                self._execute(steps, set(homes.values()))
+        except AdminError as error:
+            error.hint = f"{error.hint}\n{resume_hint}".lstrip()
+            raise
+        except KeyboardInterrupt:
+            raise Aborted("*** Interrupted.", hint=resume_hint) from None
+        for node in self._view.nodes:
+            if (home := homes.get(node.node_id)) not in (None, node.master_id or node.node_id):
+                remedy = cli_command("replicate", node.address, home)
+                console.left_out("node", str(node.address), f"it has migrated to another master. To undo: {remedy}")
+        if not console.has_left_out:
+            console.ok("[OK] The nodes have restarted, and have their former roles.")
+        return True
+
+    def _masters(self) -> list[str]:
+        return [node_id for node_id, report in self._reports.items() if report.myself.slot_ranges]
+
+    def _homes(self, origin: Origin) -> dict[str, str]:
+        """Return the master with which each node of a shard with slots is to end."""
+        shards = {node.node_id: node.master_id or node.node_id for node in self._view.nodes}
+        firsts = {shard: node_id for node_id, shard in shards.items() if node_id.startswith(origin.masters)}
+        if len(firsts) != len(origin.masters) or firsts.keys() != set(self._masters()):
+            raise Refused("[ERR] The masters in --resume do not fit the shards of this cluster. Run without it.")
+        return {node_id: firsts[shard] for node_id, shard in shards.items() if shard in firsts}
+
+    def _plan(self, origin: Origin, homes: Mapping[str, str]) -> list[Step]:
+        """Choose the steps, and show them with their risks."""
+        console, view = self.context.console, self._view
+        pending = [one.node_id for one in self._reports.values() if not origin.has_restarted(one, self._asked_unix_s)]
+        successors = {}
+        for master in map(view.node, self._masters()):
+            if homes[master.node_id] != master.node_id:
+                successors[master.node_id] = homes[master.node_id]
+            elif master.node_id in pending:
+                if not (replicas := switchover.eligible_replicas(self.context, view, master)):
+                    raise Refused(f"[ERR] {master.address} has no replica that can take over. Nothing was changed.")
+                successors[master.node_id] = replicas[0].node_id
+            min_replicas = read_number(master.link, "min-replicas-to-write")
+            if text := caution(self._reports[master.node_id], master.replica_count, min_replicas):
+                console.warn(f"*** WARNING: While one of its nodes restarts, the shard of {master.address} {text}.")
+        steps = plan_steps(pending, successors, set(homes.values()))
+        console.info(">>> The plan")
+        for node_id, report in self._reports.items():
+            if node_id not in pending:
+                console.line(f"    skip {report.address}, which has restarted")
+        for step in steps:
+            console.line(f"    {step.action} {view.node(step.node_id).address}")
+        return steps
+
+    def _execute(self, steps: Sequence[Step], first_masters: set[str]) -> None:
+        """Take the steps. The first Ctrl-C takes effect when the nodes have their first roles."""
+        console, masters = self.context.console, set(self._masters())
+        restarted: list[str] = []
+        console.result({"restarted": restarted})
+        with StopAtNextStep(console, "node") as stop:
+            for number, step in enumerate(steps, start=1):
+                # Redis refuses to stop while it writes its first append-only file.
+                wait_until_idle(self.context, self._view.node(step.node_id))
+                self._require_masters(masters)
+                if stop.is_requested and masters == first_masters:
+                    raise Aborted("*** Stopped between two nodes. The cluster works.")
+                node = self._view.node(step.node_id)
+                console.info(f">>> Step {number} of {len(steps)}: {step.action} {node.address}")
+                console.flush()
+                if step.action == "restart":
+                    self._restart(node)
+                    restarted.append(str(node.address))
+                else:
+                    self._promote(node, is_return=node.node_id in first_masters)
+                    masters = masters - {node.master_id} | {node.node_id}
+            self._require_masters(masters)
+
+    def _require_masters(self, expected: set[str]) -> None:
+        """Wait until the cluster is ready. Raises Refused if its masters are not those that the plan expects."""
+        self._wait_until_ready()
+        if others := [str(self._reports[node_id].address) for node_id in self._masters() if node_id not in expected]:
+            raise Refused(f"[ERR] {', '.join(others)} has become a master in the meantime.")
+
+    def _promote(self, node: ClusterNode, *, is_return: bool) -> None:
+        context, master = self.context, self._view.node(node.master_id or node.node_id)
+        if is_return:  # It may save less than its replica, as it did before.
+            require_fit(master, node)
+        else:
+            timeout_ms = read_number(master.link, "cluster-node-timeout")
+            if delay_s := vote_delay_s(self._reports[master.node_id], list(self._reports.values()), timeout_ms):
+                context.console.line(f"Waiting {delay_s} seconds, until the masters can vote again")
+                context.sleep_s(delay_s)
+            switchover.require_successor(context, master, node)
+        switchover.require_in_sync(context, self._view, node, master)
+        switchover.promote(context, self._view, node, master)
+
+    def _restart(self, node: ClusterNode) -> None:
+        """Run the command, and wait for the node. Redis does not tell its unsaved settings, so they are compared."""
+        compares = not self.allows_unsaved and unsaved_in(self._reports[node.node_id].fields) is None
+        before = _configuration(node) if compares else {}
+        # The operator's name for the contact may be that of a load balancer, so another node describes it.
+        peer = next(report for node_id, report in self._reports.items() if node_id != node.node_id)
+        row = next(row for row in peer.rows if row.node_id == node.node_id)
+        host, port = row.address
+        variables = {"HOST": host, "PORT": str(port), "NODE_ID": row.node_id, "NODE_HOSTNAME": row.announced_hostname}
+        if problem := run_in_shell(self.context, self.command, variables, self.wait_ms):
+            raise Refused(f"[ERR] The command for {node.address} {problem}.", hint="Make sure that this node runs.")
+        self._wait_until_ready(restarting=node.node_id)
+        after = _configuration(self._view.node(node.node_id)) if compares else {}
+        if names := [name for name, value in before.items() if after.get(name, value) != value]:
+            raise Refused(
+                f"[ERR] The restart of {node.address} has changed its {', '.join(sorted(names))}.",
+                hint="If you intend that, add --allow-unsaved. Otherwise save the other nodes' configuration, and\n"
+                "correct this node with copy-config.",
+            )
+
+    def _wait_until_ready(self, restarting: str = "", *, is_patient: bool = True) -> None:
+        """Wait until the cluster can spare a node, and ``restarting`` is a new process. Raises Refused.
+
+        Unless ``is_patient``, a node that does not answer or an open slot ends the wait at once.
+        """
+
+        def look() -> list[Blocker]:
+            return [attrs.evolve(one, is_transient=one.is_transient or is_patient) for one in self._look(restarting)]
+
+        found = wait_out(self.context, look, self.wait_ms)
+        if found := found or ([] if self.allows_unsaved else list(unsaved_settings(list(self._reports.values())))):
+            raise refusal(found, "No further node can restart")
+
+    def _look(self, restarting: str) -> list[Blocker]:
+        """Ask all nodes, and return what is in the way. If nothing is, keep their reports."""
+        self._asked_unix_s = unix_ms() // 1000
+        try:
+            view = self._view = self._discover(restarting)
+            nodes = sorted([*view.nodes, *view.failed_nodes], key=lambda node: node.address)
+            reports = {node.node_id: read_report(view, node) for node in nodes}
+            found = self._processes(reports, restarting) or list(obstacles(list(reports.values())))
+            behind = {} if found else switchover.wait_for_sync(self.context, dict(replica_pairs(view)))
+        except NodeError as error:
+            return [Blocker(str(error), is_transient=isinstance(error, ReplyError) and error.is_temporary)]
+        found += [Blocker(f"{node.address} {cause}", is_transient=True) for node, cause in behind.items()]
+        if not found:
+            self._reports = reports
+        return list(dict.fromkeys(found))
+
+    def _discover(self, restarting: str) -> ClusterView:
+        """Load the cluster through a node that should be running."""
+        self.context.close()
+        contact = next((node for node in self._view.nodes if node.node_id != restarting), self._view.contact)
+        with self.context.console.muted():
+            return load_view(self.context, contact.address)
+
+    def _processes(self, reports: Mapping[str, Report], restarting: str) -> list[Blocker]:
+        """Compare the processes with those of the last step. Raises Refused if another node has restarted."""
+        found = []
+        for node_id, former in self._reports.items():
+            if node_id not in reports:
+                state = "is loading its data" if node_id in self._view.loading_ids else "does not answer"
+                found.append(Blocker(f"{former.address} {state}"))
+            elif reports[node_id].fields.get("run_id") == former.fields.get("run_id"):
+                if node_id == restarting:
+                    found.append(Blocker(f"{former.address} has not restarted", "The command must restart that node."))
+            elif node_id != restarting:
+                raise Refused(f"[ERR] {former.address} has restarted, although it was not its turn.")
+        return found
+
+
+def run_in_shell(context: Context, command: str, variables: Mapping[str, str], wait_ms: int) -> str:
+    """Run the operator's command. Return its failure as the end of a sentence, or nothing.
+
+    It gets a session of its own and is never killed, because it may have stopped the node and not started it yet.
+    """
+    with refusing_os_errors("The command cannot run"):
+        process = subprocess.Popen(
+            command, shell=True, env=os.environ | variables, stdin=subprocess.DEVNULL, stdout=2, start_new_session=True
+        )
+    if not context.wait_until(lambda: process.poll() is not None, wait_ms, _POLL_MS):
+        return f"is still running after {wait_ms // 1000} seconds (--wait), as process {process.pid}"
+    return f"has failed with status {process.returncode}" if process.returncode else ""
+
+
+def _configuration(node: ClusterNode) -> dict[str, object]:
+    """Return the settings and the names of the users, as far as the node tells them."""
+    values: dict[str, object] = {}
+    with contextlib.suppress(ReplyError):
+        values |= {name: value for name, value in read_settings(node.link).items() if not OF_ONE_NODE.fullmatch(name)}
+    with contextlib.suppress(ReplyError):
+        values["users"] = set(read_users(node.link))
+    return values
