@@ -34,7 +34,7 @@ _KEYS: Final = ("{b}count", "{c}count", "{a}count")
 """One key for each shard."""
 _PIPELINE: Final = 200
 _PASSWORD: Final = "restart-secret"
-_RUNS_MAX: Final = 30
+_RUNS_MAX: Final = 60
 
 
 class Counter(threading.Thread):
@@ -95,23 +95,24 @@ class Trial:
             while self.runs < _RUNS_MAX:
                 self.runs += 1
                 contact = self._rng.choice(self._cluster.running).address
-                wait_s = 60 if self._fault == "no-return" else 120
-                words = [contact, "--command", command, "--yes", "--wait", str(wait_s), *resume, *self._login]
+                wait_s = 30 if self._fault == "no-return" else 120
+                words = [contact, "--command", command, "--yes", "--wait", str(wait_s), *self._login]
+                words += [word for option in resume for word in option.split()]
                 status, output = self._run_cli(words)
                 if status == 0:
                     return True
                 print(f"    {' '.join(re.findall(r'^(?:.ERR|[*]{3} [SI]).*', output, re.MULTILINE)) or 'killed'}")
-                resume = resume or re.findall(r"--resume=?\s*\S+", output)[0].split()
+                resume = [*resume, *re.findall(r"(?<=with: )--resume \S+", output)][-1:]
                 for node in self._cluster.nodes if self._fault == "no-return" else ():
                     if not node.running:
                         node.start()
         return False
 
     def _run_cli(self, words: Sequence[str]) -> tuple[int, str]:
-        """Run the CLI. A signal comes shortly after the beginning of its first or second step."""
+        """Run the CLI. A signal comes shortly after the beginning of one of its first steps."""
         program = [sys.executable, str(REPOSITORY / "tools" / "redis_cluster_cli.py"), "rolling-restart", *words]
         number = {"kill": signal.SIGKILL, "interrupt": signal.SIGINT}.get(self._fault)
-        step, output = f">>> Step {self._rng.choice((1, 2, 2))} ", ""
+        step, output = f">>> Step {self._rng.choice((1, 2, 2, 3))} ", ""
         with subprocess.Popen(program, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
             for line in process.stdout or ():
                 output += line
@@ -130,7 +131,8 @@ def _shard_of(cluster: ClusterFixture, node: Server) -> list[Server]:
 
 
 def _check(options: argparse.Namespace, fault: str) -> bool:
-    directives: dict[str, Any] = {"appendonly": "yes", "cluster_node_timeout": 15_000}
+    directives: dict[str, Any] = {"appendonly": "yes", "auto_aof_rewrite_min_size": "8mb"}
+    directives["cluster_node_timeout"] = 15_000
     login = []
     if options.secure:
         directives |= {"tls": shared_certificates(), "password": _PASSWORD}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -12,7 +11,7 @@ from checks.tool_faults import contents
 from checks.tool_faults.contents import Contents, Entry, Key, differences, lacking_libraries, lacking_users, read_keys
 from checks.tool_faults.site import CLUSTER, FEW, SLOTS_OF, Site, wait_for_copy
 from checks.tool_faults.tool import run_cli
-from cluster.admin.membership.rolling_restart_plan import Origin
+from cluster.admin.membership.rolling_restart_plan import Progress
 from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
 from tests.support.restarts import restart_command
 from tests.support.servers import Server
@@ -256,9 +255,9 @@ def _shutdown(site: Site) -> Task:
 
 
 def _rolling_restart(site: Site) -> Task:
-    """Give ``second`` a replica. With ``--resume``, a repetition continues the first run."""
+    """Give ``second`` a replica. With ``--resume``, a repetition ends with the first roles too."""
     site.has_databases &= all(node.kind != "real" for node in site.servers.values())
-    contact, now_unix_s = _filled(site), int(time.time())
+    contact = _filled(site)
     ending = run_cli(["add-node", site.address("new"), contact, "--master-id", site.address("second")])
     assert ending.status == 0, ending
     wait_for_copy(site["second"], site["new"])
@@ -269,8 +268,8 @@ def _rolling_restart(site: Site) -> Task:
         return problems + _follows(site, "replica", "first") + _follows(site, "new", "second")
 
     command = site.stack.enter_context(restart_command(site.servers.values()))
-    origin = Origin(now_unix_s, tuple(map(site.node_id, SLOTS_OF)))
-    return _keeping(site, ["rolling-restart", contact, "--command", command, "--resume", origin, "--wait", 60], effect)
+    roles = Progress(tuple(map(site.node_id, SLOTS_OF)))
+    return _keeping(site, ["rolling-restart", contact, "--command", command, "--resume", roles, "--wait", 60], effect)
 
 
 # --- settings ---------------------------------------------------------------------------------------------------------

@@ -455,13 +455,13 @@ def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
 @_runs("rolling-restart")
 def run_rolling_restart(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.rolling_restart import RollingRestart
-    from cluster.admin.membership.rolling_restart_plan import Origin
+    from cluster.admin.membership.rolling_restart_plan import Progress
 
     if not arguments.shell_command.strip():
         raise UsageError("[ERR] Give the shell command that restarts one node with --command.")
-    origin = None if arguments.resume is None else Origin.parse(arguments.resume)
+    progress = None if arguments.resume is None else Progress.parse(arguments.resume)
     restart = RollingRestart(context, arguments.shell_command, _wait_ms(arguments), arguments.allow_unsaved)
-    return restart.run(_contact(arguments), origin, arguments.yes)
+    return restart.run(_contact(arguments), progress, arguments.yes)
 
 
 @_runs("lost-writes")

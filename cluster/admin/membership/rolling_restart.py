@@ -1,8 +1,7 @@
 """``rolling-restart``: runs the operator's command for one node at a time, and ends with the roles that it found.
 
-Only a node without slots is restarted, and only while all others are in sync. The command keeps no state, because the
-nodes' roles and uptimes show what remains to be done. It discovers the cluster anew for each step, because a node can
-return at another address.
+Only a node without slots is restarted, and only while all others are in sync. The cluster is discovered anew for each
+step, because a node can return at another address.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from cluster.admin.interrupt import StopAtNextStep, interrupted_by_signals
 from cluster.admin.membership import switchover
 from cluster.admin.membership.data_checks import require_fit
 from cluster.admin.membership.rolling_restart_plan import (
-    Origin,
+    Progress,
     Step,
     caution,
     obstacles,
@@ -36,7 +35,6 @@ from cluster.admin.membership.successors import wait_until_idle
 from cluster.admin.nodes.node_config import OF_ONE_NODE, read_number, read_settings, read_users, unsaved_in
 from cluster.admin.nodes.replica_links import replica_pairs
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
-from cluster.clock import unix_ms
 from cluster.shell_commands import cli_command
 
 _POLL_MS: Final = 250
@@ -52,30 +50,27 @@ class RollingRestart:
     allows_unsaved: bool
     _view: ClusterView = attrs.field(init=False)
     _reports: dict[str, Report] = attrs.field(factory=dict)  # By id, from the last time that the cluster was ready.
-    _asked_unix_s: int = 0  # A time just before these reports.
+    _progress: Progress = attrs.field(init=False)
 
-    def run(self, contact: Address, origin: Origin | None, accept: bool) -> bool:
-        """Restart all nodes or, with ``origin``, those that an earlier run has left."""
+    def run(self, contact: Address, progress: Progress | None, accept: bool) -> bool:
+        """Restart all nodes or, with ``progress``, those that an earlier run has left."""
         console = self.context.console
         self._view = load_view(self.context, contact)
         console.info(">>> Checking the cluster")
-        self._wait_until_ready(is_patient=origin is not None)
-        origin = origin or Origin(self._asked_unix_s, tuple(self._masters()))
-        homes = self._homes(origin)
-        steps = self._plan(origin, homes)
+        self._wait_until_ready(is_patient=progress is not None)
+        self._progress = progress or Progress(tuple(self._masters()))
+        homes = self._homes()
+        steps = self._plan(homes)
         if steps and not accept and not console.confirm("Can I restart these nodes?"):
             raise Aborted("*** Not accepted. Nothing was changed.")
-        resume_hint = f"To continue, and end with the first roles, repeat the command with: --resume {origin}"
-        console.line(f"This run can be interrupted. {resume_hint}")
-        console.result({"resume": str(origin)})
         try:
             with interrupted_by_signals():
                 self._execute(steps, set(homes.values()))
         except AdminError as error:
-            error.hint = f"{error.hint}\n{resume_hint}".lstrip()
+            error.hint = f"{error.hint}\n{self._resume_hint()}".lstrip()
             raise
         except KeyboardInterrupt:
-            raise Aborted("*** Interrupted.", hint=resume_hint) from None
+            raise Aborted("*** Interrupted.", hint=self._resume_hint()) from None
         for node in self._view.nodes:
             if (home := homes.get(node.node_id)) not in (None, node.master_id or node.node_id):
                 remedy = cli_command("replicate", node.address, home)
@@ -84,37 +79,38 @@ class RollingRestart:
             console.ok("[OK] The nodes have restarted, and have their former roles.")
         return True
 
+    def _resume_hint(self) -> str:
+        self.context.console.result({"resume": str(self._progress)})
+        return f"To continue, and end with the first roles, repeat the command with: --resume {self._progress}"
+
     def _masters(self) -> list[str]:
         return [node_id for node_id, report in self._reports.items() if report.myself.slot_ranges]
 
-    def _homes(self, origin: Origin) -> dict[str, str]:
+    def _homes(self) -> dict[str, str]:
         """Return the master with which each node of a shard with slots is to end."""
         shards = {node.node_id: node.master_id or node.node_id for node in self._view.nodes}
-        firsts = {shard: node_id for node_id, shard in shards.items() if node_id.startswith(origin.masters)}
-        if len(firsts) != len(origin.masters) or firsts.keys() != set(self._masters()):
+        firsts = {shard: node_id for node_id, shard in shards.items() if node_id.startswith(self._progress.masters)}
+        if len(firsts) != len(self._progress.masters) or firsts.keys() != set(self._masters()):
             raise Refused("[ERR] The masters in --resume do not fit the shards of this cluster. Run without it.")
         return {node_id: firsts[shard] for node_id, shard in shards.items() if shard in firsts}
 
-    def _plan(self, origin: Origin, homes: Mapping[str, str]) -> list[Step]:
+    def _plan(self, homes: Mapping[str, str]) -> list[Step]:
         """Choose the steps, and show them with their risks."""
         console, view = self.context.console, self._view
-        pending = [one.node_id for one in self._reports.values() if not origin.has_restarted(one, self._asked_unix_s)]
-        successors = {}
+        pending, stand_ins, displaced = self._progress.pending(self._reports), {}, []
         for master in map(view.node, self._masters()):
-            if homes[master.node_id] != master.node_id:
-                successors[master.node_id] = homes[master.node_id]
-            elif master.node_id in pending:
+            if (first_id := homes[master.node_id]) != master.node_id:
+                displaced.append(first_id)
+                stand_ins[first_id] = master.node_id
+            elif first_id in pending:
                 if not (replicas := switchover.eligible_replicas(self.context, view, master)):
                     raise Refused(f"[ERR] {master.address} has no replica that can take over. Nothing was changed.")
-                successors[master.node_id] = replicas[0].node_id
+                stand_ins[first_id] = replicas[0].node_id
             min_replicas = read_number(master.link, "min-replicas-to-write")
             if text := caution(self._reports[master.node_id], master.replica_count, min_replicas):
                 console.warn(f"*** WARNING: While one of its nodes restarts, the shard of {master.address} {text}.")
-        steps = plan_steps(pending, successors, set(homes.values()))
+        steps = plan_steps(pending, stand_ins, displaced)
         console.info(">>> The plan")
-        for node_id, report in self._reports.items():
-            if node_id not in pending:
-                console.line(f"    skip {report.address}, which has restarted")
         for step in steps:
             console.line(f"    {step.action} {view.node(step.node_id).address}")
         return steps
@@ -122,8 +118,6 @@ class RollingRestart:
     def _execute(self, steps: Sequence[Step], first_masters: set[str]) -> None:
         """Take the steps. The first Ctrl-C takes effect when the nodes have their first roles."""
         console, masters = self.context.console, set(self._masters())
-        restarted: list[str] = []
-        console.result({"restarted": restarted})
         with StopAtNextStep(console, "node") as stop:
             for number, step in enumerate(steps, start=1):
                 # Redis refuses to stop while it writes its first append-only file.
@@ -133,10 +127,11 @@ class RollingRestart:
                     raise Aborted("*** Stopped between two nodes. The cluster works.")
                 node = self._view.node(step.node_id)
                 console.info(f">>> Step {number} of {len(steps)}: {step.action} {node.address}")
+                console.line(f"If this run is killed, continue with: --resume {self._progress}")
                 console.flush()
                 if step.action == "restart":
                     self._restart(node)
-                    restarted.append(str(node.address))
+                    self._progress = self._progress._replace(last_id=node.node_id)
                 else:
                     self._promote(node, is_return=node.node_id in first_masters)
                     masters = masters - {node.master_id} | {node.node_id}
@@ -196,11 +191,9 @@ class RollingRestart:
 
     def _look(self, restarting: str) -> list[Blocker]:
         """Ask all nodes, and return what is in the way. If nothing is, keep their reports."""
-        self._asked_unix_s = unix_ms() // 1000
         try:
             view = self._view = self._discover(restarting)
-            nodes = sorted([*view.nodes, *view.failed_nodes], key=lambda node: node.address)
-            reports = {node.node_id: read_report(view, node) for node in nodes}
+            reports = {node.node_id: read_report(view, node) for node in (*view.nodes, *view.failed_nodes)}
             found = self._processes(reports, restarting) or list(obstacles(list(reports.values())))
             behind = {} if found else switchover.wait_for_sync(self.context, dict(replica_pairs(view)))
         except NodeError as error:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Final, Literal, NamedTuple
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
 
 from cluster.admin.errors import UsageError
 from cluster.admin.membership.shutdown_plan import Blocker, Report, unrest
 from cluster.admin.nodes.node_config import unsaved_in
 from cluster.shell_commands import Placeholder, cli_command
-
-_SHORT_ID: Final = 8
 
 
 class Step(NamedTuple):
@@ -18,41 +17,47 @@ class Step(NamedTuple):
     node_id: str
 
 
-class Origin(NamedTuple):
-    """The time at which the first run began, and the masters that it found. ``--resume`` passes them to a later run."""
+class Progress(NamedTuple):
+    """The masters that the first run has found, and the last node that has restarted. ``--resume`` passes them on.
 
-    unix_s: int
+    That node is enough, because the order is fixed. The replicas are first, since a new version can replicate from an
+    old one, but not always the reverse.
+    """
+
     masters: tuple[str, ...]  # Their ids, or the beginnings of these.
+    last_id: str = ""
 
     @classmethod
-    def parse(cls, text: str) -> Origin:
-        time, *masters = text.split(",")
-        if not (time.isdecimal() and len(time) <= 12 and masters and all(len(one) == _SHORT_ID for one in masters)):
+    def parse(cls, text: str) -> Progress:
+        if not (found := re.fullmatch(r"([0-9a-f]{8}(?:,[0-9a-f]{8})*)(?::([0-9a-f]{40}))?", text)):
             raise UsageError("[ERR] --resume takes the value that an earlier run has printed.")
-        return cls(int(time), tuple(masters))
+        return cls(tuple(found[1].split(",")), found[2] or "")
 
     def __str__(self) -> str:
-        return ",".join([str(self.unix_s), *(node_id[:_SHORT_ID] for node_id in self.masters)])
+        return f"{','.join(node_id[:8] for node_id in self.masters)}:{self.last_id}".removesuffix(":")
 
-    def has_restarted(self, report: Report, now_unix_s: int) -> bool:
-        """Return whether the node has started since. Both times are rounded, so a doubtful node restarts again."""
-        return int(report.fields.get("uptime_in_seconds", now_unix_s)) + 1 < now_unix_s - self.unix_s
+    def pending(self, node_ids: Iterable[str]) -> list[str]:
+        """Return the nodes that have yet to restart, in their order."""
+
+        def rank(node_id: str) -> tuple[bool, str]:
+            return node_id.startswith(self.masters), node_id
+
+        return sorted((node_id for node_id in node_ids if rank(node_id) > rank(self.last_id)), key=rank)
 
 
-def plan_steps(pending: Sequence[str], successors: Mapping[str, str], first_masters: Collection[str]) -> list[Step]:
-    """Return the steps that restart the ``pending`` nodes, and end with the ``first_masters``.
+def plan_steps(pending: Sequence[str], stand_ins: Mapping[str, str], displaced: Sequence[str]) -> list[Step]:
+    """Return the steps that restart the ``pending`` nodes, and end with the first masters.
 
-    ``successors`` has the replica to promote for each master with slots that has to step down. The replicas restart
-    first, because a new version can replicate from an old one, but not always the reverse. Each master takes its role
-    back before the next one steps down, so that the masters never gather on one host.
+    ``stand_ins`` has a replica for each pending first master, and ``displaced`` are those that are replicas now. Each
+    master takes its role back before the next one steps down, so that the masters never gather on one host.
     """
-    steps = [Step("restart", node_id) for node_id in pending if node_id not in successors]
-    for master in sorted(successors, key=lambda node_id: node_id in first_masters):
-        steps.append(Step("promote", successors[master]))
-        if master in pending:
-            steps.append(Step("restart", master))
-        if master in first_masters:
-            steps.append(Step("promote", master))
+    steps = [Step("promote", node_id) for node_id in displaced if node_id not in pending[:1]]
+    for node_id in pending:
+        if node_id in stand_ins and not (node_id == pending[0] and node_id in displaced):
+            steps.append(Step("promote", stand_ins[node_id]))
+        steps.append(Step("restart", node_id))
+        if node_id in stand_ins:
+            steps.append(Step("promote", node_id))
     return steps
 
 

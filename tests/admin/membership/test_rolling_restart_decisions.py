@@ -43,11 +43,10 @@ from tests.admin.decisions import (
 )
 from tests.admin.fake_user import person_at
 
-NOW_S = 5000
 RUN = "rolling-restart A --command restart --wait 20 --yes"
 STATE = "aaaaaaaa,bbbbbbbb,cccccccc"
-RESUME = f"{RUN} --resume {NOW_S - 100},{STATE}"
-HINT = f"repeat the command with: --resume {NOW_S},{STATE}"
+RESUME = f"{RUN} --resume {STATE}"
+HINT = f"repeat the command with: --resume {STATE}"
 REPLICAS = "D RESTART; E RESTART; F RESTART"
 TURN_OF = {one: f"{other} FAILOVER; {one} RESTART; {one} FAILOVER" for one, other in ("AD", "BE", "CF")}
 MASTERS = "; ".join(TURN_OF.values())
@@ -57,10 +56,6 @@ ALL = f"{REPLICAS}; {MASTERS}"
 def redis(world: World) -> None:
     for node in world.nodes.values():
         node.info = {name: value for name, value in node.info.items() if not name.startswith(("hashslot", "unsaved"))}
-
-
-def restarted(names: str) -> State:
-    return on(names, info={"uptime_in_seconds": 50})
 
 
 def fails_over(master: str, replica: str) -> State:
@@ -77,7 +72,7 @@ def ends(command: str) -> State:
 
 
 @table(
-    succeeds("replicas are first, and masters take their roles back", RUN, says=["plan", HINT, "[OK]"], sends=ALL),
+    succeeds("replicas first, and masters return", RUN, says=["plan", f"{STATE}:#C", "[OK]"], sends=ALL),
     succeeds("the plan is confirmed", RUN.removesuffix(" --yes"), types=["yes"], sends=ALL),
     fails("the plan is declined", RUN.removesuffix(" --yes"), types=["no"], says="Not accepted"),
     fails("no command", "rolling-restart A", says="with --command"),
@@ -151,7 +146,7 @@ def ends(command: str) -> State:
         "a node does not return",
         RUN,
         after("A RESTART", down("A")),
-        says=["restart: A does not answer", HINT],
+        says=["restart: A does not answer", f"{HINT}:#F"],
         sends=f"{REPLICAS}; D FAILOVER; A RESTART",
     ),
     fails(
@@ -178,27 +173,25 @@ def ends(command: str) -> State:
         sends=f"{REPLICAS}; {TURN_OF['A']}",
     ),
     fails("Ctrl-C twice", RUN, after("D FAILOVER", ctrl_c, ctrl_c), says=["Stopping", "Interrupted", HINT], sends=ANY),
-    succeeds("resume skips restarted nodes", RESUME, restarted("DEF"), says="skip D", sends=MASTERS),
-    succeeds("resume has nothing to do", RESUME, restarted(MEMBERS), says="[OK]"),
-    succeeds("resume restarts a doubtful node", RESUME, on("D", info={"uptime_in_seconds": 99}), sends=ALL),
+    succeeds("resume skips restarted nodes", f"{RESUME}:#F", sends=MASTERS),
+    succeeds("resume has nothing to do", f"{RESUME}:#C", says="[OK]"),
     succeeds("resume waits for a node", RESUME, down("D"), after_s(10, recovers("D")), sends=ALL),
     succeeds(
         "resume after a master has stepped down",
-        RESUME,
-        restarted("ADEF"),
+        f"{RESUME}:#A",
         fails_over("B", "E"),
         sends=f"B RESTART; B FAILOVER; {TURN_OF['C']}",
     ),
+    succeeds("resume after the last restart", f"{RESUME}:#C", fails_over("C", "F"), sends="C FAILOVER"),
     succeeds(
         "resume after a master has crashed",
-        RESUME,
-        restarted("CDE"),
+        f"{RESUME}:#E",
         fails_over("C", "F"),
-        sends=f"C FAILOVER; F RESTART; {TURN_OF['A']}; {TURN_OF['B']}",
+        sends=f"C FAILOVER; F RESTART; {MASTERS}",
     ),
-    fails("resume of another cluster", f"{RUN} --resume 1,aaaaaaaa,bbbbbbbb,12345678", says="do not fit"),
+    fails("resume of another cluster", f"{RUN} --resume aaaaaaaa,bbbbbbbb,12345678", says="do not fit"),
     fails("resume with two masters of a shard", f"{RESUME},dddddddd", says="do not fit"),
-    fails("resume with a damaged value", f"{RUN} --resume 1,aaaa", says="--resume takes"),
+    fails("resume with a damaged value", f"{RUN} --resume aaaa", says="--resume takes"),
 )
 def test_rolling_restart_decides(row: Row, monkeypatch: pytest.MonkeyPatch) -> None:
     def prepare(world: World) -> None:
@@ -212,7 +205,6 @@ def test_rolling_restart_decides(row: Row, monkeypatch: pytest.MonkeyPatch) -> N
             return getattr(world, "result", "")
 
         monkeypatch.setattr(rolling_restart, "run_in_shell", run_in_shell)
-        monkeypatch.setattr(rolling_restart, "unix_ms", lambda: NOW_S * 1000)
         info = HASHSLOT | {"run_id": "old", "uptime_in_seconds": 900, "aof_enabled": 1, "unsaved_directives": ""}
         settings = {"appendonly": "yes", "save": "", "cluster-node-timeout": "15000"}
         world.apply([follows("E", "B"), follows("F", "C"), on(MEMBERS, info=info, settings=settings)])
