@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
+from itertools import islice
 from typing import Final
 
 from cluster import errors
 from cluster.commands.strings import texts_reply
 from cluster.errors import CommandError
 from cluster.keyspace import long_double
+from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
-from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, bulk_strings, integer
+from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, integer
+from cluster.resp.long_replies import ARRAY, BATCH, MAP, batches, bulk_reply, merged
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.scanning import (
@@ -20,6 +24,7 @@ from cluster.sessions.scanning import (
     parse_scan_options,
     scan_reply,
     scan_step,
+    split_draws,
 )
 from cluster.sessions.session import Session
 
@@ -113,25 +118,26 @@ def hget(client: Session, argv: list[bytes]) -> bytes:
 
 @command("hmget")
 def hmget(client: Session, argv: list[bytes]) -> bytes:
-    return texts_reply(client, client.db.hash_to_read(argv[1]).get_many(argv[2:]))
+    fields = client.db.hash_to_read(argv[1])
+    if len(argv) <= BATCH or fields.has_times():  # The expired fields are deleted together, with one event.
+        return texts_reply(client, fields.get_many(argv[2:]))
+    return merged(map(partial(texts_reply, client), map(fields.get_many, batches(islice(argv, 2, None)))))
 
 
 @command("hgetall")
 def hgetall(client: Session, argv: list[bytes]) -> bytes:
-    texts = client.db.hash_to_read(argv[1]).entries()
-    if client.encoder.version == 2:
-        return bulk_array(texts)
-    return client.encoder.map_header(len(texts) // 2) + bulk_strings(texts, 0, len(texts), 0)
+    return bulk_reply(client.db.hash_to_read(argv[1]).entries(), ARRAY if client.encoder.version == 2 else MAP)
 
 
 @command("hkeys")
 def hkeys(client: Session, argv: list[bytes]) -> bytes:
-    return bulk_array(client.db.hash_to_read(argv[1]).entries()[::2])
+    return bulk_reply(client.db.hash_to_read(argv[1]).names())
 
 
 @command("hvals")
 def hvals(client: Session, argv: list[bytes]) -> bytes:
-    return bulk_array(client.db.hash_to_read(argv[1]).entries()[1::2])
+    entries = client.db.hash_to_read(argv[1]).entries()
+    return bulk_reply(entries[1::2] if isinstance(entries, list) else islice(entries, 1, None, 2))
 
 
 @command("hlen")
@@ -175,7 +181,21 @@ def hrandfield(client: Session, argv: list[bytes]) -> bytes:
     if not fields.live_size() or count == 0:
         return client.encoder.null if len(argv) == 2 else EMPTY_ARRAY
     check_repeated_draws(client, count)
+    if len(argv) == 2:
+        return bulk(fields.sample(count, client.server.rng, False)[0])
+    if count >= fields.size() > BATCH:
+        if with_values and client.encoder.version == 3:
+            return merged(map(_pairs_reply, batches(fields.entries())))
+        return bulk_reply(fields.entries() if with_values else fields.names())
+    if count < -BATCH:
+        return merged(map(partial(_drawn_reply, client, fields, with_values), split_draws(count)))
+    return _drawn_reply(client, fields, with_values, count)
+
+
+def _drawn_reply(client: Session, fields: Hash, with_values: bool, count: int) -> bytes:
     texts = fields.sample(count, client.server.rng, with_values)
-    if with_values and client.encoder.version == 3:
-        return array([bulk_array(texts[index : index + 2]) for index in range(0, len(texts), 2)])
-    return bulk(texts[0]) if len(argv) == 2 else bulk_array(texts)
+    return _pairs_reply(texts) if with_values and client.encoder.version == 3 else bulk_reply(texts)
+
+
+def _pairs_reply(texts: list[bytes]) -> bytes:
+    return array([bulk_array(texts[index : index + 2]) for index in range(0, len(texts), 2)])

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import starmap
 from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.lists import ListValue
+from cluster.keyspace.access.lists import List
+from cluster.keyspace.lists import ListValue, Node
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, bulk_array, bulk_strings, integer
+from cluster.resp.long_replies import BATCH, bulk_reply, merged
 from cluster.sessions.arguments import parse_integer, parse_pop
 from cluster.sessions.blocking import Pop, pop_first
 from cluster.sessions.registry import command
@@ -113,7 +116,16 @@ def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes:
     elements = client.db.list_to_change(argv[1])
     if not elements.exists():
         return client.encoder.null_array
-    return bulk_array(elements.pop_many(left, count)) if count else EMPTY_ARRAY
+    return _pop_many(elements, left, count) if count else EMPTY_ARRAY
+
+
+def _pop_many(elements: List, left: bool, count: int) -> bytes:
+    if count <= BATCH or (size := elements.size()) <= BATCH:
+        return bulk_array(elements.pop_many(left, count))
+    count = min(count, size)
+    reply = bulk_reply(elements.walk(0, count, False) if left else elements.walk(size - count, size, True))
+    elements.trim(count if left else 0, size if left else size - count, size, b"lpop" if left else b"rpop")
+    return reply
 
 
 @command("lpop")
@@ -138,8 +150,9 @@ class PopMany(Pop):
         elements = client.db.list_to_change(key)
         if not elements.exists():
             return None
-        taken = elements.pop_many(self._left, self._count)
-        return array([bulk(key), bulk_array(taken)]), [b"LPOP" if self._left else b"RPOP", key, b"%d" % len(taken)]
+        count = min(self._count, elements.size())
+        reply = array([bulk(key), _pop_many(elements, self._left, count)])
+        return reply, [b"LPOP" if self._left else b"RPOP", key, b"%d" % count]
 
 
 @command("lmpop")
@@ -208,6 +221,10 @@ def lindex(client: Session, argv: list[bytes]) -> bytes:
     return bulk_strings(node, begin, behind, 0)
 
 
+def _piece_reply(node: Node, begin: int, behind: int) -> bytes:
+    return bulk_strings(node, begin, behind, behind - begin) or EMPTY_ARRAY
+
+
 @command("lrange")
 def lrange(client: Session, argv: list[bytes]) -> bytes:
     start, end = parse_integer(argv[2]), parse_integer(argv[3])
@@ -216,6 +233,8 @@ def lrange(client: Session, argv: list[bytes]) -> bytes:
     total = stop - first
     if not total:
         return EMPTY_ARRAY
+    if total > 4 * BATCH:
+        return merged(starmap(_piece_reply, elements.pieces(first, stop)))
     parts = []
     for node, begin, behind in elements.pieces(first, stop):
         parts.append(bulk_strings(node, begin, behind, total))

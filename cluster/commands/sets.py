@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from itertools import islice, repeat
+
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.sets import Distinct, SetValue, difference, intersection, union
+from cluster.keyspace.sets import Distinct, difference, intersection, stored_set, union
 from cluster.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer
+from cluster.resp.long_replies import ARRAY, BATCH, SET, bulk_reply, merged
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.scanning import (
@@ -16,14 +20,14 @@ from cluster.sessions.scanning import (
     parse_scan_options,
     scan_reply,
     scan_step,
+    split_draws,
 )
 from cluster.sessions.session import Session
 
 
-def _set_reply(client: Session, members: list[bytes]) -> bytes:
+def _set_reply(client: Session, members: Iterable[bytes]) -> bytes:
     """Encode members as a set in RESP3, as an array in RESP2."""
-    packed = bulk_array(members) if members else EMPTY_ARRAY
-    return packed if client.encoder.version == 2 else b"~" + packed[1:]
+    return bulk_reply(members, ARRAY if client.encoder.version == 2 else SET)
 
 
 # Adding and removing --------------------------------------------------------------------------------------------
@@ -81,9 +85,9 @@ def _spop_several(client: Session, key: bytes, count: int) -> bytes:
     if count >= size:
         unlinks = settings.lazyfree_lazy_server_del and settings.compat_mode.spop_may_unlink
         client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
-    else:
-        step = settings.compat_mode.members_per_srem
-        client.propagated_commands = [[b"SREM", key, *popped[at : at + step]] for at in range(0, len(popped), step)]
+    elif client.db.keyspace.collects_effects:
+        names, step = list(popped), settings.compat_mode.members_per_srem
+        client.propagated_commands = [[b"SREM", key, *names[at : at + step]] for at in range(0, len(names), step)]
     return _set_reply(client, popped)
 
 
@@ -118,7 +122,9 @@ def srandmember(client: Session, argv: list[bytes]) -> bytes:
     if not members.size():
         return EMPTY_ARRAY
     check_repeated_draws(client, count)
-    return bulk_array(members.sample(count, client.server.rng))
+    if count < -BATCH:
+        return merged(map(bulk_array, map(members.sample, split_draws(count), repeat(client.server.rng))))
+    return bulk_reply(members.iterate() if count >= members.size() else members.sample(count, client.server.rng))
 
 
 @command("sscan")
@@ -139,23 +145,24 @@ def _lookup_all_for_read(client: Session, keys: list[bytes]) -> list[Distinct]:
     return [client.db.set_to_read(key).searchable() for key in keys]
 
 
-def _intersect(client: Session, keys: list[bytes], most: int = 0) -> list[bytes]:
-    return intersection(_lookup_all_for_read(client, keys), most)
+def _intersect(client: Session, keys: list[bytes]) -> Iterator[bytes]:
+    return intersection(_lookup_all_for_read(client, keys))
 
 
-def _unite(client: Session, keys: list[bytes]) -> SetValue:
+def _unite(client: Session, keys: list[bytes]) -> Iterable[bytes]:
     return union(_lookup_all_for_read(client, keys), client.server.settings.set_max_intset_entries)
 
 
-def _subtract(client: Session, keys: list[bytes]) -> SetValue:
+def _subtract(client: Session, keys: list[bytes]) -> Iterable[bytes]:
     sets = _lookup_all_for_read(client, keys)
     others = [other for other in sets[1:] if len(other)]
     return difference(sets[0], others, client.server.settings.set_max_intset_entries)
 
 
-def _store(client: Session, key: bytes, result: SetValue, event: bytes) -> bytes:
+def _store(client: Session, key: bytes, members: Iterable[bytes], event: bytes) -> bytes:
     """Store the result of a ...STORE command at ``key``; an empty result deletes the key."""
     db = client.db
+    result = stored_set(members, client.server.settings.set_max_intset_entries)
     if result:
         result.choose_encoding(client.server.settings)
         db.put(key, result)
@@ -168,7 +175,7 @@ def _store(client: Session, key: bytes, result: SetValue, event: bytes) -> bytes
 
 @command("smembers")
 def smembers(client: Session, argv: list[bytes]) -> bytes:
-    return _set_reply(client, client.db.set_to_read(argv[1]).members())
+    return _set_reply(client, client.db.set_to_read(argv[1]).iterate())
 
 
 @command("sinter")
@@ -178,9 +185,7 @@ def sinter(client: Session, argv: list[bytes]) -> bytes:
 
 @command("sinterstore")
 def sinterstore(client: Session, argv: list[bytes]) -> bytes:
-    members = _intersect(client, argv[2:])
-    result = SetValue.of(members, client.server.settings.set_max_intset_entries)
-    return _store(client, argv[1], result, b"sinterstore")
+    return _store(client, argv[1], _intersect(client, argv[2:]), b"sinterstore")
 
 
 @command("sintercard")
@@ -198,12 +203,12 @@ def sintercard(client: Session, argv: list[bytes]) -> bytes:
         limit = parse_integer(argv[index + 1], b"ERR LIMIT can't be negative")
         if limit < 0:
             raise CommandError(b"ERR LIMIT can't be negative")
-    return integer(len(_intersect(client, argv[2 : 2 + count], limit)))
+    return integer(sum(1 for _ in islice(_intersect(client, argv[2 : 2 + count]), limit or None)))
 
 
 @command("sunion")
 def sunion(client: Session, argv: list[bytes]) -> bytes:
-    return _set_reply(client, list(_unite(client, argv[1:])))
+    return _set_reply(client, _unite(client, argv[1:]))
 
 
 @command("sunionstore")
@@ -213,7 +218,7 @@ def sunionstore(client: Session, argv: list[bytes]) -> bytes:
 
 @command("sdiff")
 def sdiff(client: Session, argv: list[bytes]) -> bytes:
-    return _set_reply(client, list(_subtract(client, argv[1:])))
+    return _set_reply(client, _subtract(client, argv[1:]))
 
 
 @command("sdiffstore")

@@ -7,20 +7,24 @@ smallest first.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
-from itertools import repeat
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import islice, repeat, starmap
 from typing import Final
 
 from cluster import errors
 from cluster.commands.sorted_set_ranges import store_result
-from cluster.commands.sorted_sets import scored_reply
+from cluster.commands.sorted_sets import window_reply
 from cluster.errors import CommandError
+from cluster.keyspace.access.collection import split_span
 from cluster.keyspace.access.sets import Set
 from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.database import Database
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.strings import INT64_MAX
-from cluster.resp.encode import bulk_array, integer
+from cluster.native.members import RANKED_TABLE, RankedTable, ranked
+from cluster.resp.encode import integer
+from cluster.resp.long_replies import BATCH, merged
 from cluster.sessions.arguments import parse_bounded, parse_double, parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
@@ -54,6 +58,12 @@ class Source:
             return members.score(member)
         return 1.0 if members.has(member) else None
 
+    def lacking(self, table: RankedTable) -> Iterator[tuple[bytes, float]]:
+        """Yield the items of a table whose members this input does not have."""
+        for member, score in table.items():
+            if self.score(member) is None:
+                yield member, score
+
 
 def _size(source: Source) -> int:
     return source.size
@@ -79,7 +89,7 @@ class Request:
         self._may_count = client.may_use_redis_8_8()
         self.counts = False
         """True for AGGREGATE COUNT of Redis 8.8: a sum in which all scores are 1."""
-        self._limit = 0
+        self.limit = 0
         self.with_scores = False
         index = count + 1
         while index < len(words):
@@ -102,7 +112,7 @@ class Request:
         elif option == b"AGGREGATE" and words and words[0].upper() == b"COUNT" and self._may_count:
             self._aggregate, self.counts = _SUM, True
         elif option == b"LIMIT" and words:
-            self._limit = parse_bounded(words[0], 0, INT64_MAX, b"ERR LIMIT can't be negative")
+            self.limit = parse_bounded(words[0], 0, INT64_MAX, b"ERR LIMIT can't be negative")
         else:
             raise CommandError(errors.SYNTAX)
         return 1
@@ -112,20 +122,23 @@ class Request:
             return _or_zero(total + score)
         return score if (score < total if self._aggregate == _MIN else score > total) else total
 
-    def union(self) -> dict[bytes, float]:
-        result: dict[bytes, float] = {}
+    def union(self) -> RankedTable:
+        result = RANKED_TABLE()
         for source in sorted(self._sources, key=_size):
             for member, score in source.items():
                 weighted = source.weight if self.counts else _or_zero(score * source.weight)
                 total = result.get(member)
-                result[member] = weighted if total is None else self._combined(total, weighted)
+                if total is not None:
+                    weighted = self._combined(total, weighted)
+                    if not total:
+                        result.discard(member)  # The table would not replace -0 by 0.
+                result.set(member, weighted)
         return result
 
-    def intersection(self) -> dict[bytes, float]:
-        """Return the common members, or as many as LIMIT allows."""
+    def intersection(self) -> Iterator[tuple[bytes, float]]:
+        """Yield the common members with their scores."""
         others = sorted(self._sources, key=_size)
         smallest = others.pop(0)
-        result: dict[bytes, float] = {}
         for member, score in smallest.items():
             total = smallest.weight if self.counts else _or_zero(score * smallest.weight)
             for other in others:
@@ -134,31 +147,27 @@ class Request:
                     break
                 total = self._combined(total, other.weight if self.counts else found * other.weight)
             else:
-                result[member] = total
-                if len(result) == self._limit:
-                    break
-        return result
+                yield member, total
 
-    def difference(self) -> dict[bytes, float]:
-        result = dict(self._sources[0].items())
+    def difference(self) -> RankedTable:
+        result = ranked(self._sources[0].items())
         for other in self._sources[1:]:
             if other.size <= len(result):
                 for member, _score in other.items():
-                    result.pop(member, None)
+                    result.discard(member)
             else:
-                result = {member: score for member, score in result.items() if other.score(member) is None}
+                result = ranked(other.lacking(result))
         return result
 
 
-def _reply(client: Session, request: Request, result: dict[bytes, float]) -> bytes:
-    members = sorted(result)
-    members.sort(key=result.__getitem__)
-    if not request.with_scores:
-        return bulk_array(members)
-    return scored_reply(client, members, [result[member] for member in members])
+def _reply(client: Session, request: Request, result: RankedTable) -> bytes:
+    if len(result) <= BATCH:
+        return window_reply(client, request.with_scores, result.window(0, len(result)))
+    windows = starmap(result.window, split_span(0, len(result), False))
+    return merged(map(partial(window_reply, client, request.with_scores), windows))
 
 
-def _store(client: Session, key: bytes, request: Request, result: dict[bytes, float], event: bytes) -> bytes:
+def _store(client: Session, key: bytes, request: Request, result: RankedTable, event: bytes) -> bytes:
     """Store a union or an intersection. Replicas get the result of AGGREGATE COUNT, which older servers lack."""
     if request.counts:
         client.server.replication.note_command_of_redis_8_8(client)
@@ -185,13 +194,13 @@ def zunionstore(client: Session, argv: list[bytes]) -> bytes:
 @command("zinter")
 def zinter(client: Session, argv: list[bytes]) -> bytes:
     request = Request(client, b"zinter", argv[1:], [b"WEIGHTS", b"AGGREGATE", b"WITHSCORES"])
-    return _reply(client, request, request.intersection())
+    return _reply(client, request, ranked(request.intersection()))
 
 
 @command("zinterstore")
 def zinterstore(client: Session, argv: list[bytes]) -> bytes:
     request = Request(client, b"zinterstore", argv[2:], [b"WEIGHTS", b"AGGREGATE"])
-    return _store(client, argv[1], request, request.intersection(), b"zinterstore")
+    return _store(client, argv[1], request, ranked(request.intersection()), b"zinterstore")
 
 
 @command("zdiff")
@@ -208,4 +217,5 @@ def zdiffstore(client: Session, argv: list[bytes]) -> bytes:
 
 @command("zintercard")
 def zintercard(client: Session, argv: list[bytes]) -> bytes:
-    return integer(len(Request(client, b"zintercard", argv[1:], [b"LIMIT"]).intersection()))
+    request = Request(client, b"zintercard", argv[1:], [b"LIMIT"])
+    return integer(sum(1 for _ in islice(request.intersection(), request.limit or None)))

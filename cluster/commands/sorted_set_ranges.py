@@ -12,17 +12,19 @@ from abc import ABC, abstractmethod
 from typing import Final
 
 from cluster import errors
-from cluster.commands.sorted_sets import scored_reply
+from cluster.commands.sorted_sets import span_reply
 from cluster.errors import CommandError
-from cluster.keyspace.access.sorted_sets import SortedSet, Window
+from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.resp.encode import bulk_array, integer
+from cluster.native.members import RANKED_TABLE, RankedTable
+from cluster.resp.encode import integer
 from cluster.sessions.arguments import parse_integer, strtod
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 Span = tuple[int, int]
 """A half-open range of ranks; empty if its end is not greater than its start."""
+Scores = dict[bytes, float] | RankedTable
 
 _OPEN: Final = 0
 _BY_RANK: Final = 1
@@ -177,7 +179,7 @@ class Selection:
                 kind = _BY_SCORE if option == b"BYSCORE" else _BY_BYTES
             else:
                 raise CommandError(errors.SYNTAX)
-        self._descending = descending
+        self.descending = descending
         self.range = self._parse_range(kind, argv[first], argv[first + 1])
 
     def _parse_range(self, kind: int, low: bytes, high: bytes) -> Range:
@@ -190,27 +192,25 @@ class Selection:
             return RankRange(low, high)
         if self.with_scores and kind == _BY_BYTES:
             raise CommandError(b"ERR syntax error, WITHSCORES not supported in combination with BYLEX")
-        if self._descending:
+        if self.descending:
             low, high = high, low
         return ScoreRange(low, high) if kind == _BY_SCORE else ByteRange(low, high)
 
-    def select(self, source: SortedSet) -> Window:
-        """Return the selected members and their scores, in the requested order."""
+    def select(self, source: SortedSet) -> Span:
+        """Return the selected ranks."""
         if self._offset < 0:
-            return [], []  # With a negative offset Redis skips all members.
-        start, stop = self.range.span(source, self._descending, self._offset)
-        if not self._descending:
-            return source.window(start, stop if self._limit < 0 else min(stop, start + self._limit))
-        members, scores = source.window(start if self._limit < 0 else max(start, stop - self._limit), stop)
-        members.reverse()
-        scores.reverse()
-        return members, scores
+            return 0, 0  # With a negative offset Redis skips all members.
+        start, stop = self.range.span(source, self.descending, self._offset)
+        if self._limit < 0:
+            return start, stop
+        return (max(start, stop - self._limit), stop) if self.descending else (start, min(stop, start + self._limit))
 
 
 def _range(client: Session, argv: list[bytes], kind: int, *, descending: bool) -> bytes:
     selection = Selection(argv, 2, kind, descending, storing=False)
-    members, scores = selection.select(client.db.sorted_set_to_read(argv[1]))
-    return scored_reply(client, members, scores) if selection.with_scores else bulk_array(members)
+    source = client.db.sorted_set_to_read(argv[1])
+    start, stop = selection.select(source)
+    return span_reply(client, source, start, stop, selection.descending, selection.with_scores)
 
 
 @command("zrange")
@@ -243,7 +243,7 @@ def zrevrangebylex(client: Session, argv: list[bytes]) -> bytes:
     return _range(client, argv, _BY_BYTES, descending=True)
 
 
-def store_result(client: Session, key: bytes, scores: dict[bytes, float], event: bytes, changes: int = 1) -> bytes:
+def store_result(client: Session, key: bytes, scores: Scores, event: bytes, changes: int = 1) -> bytes:
     """Store the result of a ...STORE command at ``key``; an empty result deletes the key.
 
     ``changes`` is the number of changes to count for snapshots.
@@ -273,11 +273,15 @@ def _depends_on_encoding(wanted: Range, members: SortedSet) -> bool:
 def zrangestore(client: Session, argv: list[bytes]) -> bytes:
     selection = Selection(argv, 3, _OPEN, descending=False, storing=True)
     source = client.db.sorted_set_to_read(argv[2])
-    members, scores = selection.select(source)
+    start, stop = selection.select(source)
     if client.db.keyspace.collects_effects and _depends_on_encoding(selection.range, source):
-        ranks = sorted([source.rank(member) or 0 for member in (members[0], members[-1])]) if members else [1, 0]
+        ranks = (start, stop - 1) if start < stop else (1, 0)
         client.propagated_commands = [[b"ZRANGESTORE", argv[1], argv[2], b"%d" % ranks[0], b"%d" % ranks[1]]]
-    return store_result(client, argv[1], {member: scores[at] for at, member in enumerate(members)}, b"zrangestore")
+    result = RANKED_TABLE()
+    for members, scores in source.windows(start, stop, False):
+        for at, member in enumerate(members):
+            result.set(member, scores[at])
+    return store_result(client, argv[1], result, b"zrangestore")
 
 
 # Counting and removing ------------------------------------------------------------------------------------------

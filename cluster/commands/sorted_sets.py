@@ -6,16 +6,19 @@ ZMPOP is replicated as the ZPOPMIN or ZPOPMAX that has the same effect.
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
+from cluster.keyspace.access.sorted_sets import SortedSet, Window
 from cluster.keyspace.members import sample_positions
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.listpack_entries import compact_score_text
 from cluster.resp.doubles import short_double
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, format_double, integer
+from cluster.resp.long_replies import BATCH, merged
 from cluster.sessions.arguments import parse_double, parse_integer, parse_pop
 from cluster.sessions.blocking import Pop, pop_first
 from cluster.sessions.registry import command
@@ -27,6 +30,7 @@ from cluster.sessions.scanning import (
     parse_scan_options,
     scan_reply,
     scan_step,
+    split_draws,
 )
 from cluster.sessions.session import Session
 
@@ -51,6 +55,18 @@ def scored_reply(client: Session, members: list[bytes], scores: list[float]) -> 
         texts[2 * index] = members[index]
         texts[2 * index + 1] = double_text(score)
     return bulk_array(texts)
+
+
+def window_reply(client: Session, with_scores: bool, window: Window) -> bytes:
+    """Encode members, with their scores if those are wanted."""
+    return scored_reply(client, window[0], window[1]) if with_scores else bulk_array(window[0])
+
+
+def span_reply(client: Session, source: SortedSet, start: int, stop: int, descending: bool, with_scores: bool) -> bytes:
+    """Encode a span of ranks of any length."""
+    if stop - start <= BATCH:
+        return window_reply(client, with_scores, source.directed(start, stop, descending))
+    return merged(map(partial(window_reply, client, with_scores), source.windows(start, stop, descending)))
 
 
 def _pairs(client: Session, members: list[bytes], scores: list[float]) -> bytes:
@@ -212,15 +228,18 @@ def zrandmember(client: Session, argv: list[bytes]) -> bytes:
     if not size or not count:
         return client.encoder.null if len(argv) == 2 else EMPTY_ARRAY
     check_repeated_draws(client, count)
-    if count < size:
-        drawn, scores = members.at_positions(sample_positions(size, count, rng))
-    else:
-        drawn, scores = members.window(0, size)
-        drawn.reverse()  # In the same order as Redis.
-        scores.reverse()
     if len(argv) == 2:
-        return bulk(drawn[0])
-    return scored_reply(client, drawn, scores) if with_scores else bulk_array(drawn)
+        return bulk(members.at_positions(sample_positions(size, count, rng))[0][0])
+    if count >= size:
+        return span_reply(client, members, 0, size, True, with_scores)  # In the same order as Redis.
+    if count < -BATCH:
+        return merged(map(partial(_drawn_reply, client, members, with_scores), split_draws(count)))
+    return _drawn_reply(client, members, with_scores, count)
+
+
+def _drawn_reply(client: Session, members: SortedSet, with_scores: bool, count: int) -> bytes:
+    positions = sample_positions(members.size(), count, client.server.rng)
+    return window_reply(client, with_scores, members.at_positions(positions))
 
 
 # Popping --------------------------------------------------------------------------------------------------------
@@ -235,6 +254,12 @@ def _pop(client: Session, argv: list[bytes], *, greatest: bool) -> bytes:
     source = client.db.sorted_set_to_change(argv[1])
     if not source.exists():
         return EMPTY_ARRAY
+    if count > BATCH:
+        size = source.size()
+        start, stop = (max(size - count, 0), size) if greatest else (0, min(count, size))
+        reply = span_reply(client, source, start, stop, greatest, with_scores=True)
+        source.remove_span(start, stop, b"zpopmax" if greatest else b"zpopmin")
+        return reply
     members, scores = source.pop(count, greatest)
     return _pair(client, members[0], scores[0]) if len(argv) == 2 else scored_reply(client, members, scores)
 

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from cluster import errors
-from cluster.commands.stream_arguments import encode_range, id_reply
+from cluster.commands.stream_arguments import encode_range, id_reply, range_reply
 from cluster.commands.stream_groups import no_such_group, owner_reply, syntax_error
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, RELEASED, Consumer, Group, Pending
@@ -79,7 +79,7 @@ def xinfo_stream(client: Session, argv: list[bytes]) -> bytes:
         }
         return _map(client, fields)
     count = _parse_full(argv)
-    fields[b"entries"] = array(encode_range(stream, 0, MAX_ID, count))
+    fields[b"entries"] = range_reply(stream, 0, MAX_ID, count)
     groups = _groups(stream)
     fields[b"groups"] = array([_full_group(client, stream, name, group, count) for name, group in groups])
     return _map(client, fields)

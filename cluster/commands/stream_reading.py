@@ -17,6 +17,7 @@ from cluster.commands.stream_arguments import (
     encode_range,
     id_reply,
     parse_id,
+    range_reply,
 )
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending, valid_entries_read
@@ -160,7 +161,7 @@ def _read(db: Database, request: ReadRequest) -> list[bytes]:
         last_id = request.after[place]
         stream = db.stream_to_read(key)
         if stream is not None and stream.length and stream.greatest_id() > last_id:
-            found += [bulk(key), array(encode_range(stream, last_id + 1, MAX_ID, request.count))]
+            found += [bulk(key), range_reply(stream, last_id + 1, MAX_ID, request.count)]
     return found
 
 
@@ -247,7 +248,10 @@ def _reply(client: Session, found: list[bytes]) -> bytes:
     """Encode streams with their entries: as a map in RESP3, as pairs in RESP2."""
     if client.encoder.version > 2:
         return client.encoder.map(found)
-    return array([b"".join([b"*2\r\n", found[place], found[place + 1]]) for place in range(0, len(found), 2)])
+    pieces = [b"*%d\r\n" % (len(found) // 2)]
+    for place in range(0, len(found), 2):
+        pieces += [b"*2\r\n", found[place], found[place + 1]]
+    return b"".join(pieces)
 
 
 # Reading in a group ---------------------------------------------------------------------------------------------

@@ -14,13 +14,13 @@ from typing import Final
 from cluster import errors
 from cluster.commands.stream_arguments import (
     TrimOptions,
-    encode_range,
     exact_trim,
     parse_counter,
     parse_end,
     parse_id,
     parse_start,
     parse_trim_options,
+    range_reply,
 )
 from cluster.commands.stream_producers import add_record, find_record, message_of, record_effect
 from cluster.commands.stream_references import trim_by_policy
@@ -28,7 +28,7 @@ from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
 from cluster.keyspace.streams import StreamValue
 from cluster.native.kernel import id_text
-from cluster.resp.encode import EMPTY_ARRAY, OK, ZERO, array, bulk, integer
+from cluster.resp.encode import EMPTY_ARRAY, OK, ZERO, bulk, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
@@ -221,7 +221,7 @@ def _range(client: Session, argv: list[bytes], start_text: bytes, end_text: byte
         return EMPTY_ARRAY
     if most == 0:
         return client.encoder.null_array
-    return array(encode_range(stream, start, end, most or 0, backwards=backwards))
+    return range_reply(stream, start, end, most or 0, backwards=backwards)
 
 
 # Deleting -------------------------------------------------------------------------------------------------------

@@ -12,7 +12,8 @@ schedule until the slot is visible again.
 
 from __future__ import annotations
 
-from itertools import islice
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from cluster.clock import monotonic_us
@@ -48,8 +49,18 @@ def live_fields(keyspace: Keyspace, value: ExpiringHash) -> dict[bytes, bytes]:
     return fields
 
 
-def live_entries(keyspace: Keyspace, value: ExpiringHash) -> list[bytes]:
+def _live_items(keyspace: Keyspace, value: ExpiringHash) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the items of :func:`live_fields` in the order of a hashtable."""
+    has_due = bool(value.due(keyspace.now_ms, 1))
+    for item in value.fields.items():
+        if not (has_due and is_expired(keyspace, value, item[0])):
+            yield item
+
+
+def live_entries(keyspace: Keyspace, value: ExpiringHash) -> Iterable[bytes]:
     """Return the fields of :func:`live_fields`, each followed by its value."""
+    if not value.is_compact:
+        return chain.from_iterable(_live_items(keyspace, value))
     if value.due(keyspace.now_ms, 1):
         return [text for item in live_fields(keyspace, value).items() for text in item]
     fields = value.fields

@@ -19,6 +19,7 @@ import sys
 from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator
+from itertools import chain, filterfalse, islice, repeat
 from typing import ClassVar, Final, final
 
 from cluster.keyspace.digest import mix, xor
@@ -38,6 +39,8 @@ from cluster.settings import Settings
 
 _SET_TYPE: Final = (2).to_bytes(4, "big")
 _WIDTHS: Final = (("h", 1 << 15), ("i", 1 << 31), ("q", 1 << 63))
+_LISTED_MAX: Final = 4096
+"""Union and difference list at most this many members, unless an intset may have more."""
 _NO_MEMBERS: Final[dict[bytes, None]] = {}
 """The mapping of every intset, which has no members in it. Never write to it."""
 
@@ -92,7 +95,7 @@ class SetValue:
         if isinstance(members, MEMBER_TABLE):
             value.members = members
         elif len(members) > SMALL_MEMBERS:
-            value.members = table_of(((member, None) for member in members), has_texts=False)
+            value.members = _table_of(members)
         else:
             value.members = dict.fromkeys(members)
         return value
@@ -155,7 +158,7 @@ class SetValue:
             return
         texts = [b"%d" % number for number in self.integers]
         if len(texts) > SMALL_MEMBERS:
-            self.members = table_of(((text, None) for text in texts), has_texts=False)
+            self.members = _table_of(texts)
         else:
             self.members = dict.fromkeys(texts)
         self.integers = None
@@ -267,42 +270,66 @@ def _typecode(low: int, high: int) -> str:
 # Algebra ----------------------------------------------------------------------------------------------------------
 
 
-def intersection(sets: list[Distinct], most: int = 0) -> list[bytes]:
-    """Return the members that all sets have, in the order of the smallest set; at most ``most`` unless it is 0."""
+def intersection(sets: list[Distinct]) -> Iterator[bytes]:
+    """Yield the members that all sets have, in the order of the smallest set."""
     others = sets.copy()
     others.sort(key=len)
-    found: list[bytes] = []
     for member in others.pop(0):
         for other in others:
             if member not in other:
                 break
         else:
-            found.append(member)
-            if len(found) == most:
-                break
-    return found
+            yield member
 
 
-def union(sets: list[Distinct], most_integers: int) -> SetValue:
+def union(sets: list[Distinct], most_integers: int) -> Iterable[bytes]:
     """Return the members of all sets."""
-    return SetValue.of({member: None for members in sets for member in members}, most_integers)
+    if sum(len(members) for members in sets) <= _LISTED_MAX:
+        return SetValue.of({member: None for members in sets for member in members}, most_integers)
+    *others, largest = sorted(sets, key=len)
+    rest = _table_of(filterfalse(largest.__contains__, chain.from_iterable(others)))
+    return _set_unless_long(chain(largest, rest), most_integers)
 
 
-def difference(first: Distinct, others: list[Distinct], most_integers: int) -> SetValue:
+def difference(first: Distinct, others: list[Distinct], most_integers: int) -> Iterable[bytes]:
     """Return the members of ``first`` that no other set has."""
     if any(other is first for other in others):
         return SetValue()
-    kept = list(first)
     # Choose the cheaper way: look each member of the first set up in the others, or remove each member of the others
     # from a copy. The copy keeps the encoding of the whole set.
-    if len(kept) * (len(others) + 1) // 2 <= len(kept) + sum(len(other) for other in others):
-        for other in others:
-            kept = [member for member in kept if member not in other]
-        return SetValue.of(kept, most_integers)
-    result = SetValue.of(kept, most_integers)
+    if len(first) * (len(others) + 1) // 2 <= len(first) + sum(len(other) for other in others):
+        return _set_unless_long(_in_none_of(first, others), most_integers)
+    result = stored_set(iter(first), most_integers)
     for other in others:
         for member in other:
             result.remove(member)
         if not result:
             break
     return result
+
+
+def _in_none_of(members: Distinct, others: list[Distinct]) -> Iterator[bytes]:
+    for member in members:
+        for other in others:
+            if member in other:
+                break
+        else:
+            yield member
+
+
+def _set_unless_long(members: Iterator[bytes], most_integers: int) -> Iterable[bytes]:
+    """Return few distinct members as a set, which orders integers, and many as an iterator."""
+    most = min(max(most_integers, _LISTED_MAX), 1 << 30)
+    head = list(islice(members, most + 1))
+    return SetValue.of(head, most_integers) if len(head) <= most else chain(head, members)
+
+
+def stored_set(members: Iterable[bytes], most_integers: int) -> SetValue:
+    """Return the result of an intersection, union or difference as a set."""
+    if not isinstance(members, SetValue):
+        members = _set_unless_long(iter(members), most_integers)
+    return members if isinstance(members, SetValue) else SetValue.of(_table_of(members), most_integers)
+
+
+def _table_of(members: Iterable[bytes]) -> MemberTable[None]:
+    return table_of(zip(members, repeat(None)), has_texts=False)

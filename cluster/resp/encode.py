@@ -58,7 +58,14 @@ def error(message: bytes) -> bytes:
 
 def array(parts: Sequence[bytes]) -> bytes:
     """Encode an array of encoded parts."""
-    return b"*%d\r\n%b" % (len(parts), b"".join(parts))
+    return _behind(b"*%d\r\n" % len(parts), parts)
+
+
+def _behind(header: bytes, parts: Sequence[bytes]) -> bytes:
+    """Join a header and encoded parts, which are copied only once."""
+    pieces = [header]
+    pieces.extend(parts)
+    return b"".join(pieces)
 
 
 class Encoder:
@@ -98,7 +105,7 @@ class Encoder:
 
     def map(self, parts: Sequence[bytes]) -> bytes:
         """Encode a map from encoded parts: key, value, key, value …"""
-        return self.map_header(len(parts) // 2) + b"".join(parts)
+        return _behind(self.map_header(len(parts) // 2), parts)
 
     def set(self, parts: Sequence[bytes]) -> bytes:
         """Encode a set from encoded parts."""

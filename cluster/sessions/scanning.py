@@ -6,7 +6,7 @@ SRANDMEMBER and ZRANDMEMBER.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 from zlib import crc32
 
@@ -19,6 +19,7 @@ from cluster.keyspace.strings import INT64_MIN, parse_int64
 from cluster.native.scan_order import POSITIONS, position_of
 from cluster.persistence.added_types import ADDED_TYPES
 from cluster.resp.encode import EMPTY_ARRAY, EMPTY_BULK, array, bulk, bulk_array
+from cluster.resp.long_replies import BATCH
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
 
@@ -155,13 +156,13 @@ def visible_keys(db: Database, keys: list[bytes], wanted_type: bytes | None) -> 
     return keys if wanted_type is None else db.of_type(keys, wanted_type)
 
 
-def matching_keys(db: Database, pattern: bytes) -> list[bytes]:
-    """Return all keys that match a pattern, except expired and hidden ones."""
+def matching_keys(db: Database, pattern: bytes) -> Iterator[list[bytes]]:
+    """Yield all keys that match a pattern in batches, except expired and hidden ones."""
     matches, text = matcher(pattern), text_within(pattern[:_FILTER_BYTES])
-    found: list[bytes] = []
     for first in range(0, len(db), _KEYS_AT_ONCE):
-        found.extend(filter(matches, db.table.keys_with(text, first, _KEYS_AT_ONCE)))
-    return db.keyspace.hidden.visible([key for key in found if not db.is_expired(key)] if db.table.expiring else found)
+        if found := list(filter(matches, db.table.keys_with(text, first, _KEYS_AT_ONCE))):
+            live = [key for key in found if not db.is_expired(key)] if db.table.expiring else found
+            yield db.keyspace.hidden.visible(live)
 
 
 def scan_reply(cursor: int, texts: Iterable[bytes]) -> bytes:
@@ -175,6 +176,11 @@ def parse_draw_count(text: bytes) -> int:
     if count == INT64_MIN:
         raise CommandError(_RANGE)
     return count
+
+
+def split_draws(count: int) -> list[int]:
+    """Split a negative count of random members into batches."""
+    return [max(rest, -BATCH) for rest in range(count, 0, BATCH)]
 
 
 def check_repeated_draws(client: Session, count: int) -> None:

@@ -96,7 +96,6 @@ def test_algebra(several: list[frozenset[bytes]]) -> None:
     assert members_of(difference(values[0], values[1:], MOST)) == several[0].difference(*several[1:])
     assert len(difference(values[0], [values[0]], MOST)) == 0
     assert set(intersection([values[0], values[0]])) == several[0]
-    assert intersection(values, 1) == intersection(values)[:1]
 
 
 def test_memory_grows_with_what_is_held() -> None:

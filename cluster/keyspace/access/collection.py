@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.keyspace.packed import unpack
+from cluster.resp.long_replies import BATCH
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
@@ -60,3 +61,9 @@ class Collection:
     def _shrunk(self, event: bytes, count: int) -> None:
         """Signal a removal, like :meth:`changed`. If the collection is now empty, its key must already be deleted."""
         self.db.members_removed(self.key, count, self._event_class, event)
+
+
+def split_span(start: int, stop: int, backwards: bool) -> list[tuple[int, int]]:
+    """Split a span of positions into batches. With ``backwards``, the last batch comes first."""
+    spans = [(first, min(first + BATCH, stop)) for first in range(start, stop, BATCH)]
+    return spans[::-1] if backwards else spans

@@ -6,6 +6,8 @@ A packed collection is a small one that the compiled build stores serialized, li
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Final, cast, final
 
 from cluster import errors
@@ -69,7 +71,7 @@ class Hash(Collection):
         self.drop_expired(fields)
         return [value.get(field) for field in fields]
 
-    def entries(self) -> list[bytes]:
+    def entries(self) -> Iterable[bytes]:
         """Return all fields, each followed by its text."""
         if self._is_packed:
             texts: list[bytes] = self.db.table.entries(self.key, _KIND, 0, -1)
@@ -79,12 +81,19 @@ class Hash(Collection):
             return []
         if isinstance(value, ExpiringHash):
             return live_entries(self.db.keyspace, value)
-        return [text for item in value.fields.items() for text in item]
+        return chain.from_iterable(value.fields.items())
+
+    def names(self) -> Iterable[bytes]:
+        """Return all fields, in the order of :meth:`entries`."""
+        if self._value is not None and not self.has_times():
+            return self._value
+        entries = self.entries()
+        return entries[::2] if isinstance(entries, list) else islice(entries, 0, None, 2)
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         value = self._value
         if value is None:
-            return 0, self.entries()
+            return 0, list(self.entries())
         cursor, found = value.scan(cursor, count)
         if isinstance(value, ExpiringHash):
             found = [item for item in found if not is_expired(self.db.keyspace, value, item[0])]

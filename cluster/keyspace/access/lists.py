@@ -5,11 +5,12 @@ A list that outgrows its packed form stays unpacked. Otherwise a list near the l
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, cast, final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.access.collection import Collection
+from cluster.keyspace.access.collection import Collection, split_span
 from cluster.keyspace.lists import ListValue, Node
 from cluster.native.table import LIST
 
@@ -50,6 +51,11 @@ class List(Collection):
             found: list[bytes] = self.db.table.entries(self.key, _KIND, start, stop - 1)
             return found
         return [] if self._value is None else self._value.slice(start, stop)
+
+    def walk(self, start: int, stop: int, backwards: bool) -> Iterator[bytes]:
+        """Yield the same elements, or yield them in reverse, without listing all at once."""
+        for first, behind in split_span(start, stop, backwards):
+            yield from self.slice(first, behind)[:: -1 if backwards else 1]
 
     def pieces(self, start: int, stop: int) -> list[tuple[Node, int, int]]:
         """Return the same elements as parts of nodes, which ``bulk_strings`` encodes without unpacking them."""
@@ -163,7 +169,7 @@ class List(Collection):
             self._removed(b"lrem", removed)
         return removed
 
-    def trim(self, start: int, stop: int, size: int) -> None:
+    def trim(self, start: int, stop: int, size: int, event: bytes = b"ltrim") -> None:
         """Keep only the elements from ``start`` up to ``stop``, and signal the change. ``size`` is the length."""
         if self._value is not None:
             self._value.trim(start, stop)
@@ -172,7 +178,7 @@ class List(Collection):
                 self._cut(stop, -1)
             if start:
                 self._cut(0, start - 1)
-        self._removed(b"ltrim", size - (stop - start))
+        self._removed(event, size - (stop - start))
 
     def _take(self, left: bool) -> bytes:
         value = self._value

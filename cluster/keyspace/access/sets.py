@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from cluster import errors
@@ -61,12 +60,8 @@ class Set(Collection):
         return [] if self._value is None else list(self._value)
 
     def iterate(self) -> Iterable[bytes]:
-        """Return the same as :meth:`members` for a caller that may stop early."""
+        """Return the same as :meth:`members` without listing the members of a large set."""
         return self.members() if self._value is None else self._value
-
-    def slice(self, start: int, stop: int) -> list[bytes]:
-        """Return a part of :meth:`members`, without listing the members after it."""
-        return self.members()[start:stop] if self._value is None else list(islice(self._value, start, stop))
 
     def searchable(self) -> Distinct:
         """Return the members in a form that finds each one fast. The caller must not change it."""
@@ -148,7 +143,7 @@ class Set(Collection):
         sampled = self.sample(-1, rng)
         return sampled[0] if self.remove(sampled, b"spop") else None
 
-    def pop_many(self, count: int, rng: random.Random) -> list[bytes]:
+    def pop_many(self, count: int, rng: random.Random) -> Iterable[bytes]:
         """Remove and return ``count`` random members, or all if there are fewer. The set must exist."""
         remaining = self.size() - count
         if remaining * _REBUILD_FACTOR > count:
@@ -158,12 +153,11 @@ class Set(Collection):
         value = self.unpacked()
         assert value is not None
         if remaining <= 0:
-            popped, self._value = list(value), SetValue()
+            self._value = SetValue()
         else:
             kept = value.sample(remaining, rng)
             for member in kept:
                 value.remove(member)
-            popped = list(value)
             self._store(SetValue.of(kept, self.db.keyspace.settings.set_max_intset_entries))
-        self._removed(b"spop", len(popped))
-        return popped
+        self._removed(b"spop", len(value))
+        return value

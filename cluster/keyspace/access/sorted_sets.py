@@ -5,12 +5,12 @@ A packed collection is a small one that the compiled build stores serialized, li
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.access.collection import Collection
+from cluster.keyspace.access.collection import Collection, split_span
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.native.table import SORTED_SET
 
@@ -82,6 +82,19 @@ class SortedSet(Collection):
             entries: list[Any] = self.db.table.entries(self.key, _KIND, start, stop - 1)
             return entries[::2], entries[1::2]
         return ([], []) if self._value is None or start >= stop else self._value.scores.window(start, stop)
+
+    def directed(self, start: int, stop: int, descending: bool) -> Window:
+        """Return a span of ranks in the given direction."""
+        members, scores = self.window(start, stop)
+        if descending:
+            members.reverse()
+            scores.reverse()
+        return members, scores
+
+    def windows(self, start: int, stop: int, descending: bool) -> Iterator[Window]:
+        """Yield the same as :meth:`directed` in batches."""
+        for first, behind in split_span(start, stop, descending):
+            yield self.directed(first, behind, descending)
 
     def items(self) -> Iterable[tuple[bytes, float]]:
         """Return all members with their scores, in no particular order."""

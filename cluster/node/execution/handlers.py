@@ -108,7 +108,7 @@ class Handlers:
             if self._series_calls & 31 == 2 and self._clock_ns() > self._time_slices.ends_ns:
                 self._time_slices.is_over = True
             return reply
-        if cmd.is_write and (_WAITING or _ABANDONED):
+        if _ABANDONED or (cmd.is_write and _WAITING):  # A read, such as ZUNION, can abandon a table too.
             RECLAIMER.keep_pace(self._keyspace.table_bytes())
         if cmd.concerns_node:
             self._server.event_loop.has_changes = True

@@ -1,0 +1,62 @@
+"""Encodes replies with many elements in batches, so that they need little more memory than their own size.
+
+As a Python object, a short element takes several times the bytes that it has in a reply. Handlers therefore pass
+iterators over large collections, and only one batch of their elements exists at a time. mypyc turns a generator
+expression into a list, so they use ``map`` or generator functions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from io import BytesIO
+from itertools import chain, islice
+from typing import Final, TypeVar
+
+from cluster.resp.encode import bulk_array, bulk_strings
+
+_T = TypeVar("_T")
+
+BATCH: Final = 512
+"""The number of elements that are encoded together. It is even, so that no batch splits a pair."""
+ARRAY: Final = b"*"
+SET: Final = b"~"
+MAP: Final = b"%"
+"""The kinds of replies. The last two exist only in RESP3."""
+
+
+def batches(items: Iterable[_T]) -> Iterator[list[_T]]:
+    """Return the items in lists of at most BATCH. The iterator keeps no list that it has returned."""
+    rest = iter(items)
+    return iter(lambda: list(islice(rest, BATCH)), [])
+
+
+def bulk_reply(texts: Iterable[bytes], kind: bytes = ARRAY) -> bytes:
+    """Encode any number of bulk strings. For a map, each key is followed by its value."""
+    if not isinstance(texts, list):
+        rest = iter(texts)
+        texts = list(islice(rest, BATCH))
+        if len(texts) == BATCH:
+            first, texts = bulk_array(texts), []
+            return merged(chain([first], map(bulk_array, batches(rest))), kind)
+    elif len(texts) > BATCH:
+        return merged(map(bulk_array, batches(texts)), kind)
+    return bulk_array(texts) if kind == ARRAY else _header(kind, len(texts)) + bulk_strings(texts, 0, len(texts), 0)
+
+
+def merged(arrays: Iterable[bytes], kind: bytes = ARRAY) -> bytes:
+    """Encode one reply with the elements of all these encoded arrays."""
+    buffer, count = BytesIO(), 0
+    for part in arrays:
+        start = part.index(b"\n") + 1
+        count += int(part[1:start])
+        buffer.write(memoryview(part)[start:])
+    header = _header(kind, count)
+    buffer.write(header)
+    with buffer.getbuffer() as view:  # Moves the elements behind the header, without a second buffer.
+        view[len(header) :] = view[: -len(header)]
+        view[: len(header)] = header
+    return buffer.getvalue()
+
+
+def _header(kind: bytes, count: int) -> bytes:
+    return b"%b%d\r\n" % (kind, count // 2 if kind == MAP else count)

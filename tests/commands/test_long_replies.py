@@ -1,0 +1,133 @@
+"""Commands on collections of many batches: their replies, and the memory that those need."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from cluster.commands import sorted_runs
+from cluster.keyspace import sets
+from cluster.resp.long_replies import BATCH
+from cluster.resp.replies import ReplyReader
+from tests.support.costs import allocated_bytes
+from tests.support.sessions import HarnessClient, ServerHarness
+
+pytestmark = pytest.mark.ci
+
+FEW, MANY = 2 * BATCH + 77, 24 * BATCH
+UP, DOWN = range(FEW), range(FEW - 1, -1, -1)
+
+
+def texts(numbers: Iterable[int]) -> list[bytes]:
+    return [b"%d" % number for number in numbers]
+
+
+def doubled(numbers: Iterable[int]) -> list[bytes]:
+    return [text for text in texts(numbers) for _ in range(2)]
+
+
+def run(client: HarnessClient, *words: bytes) -> bytes:
+    """Return a reply without passing it through a socket."""
+    client.session.server.dispatcher.run_requests(client.session, [list(words)])
+    return client.session.out.pop()
+
+
+def fill(client: HarnessClient, request: str, numbers: range) -> None:
+    """Create the keys that a request names. Each element is its own value or score."""
+    words = request.split()
+    if "hash" in words:
+        run(client, b"HSET", b"hash", *doubled(numbers))
+    if "list" in words:
+        run(client, b"RPUSH", b"list", *texts(numbers))
+    if "set" in words:
+        run(client, b"SADD", b"set", *texts(numbers))
+        run(client, b"SADD", b"one", b"0")
+    if "zset" in words:
+        run(client, b"ZADD", b"zset", *doubled(numbers))
+    if "*" in words:
+        run(client, b"MSET", *doubled(numbers))
+    for text in texts(numbers) if "stream" in words else []:
+        run(client, b"XADD", b"stream", text + b"-1", b"f", text)
+
+
+@pytest.fixture(autouse=True)
+def short_lists(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sorted_runs, "RUN", BATCH)
+    monkeypatch.setattr(sorted_runs, "_BLOCK", 16)
+    monkeypatch.setattr(sets, "_LISTED_MAX", BATCH)
+
+
+ORDERED = {
+    "LRANGE list 1 -1": texts(UP[1:]),
+    "LPOP list 1000": texts(UP[:1000]),
+    "RPOP list 1000": texts(DOWN[:1000]),
+    "RPOP list 9999": texts(DOWN),
+    "SORT set DESC LIMIT 3 900": texts(DOWN[3:903]),
+    "SORT list ALPHA": sorted(texts(UP)),
+    "SORT zset BY nothing DESC GET # GET #": doubled(DOWN),
+    "SORT list BY * DESC": texts(DOWN),
+    "ZRANGE zset 0 -1 WITHSCORES": doubled(UP),
+    "ZREVRANGEBYSCORE zset +inf -inf LIMIT 5 700": texts(DOWN[5:705]),
+    "ZPOPMAX zset 1000": doubled(DOWN[:1000]),
+    "ZUNION 2 zset zset AGGREGATE MAX WITHSCORES": doubled(UP),
+    "ZDIFF 2 zset nothing": texts(UP),
+}
+UNORDERED = {
+    "HGETALL hash": doubled(UP),
+    "HKEYS hash": texts(UP),
+    "HVALS hash": texts(UP),
+    "HRANDFIELD hash 99999": texts(UP),
+    "KEYS *": texts(UP),
+    "SMEMBERS set": texts(UP),
+    "SPOP set 99999": texts(UP),
+    "SUNION one set": texts(UP),
+    "SINTER set set": texts(UP),
+    "SDIFF set one": texts(UP[1:]),
+}
+
+
+def parsed(reply: bytes) -> list[bytes]:
+    reader = ReplyReader()
+    reader.feed(reply)
+    return reader.gets()
+
+
+@pytest.mark.parametrize("request_", [*ORDERED, *UNORDERED])
+def test_long_reply_has_every_element(client: HarnessClient, request_: str) -> None:
+    fill(client, request_, UP)
+    found = parsed(run(client, *request_.encode().split()))
+    assert found == ORDERED[request_] if request_ in ORDERED else sorted(found) == sorted(UNORDERED[request_])
+
+
+def test_mget_and_hmget_of_many_names_keep_their_order_and_nulls(client: HarnessClient) -> None:
+    fill(client, "hash *", UP[::2])
+    expected = [None if number % 2 else b"%d" % number for number in DOWN]
+    assert parsed(run(client, b"MGET", *texts(DOWN))) == expected
+    assert parsed(run(client, b"HMGET", b"hash", *texts(DOWN))) == expected
+
+
+@pytest.mark.parametrize("request_", ["HRANDFIELD hash", "SRANDMEMBER set", "ZRANDMEMBER zset"])
+def test_many_repeated_draws_have_the_requested_count(client: HarnessClient, request_: str) -> None:
+    fill(client, request_, range(1))
+    assert parsed(run(client, *request_.encode().split(), b"-%d" % FEW)) == [b"0"] * FEW
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        "HGETALL hash",
+        "SMEMBERS set",
+        "SUNION one set",
+        "SORT list",
+        "LRANGE list 0 -1",
+        "ZRANGEBYSCORE zset -inf +inf WITHSCORES",
+        "XRANGE stream - +",
+    ],
+)
+@pytest.mark.usefixtures("without_replay")
+def test_long_reply_needs_at_most_three_times_its_size(bench: ServerHarness, request_: str) -> None:
+    client, words = bench.connect(), request_.encode().split()
+    fill(client, request_, range(10**11, 10**11 + MANY))
+    size = len(run(client, *words))
+    assert allocated_bytes([lambda: run(client, *words)]) < 3 * size
