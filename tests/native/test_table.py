@@ -457,3 +457,32 @@ def test_the_type_of_a_packed_value_is_that_of_its_class(compiled: ModuleType) -
     for name in (b"string", b"list", b"set", b"hash", b"zset"):
         expected = [key for key, value in values.items() if packed.class_of(value).type_name == name]
         assert table.of_type(list(values), name, packed.codes_of_type(name)) == expected
+
+
+@pytest.mark.parametrize("value_bytes", [1, 100, 300])
+def test_slabs_of_deleted_keys_are_freed_although_some_keys_survive(compiled: ModuleType, value_bytes: int) -> None:
+    _, table = new(compiled, False)
+    with traced_memory() as allocated:
+        for number in range(10_000):
+            table.put(b"%d" % number, bytes(value_bytes))
+        full_bytes = allocated()
+        for number in range(10_000):
+            if number % 1000:
+                table.remove(b"%d" % number)
+
+        assert allocated() < full_bytes / 5
+
+
+@pytest.mark.parametrize("has_slots", [False, True])
+def test_values_survive_when_their_entries_move_between_slabs(compiled: ModuleType, has_slots: bool) -> None:
+    _, table = new(compiled, has_slots)
+    rng, expected = random.Random(1), {}
+    for _ in range(20_000):
+        key = b"%d" % rng.randrange(2000)
+        if rng.random() < 0.3:
+            assert table.remove(key) == (expected.pop(key, None) is not None)
+        else:
+            expected[key] = rng.randbytes(rng.randrange(rng.choice((30, 600))))
+            table.put(key, expected[key])
+
+    assert {key: table.peek(key) for key in expected} == expected

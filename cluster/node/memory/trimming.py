@@ -1,7 +1,8 @@
 """Returns free memory to the operating system, which Redis leaves to jemalloc.
 
-Python returns the memory of small objects by itself. C's allocator keeps that of larger ones until it is asked.
-:class:`Trimmer` asks when the resident memory that holds no data has grown by much.
+Python returns the memory of small objects by itself. C's allocator keeps that of larger ones, and of the keys'
+slabs (native/slabs.h), until it is asked. :class:`Trimmer` asks when the resident memory without data has
+grown by much.
 
 Trimming runs in slices of a quarter of a millisecond, and takes at most a twentieth of the time overall, unless the
 data has halved since the last trim, as after FLUSHALL.
