@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.native import registers as loops
-from cluster.native.registers import HEADER_BYTES, PACK_REGISTERS, REGISTER_COUNT, long_zeros_length
+from cluster.native.registers import HEADER_BYTES, PACK_REGISTERS, REGISTER_COUNT, long_zeros_length, opcode
 
 DENSE_BYTES: Final = HEADER_BYTES + REGISTER_COUNT * 6 // 8
 DENSE: Final = 0
@@ -27,16 +27,12 @@ SPARSE: Final = 1
 NO_REGISTERS: Final = bytes(REGISTER_COUNT)
 
 _RANK_BITS: Final = 50
-_GREATEST_SPARSE_RANK: Final = 32
-_LONGEST_VALUE_RUN: Final = 4
-_LONGEST_ZERO_RUN: Final = 64
-_MERGE_SCAN_OPCODES: Final = 5
 _ALPHA: Final = 0.721347520444481703680  # 0.5 / ln 2
 _STALE: Final = 0x80
 _NO_CARDINALITY: Final = 1 << 63
 """The result of C for an estimate that no integer can hold. Only forged registers lead to it."""
 _register_of: Final = loops.REGISTER_OF  # Compiled code reads a constant faster than an imported name.
-_find_run: Final = loops.FIND_RUN
+_raise_sparse: Final = loops.RAISE_SPARSE
 _merge_registers: Final = loops.MERGE_REGISTERS
 _count_ranks: Final = loops.COUNT_RANKS
 _count_sparse_ranks: Final = loops.COUNT_SPARSE_RANKS
@@ -69,9 +65,12 @@ def add(content: bytearray, element: bytes, most_sparse_bytes: int) -> bool:
 
 def raise_register(content: bytearray, index: int, rank: int, most_sparse_bytes: int) -> bool:
     """Raise a register to a rank; return False if it is high enough. Raises CorruptedError."""
-    if content[4] == DENSE:
-        return _set_dense(content, index, rank)
-    return _set_sparse(content, index, rank, most_sparse_bytes)
+    if content[4] == SPARSE:
+        is_raised = _raise_sparse(content, index, rank, most_sparse_bytes)
+        if is_raised is not None:
+            return is_raised
+        make_dense(content)
+    return _set_dense(content, index, rank)
 
 
 def _set_dense(content: bytearray, index: int, rank: int) -> bool:
@@ -89,71 +88,6 @@ def _set_dense(content: bytearray, index: int, rank: int) -> bool:
     both = (low | high << 8) & ~(63 << shift) | rank << shift
     content[position], content[position + 1] = both & 255, both >> 8
     return True
-
-
-# Opcodes of the sparse encoding: 00xxxxxx a run of zeros, 01xxxxxx yyyyyyyy a long one, 1vvvvvxx the run of a value.
-
-
-def _zeros(length: int) -> bytes:
-    if length > _LONGEST_ZERO_RUN:
-        return bytes((0x40 | (length - 1) >> 8, (length - 1) & 255))
-    return bytes((length - 1,))
-
-
-def _value(rank: int, length: int) -> bytes:
-    return bytes((0x80 | (rank - 1) << 2 | (length - 1),))
-
-
-def _set_sparse(content: bytearray, index: int, rank: int, most_sparse_bytes: int) -> bool:
-    """Raise a register of a sparse string. It becomes dense if the rank or the new size requires it."""
-    if rank > _GREATEST_SPARSE_RANK:
-        return _promote_and_set(content, index, rank)
-    run = _find_run(content, index)
-    if run is None:
-        raise CorruptedError
-    position, first, length, before = run
-    code = content[position]
-    after = first + length - 1 - index
-    if code & 0x80:
-        current = (code >> 2 & 31) + 1
-        if current >= rank:
-            return False
-        left = _value(current, index - first) if index > first else b""
-        right = _value(current, after) if after else b""
-    else:
-        left = _zeros(index - first) if index > first else b""
-        right = _zeros(after) if after else b""
-    runs = left + _value(rank, 1) + right
-    replaced = 2 if 0x40 <= code < 0x80 else 1
-    if len(runs) > replaced and len(content) + len(runs) - replaced > most_sparse_bytes:
-        return _promote_and_set(content, index, rank)
-    content[position : position + replaced] = runs
-    _merge_neighbours(content, before if before >= 0 else HEADER_BYTES)
-    content[15] |= _STALE
-    return True
-
-
-def _merge_neighbours(content: bytearray, position: int) -> None:
-    """Join runs of the same value, within a few opcodes from ``position`` on."""
-    for _ in range(_MERGE_SCAN_OPCODES):
-        if position >= len(content):
-            return
-        code = content[position]
-        if code < 0x80:
-            position += 2 if code & 0x40 else 1
-            continue
-        if position + 1 < len(content):
-            following = content[position + 1]
-            length = (code & 3) + (following & 3) + 2
-            if code & 0xFC == following & 0xFC and length <= _LONGEST_VALUE_RUN:
-                content[position : position + 2] = bytes((code & 0xFC | (length - 1),))
-                continue
-        position += 1
-
-
-def _promote_and_set(content: bytearray, index: int, rank: int) -> bool:
-    make_dense(content)
-    return _set_dense(content, index, rank)
 
 
 def make_dense(content: bytearray) -> None:
@@ -234,28 +168,28 @@ def _encode_runs(values: bytes, most_sparse_bytes: int) -> bytes | None:
     for found in re.finditer(rb"[^\x00]", values):
         index = found.start()
         rank = values[index]
-        if rank > _GREATEST_SPARSE_RANK:
+        if rank > loops.GREATEST_SPARSE_RANK:
             return None
         rest_before = REGISTER_COUNT - 1 - previous
         gap, rest = index - previous - 1, REGISTER_COUNT - 1 - index
-        zeros = _zeros(gap) if gap else b""
-        tail_before = 2 if rest_before > _LONGEST_ZERO_RUN else 1
-        tail = 0 if not rest else 2 if rest > _LONGEST_ZERO_RUN else 1
+        zeros = opcode(0, gap)
+        tail_before = 2 if rest_before > loops.LONGEST_ZERO_RUN else 1
+        tail = 0 if not rest else 2 if rest > loops.LONGEST_ZERO_RUN else 1
         growth = len(zeros) + 1 + tail - tail_before
         if growth > 0 and used + tail_before + growth > most_sparse_bytes:
             return None
-        if not gap and rank == previous_rank and previous_length < _LONGEST_VALUE_RUN and parts:
+        if not gap and rank == previous_rank and previous_length < loops.LONGEST_VALUE_RUN and parts:
             previous_length += 1
-            parts[-1] = _value(rank, previous_length)
+            parts[-1] = opcode(rank, previous_length)
         else:
             previous_rank, previous_length = rank, 1
             if zeros:
                 parts.append(zeros)
-            parts.append(_value(rank, 1))
+            parts.append(opcode(rank, 1))
             used += len(zeros) + 1
         previous = index
     if previous < REGISTER_COUNT - 1:
-        parts.append(_zeros(REGISTER_COUNT - 1 - previous))
+        parts.append(opcode(0, REGISTER_COUNT - 1 - previous))
     return b"".join(parts)
 
 

@@ -15,7 +15,7 @@ typedef PyObject *Function(PyObject *module, PyObject *argument);
 extern FastFunction scan, bulk_strings, encode_writes;
 extern Function share_names, bulk, bulk_array, integer, format_double, key_slot;
 /* numbers.c, registers.c */
-extern FastFunction add_decimals, find_run, merge_registers;
+extern FastFunction add_decimals, raise_sparse, merge_registers;
 extern Function parse_int64, simple_double, register_of, count_ranks, count_sparse_ranks, pack_registers;
 /* bit_loops.c */
 extern FastFunction count_bits, count_fillers, combine_bits;

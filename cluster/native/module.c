@@ -37,7 +37,7 @@ static PyMethodDef functions[] = {
     ONE(parse_int64),
     SEVERAL(add_decimals),
     ONE(register_of),
-    SEVERAL(find_run),
+    SEVERAL(raise_sparse),
     SEVERAL(merge_registers),
     ONE(count_ranks),
     ONE(count_sparse_ranks),

@@ -36,21 +36,62 @@ static inline long next_run(const char *content, size_t *place)
     return (code & (code & 0x80 ? 3 : 63)) + 1;
 }
 
-PyObject *find_run(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+/* Write the opcode of a run, and return the address after it. */
+static inline uint8_t *put_run(uint8_t *at, long rank, long length)
 {
-    const char *content;
-    size_t size;
-    long index, first = 0, before = -1;
-    if (nargs != 2 || read_buffer(args[0], &content, &size) < 0 || (index = PyLong_AsLong(args[1])) < 0)
-        return PyErr_Format(PyExc_TypeError, "find_run() takes a string and an index");
-    for (size_t next = HEADER_BYTES; next < size;) {
-        long place = next, length = next_run(content, &next);
-        if (first + length > index)
-            return Py_BuildValue("llll", place, first, length, before);
+    if (length > 64)
+        *at++ = (uint8_t)(0x40 | (length - 1) >> 8);
+    if (length)
+        *at++ = (uint8_t)((rank ? 0x80 | (rank - 1) << 2 : 0) | (length - 1));
+    return at;
+}
+
+/* Join runs of the same value, within five opcodes from `place` on. Return the new size. */
+static size_t merge_neighbours(uint8_t *content, size_t size, size_t place)
+{
+    for (int scanned = 0; scanned < 5 && place + 1 < size; scanned++) {
+        uint8_t code = content[place], following = content[place + 1];
+        if (code & 0x80 && code >> 2 == following >> 2 && (code & 3) + (following & 3) + 2 <= 4) {
+            content[place + 1] += (code & 3) + 1;
+            memmove(content + place, content + place + 1, --size - place);
+        } else {
+            place += code >> 6 == 1 ? 2 : 1;
+        }
+    }
+    return size;
+}
+
+PyObject *raise_sparse(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    long index, rank, first = 0, length = 0;
+    if (nargs != 4 || !PyByteArray_Check(args[0]) || (index = PyLong_AsLong(args[1])) < 0 || (rank = PyLong_AsLong(args[2])) < 0)
+        return PyErr_Format(PyExc_TypeError, "raise_sparse() takes a bytearray, an index, a rank and a size");
+    Py_ssize_t most_bytes = PyNumber_AsSsize_t(args[3], NULL);
+    if (PyErr_Occurred())
+        return NULL;
+    const char *old = PyByteArray_AS_STRING(args[0]);
+    size_t size = (size_t)PyByteArray_GET_SIZE(args[0]), before = HEADER_BYTES, place = before, next = before;
+    while (first + length <= index && next < size) {
         first += length;
         before = place;
+        place = next;
+        length = next_run(old, &next);
     }
-    Py_RETURN_NONE;
+    if (first + length <= index || rank > 32)
+        Py_RETURN_NONE;
+    long current = old[place] & 0x80 ? (old[place] >> 2 & 31) + 1 : 0;
+    if (current >= rank)
+        Py_RETURN_FALSE;
+    uint8_t runs[5], *end = put_run(put_run(put_run(runs, current, index - first), rank, 1), current, first + length - 1 - index);
+    size_t added = (size_t)(end - runs), tail = size - Py_MIN(next, size), new_size = place + added + tail;
+    if (place + added > next && (Py_ssize_t)(size + place + added - next) > most_bytes)
+        Py_RETURN_NONE;
+    if (new_size > size && PyByteArray_Resize(args[0], (Py_ssize_t)new_size) < 0)
+        return NULL;
+    uint8_t *content = (uint8_t *)PyByteArray_AS_STRING(args[0]);
+    memmove(content + place + added, content + size - tail, tail);
+    memcpy(content + place, runs, added);
+    return PyByteArray_Resize(args[0], (Py_ssize_t)merge_neighbours(content, new_size, before)) < 0 ? NULL : Py_NewRef(Py_True);
 }
 
 PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t nargs)

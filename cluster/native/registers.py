@@ -16,6 +16,10 @@ from cluster.native.choice import chosen
 
 REGISTER_COUNT: Final = 1 << 14
 HEADER_BYTES: Final = 16
+GREATEST_SPARSE_RANK: Final = 32
+LONGEST_VALUE_RUN: Final = 4
+LONGEST_ZERO_RUN: Final = 64
+_MERGE_SCAN_OPCODES: Final = 5
 _ALPHABET: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 _DIGITS_TO_NUMBERS: Final = bytes.maketrans(_ALPHABET, bytes(range(64)))
 _NUMBERS_TO_DIGITS: Final = bytes.maketrans(bytes(range(64)), _ALPHABET)
@@ -53,15 +57,64 @@ def register_of(element: bytes) -> int:
     return hashed % REGISTER_COUNT * 64 + (rest & -rest).bit_length()
 
 
-def find_run(content: bytearray, index: int) -> tuple[int, int, int, int] | None:
+# Opcodes of the sparse encoding: 00xxxxxx a run of zeros, 01xxxxxx yyyyyyyy a long one, 1vvvvvxx the run of a value.
+
+
+def opcode(rank: int, length: int) -> bytes:
+    """Encode a run of registers with one rank. An empty run needs no opcode."""
+    if not length:
+        return b""
+    if rank:
+        return bytes((0x80 | (rank - 1) << 2 | (length - 1),))
+    if length > LONGEST_ZERO_RUN:
+        return bytes((0x40 | (length - 1) >> 8, (length - 1) & 255))
+    return bytes((length - 1,))
+
+
+def raise_sparse(content: bytearray, index: int, rank: int, most_bytes: int) -> bool | None:
+    """Raise a register of a sparse string to a rank, and return False if it is high enough (hllSparseSet).
+
+    Return None, without a change, if the rank or the size requires the dense encoding, or if no run has the register.
+    """
+    run = _find_run(content, index)
+    if run is None or rank > GREATEST_SPARSE_RANK:
+        return None
+    position, first, length, before = run
+    code = content[position]
+    current = (code >> 2 & 31) + 1 if code & 0x80 else 0
+    if current >= rank:
+        return False
+    runs = opcode(current, index - first) + opcode(rank, 1) + opcode(current, first + length - 1 - index)
+    replaced = 2 if 0x40 <= code < 0x80 else 1
+    if len(runs) > replaced and len(content) + len(runs) - replaced > most_bytes:
+        return None
+    content[position : position + replaced] = runs
+    _merge_neighbours(content, before)
+    return True
+
+
+def _merge_neighbours(content: bytearray, position: int) -> None:
+    """Join runs of the same value, within a few opcodes from ``position`` on."""
+    for _ in range(_MERGE_SCAN_OPCODES):
+        if position + 1 >= len(content):
+            return
+        code, following = content[position], content[position + 1]
+        length = (code & 3) + (following & 3) + 2
+        if code & 0x80 and code & 0xFC == following & 0xFC and length <= LONGEST_VALUE_RUN:
+            content[position : position + 2] = bytes((code & 0xFC | (length - 1),))
+        else:
+            position += 2 if 0x40 <= code < 0x80 else 1
+
+
+def _find_run(content: bytearray, index: int) -> tuple[int, int, int, int] | None:
     """Find the opcode that covers a register.
 
-    Returns its position, its first register, the length of its run and the position of the opcode before it (or -1).
-    Returns None if there is none.
+    Returns its position, its first register, the length of its run and the position of the opcode before it, which is
+    its own for the first opcode. Returns None if there is none.
     """
     spans = content.translate(_SPANS)
     end = len(content)
-    position, first, before = HEADER_BYTES, 0, -1
+    position, first, before = HEADER_BYTES, 0, HEADER_BYTES
     while position < end:
         found = _LONG_ZEROS.search(content, position)
         stop = found.start() if found else end
@@ -151,7 +204,7 @@ def count_sparse_ranks(content: bytes | bytearray) -> list[int] | None:
 
 
 REGISTER_OF: Final[Callable[[bytes], int]] = chosen("register_of", register_of)
-FIND_RUN: Final[Callable[[bytearray, int], tuple[int, int, int, int] | None]] = chosen("find_run", find_run)
+RAISE_SPARSE: Final[Callable[[bytearray, int, int, int], bool | None]] = chosen("raise_sparse", raise_sparse)
 MERGE_REGISTERS: Final[Callable[[bytes, bytes | bytearray], bytes | None]] = chosen("merge_registers", merge_registers)
 PACK_REGISTERS: Final = chosen("pack_registers", pack_registers)
 COUNT_RANKS: Final[Callable[[bytes], list[int]]] = chosen("count_ranks", count_ranks)

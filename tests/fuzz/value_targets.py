@@ -46,8 +46,10 @@ def hyperloglog_target() -> Target:
         assert registers.MERGE_REGISTERS(floor, data) == registers.merge_registers(floor, data)
         if data[4] == hyperloglog.SPARSE:
             assert registers.COUNT_SPARSE_RANKS(data) == registers.count_sparse_ranks(data)
-            index = crc32(data) % registers.REGISTER_COUNT
-            assert registers.FIND_RUN(bytearray(data), index) == registers.find_run(bytearray(data), index)
+            rank, index = divmod(crc32(data) % (34 * registers.REGISTER_COUNT), registers.REGISTER_COUNT)
+            content, expected, arguments = bytearray(data), bytearray(data), (index, rank, _MOST_SPARSE_BYTES)
+            assert registers.RAISE_SPARSE(content, *arguments) is registers.raise_sparse(expected, *arguments)
+            assert content == expected
         with contextlib.suppress(hyperloglog.CorruptedError):
             values = hyperloglog.registers(data)
             assert registers.COUNT_RANKS(values) == registers.count_ranks(values)

@@ -87,16 +87,28 @@ def test_register_of(compiled: ModuleType, element: bytes) -> None:
     assert compiled.register_of(element) == registers.register_of(element)
 
 
-@given(st.binary(max_size=12), st.integers(0, 2**14 - 1), st.booleans())
-def test_runs_whole_or_damaged(compiled: ModuleType, runs: bytes, index: int, is_filled: bool) -> None:
+@given(st.binary(max_size=12), st.booleans())
+def test_runs_whole_or_damaged(compiled: ModuleType, runs: bytes, is_filled: bool) -> None:
     content = hyperloglog.new()[:16] + runs
     covered = sum(int(word.replace(b",", b":").split(b":")[-1]) for word in hyperloglog.describe_runs(content).split())
     if is_filled and covered < 2**14:
         content += (0x4000 + 2**14 - 1 - covered).to_bytes(2, "big")
     floor = bytes((0, 9)) * 2**13
     assert compiled.count_sparse_ranks(content) == registers.count_sparse_ranks(content)
-    assert compiled.find_run(content, index) == registers.find_run(content, index)
     assert compiled.merge_registers(floor, content) == registers.merge_registers(floor, content)
+
+
+@pytest.mark.parametrize("runs", [b"\x7f\xff", b"\x40\x00\x83\x7f\xfa", b"\x81\x3f\x40", b""], ids=bytes.hex)
+@pytest.mark.parametrize("most_bytes", [0, 30, 2**63 - 1])
+def test_raise_sparse_gives_the_bytes_of_the_reference(compiled: ModuleType, runs: bytes, most_bytes: int) -> None:
+    rng = random.Random(1)
+    for span in (8, 200, 2**14):
+        content = hyperloglog.new()[:16] + runs
+        expected = content.copy()
+        for _ in range(300):
+            arguments = rng.randrange(span), rng.choice((1, 1, 1, 2, 2, 3, 32, 33)), most_bytes
+            assert compiled.raise_sparse(content, *arguments) is registers.raise_sparse(expected, *arguments)
+            assert content == expected
 
 
 def test_dense_registers(compiled: ModuleType) -> None:
