@@ -20,9 +20,11 @@ class RateMeter:
         self._last_value = 0
 
     def sample(self, value: int, now_ms: int) -> None:
-        """Add a sample of the counter. Call it about every 100 ms."""
+        """Add a sample of the counter. It counts once for each 100 ms since the last one, and at least once."""
         if self._last_ms and now_ms > self._last_ms:
-            self._samples.append((value - self._last_value) * 1000 / (now_ms - self._last_ms))
+            elapsed_ms = now_ms - self._last_ms
+            weight = min(max(elapsed_ms // 100, 1), SAMPLE_COUNT)
+            self._samples.extend([(value - self._last_value) * 1000 / elapsed_ms] * weight)
         self._last_ms = now_ms
         self._last_value = value
 

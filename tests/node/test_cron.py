@@ -239,6 +239,22 @@ def test_a_request_ends_the_rest(bench: ServerHarness) -> None:
     assert _runs(bench, 0.15, lambda: bench.connect().ask("PING")) >= 1
 
 
+@pytest.mark.parametrize(
+    ("requests", "runs"),
+    [
+        (["GET a"], 0),
+        (["HGETALL a"], 0),
+        (["SET a 1"], 1),
+        (["SET a 1", "GET a"], 1),
+        (["PFCOUNT a"], 1),
+        (["XREAD BLOCK 0 STREAMS a $"], 1),
+    ],
+    ids=str,
+)
+def test_idle_mode_outlasts_only_a_single_read(bench: ServerHarness, requests: list[str], runs: int) -> None:
+    assert _runs(bench, 0.1, lambda: bench.connect().pipeline(*(tuple(each.split()) for each in requests))) == runs
+
+
 def test_a_signal_ends_the_rest(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(type(bench.server.stopping), "check", lambda _self: None)  # No job follows a finished shutdown.
     assert _runs(bench, 0.15, lambda: bench.server.stopping.signal("SIGTERM")) >= 1
