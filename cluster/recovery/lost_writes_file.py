@@ -13,6 +13,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.resp.quoting import quote
+
 PREFIX: Final = "lost-writes-"
 """The beginning of the files' names."""
 INFO_FIELD: Final = "lost_writes_files"
@@ -20,8 +22,6 @@ INFO_FIELD: Final = "lost_writes_files"
 INCOMPLETE: Final = "Not complete: "
 """The beginning of a remark about writes or facts that the file lacks."""
 
-_ESCAPES: Final = {0x5C: "\\\\", 0x22: '\\"', 0x0A: "\\n", 0x0D: "\\r", 0x09: "\\t", 0x07: "\\a", 0x08: "\\b"}
-_TEXTS: Final = [_ESCAPES.get(byte, chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in range(256)]
 _KEY_LINE: Final = re.compile(r'# key (\d{1,19}) ("(?:[^"\\]|\\.)*") (\d{1,19})\b')
 _NO_REMARKS: Final = ("# For each key", "# history ", "# end ")
 """Comments that are not for the listing. Only files of 0.8 and earlier have the last two."""
@@ -57,8 +57,3 @@ def parse(content: bytes) -> tuple[list[str], list[str]]:
 def command_line(words: Sequence[bytes]) -> bytes:
     """Return a command as a line."""
     return b" ".join(map(quote, words))
-
-
-def quote(word: bytes) -> bytes:
-    """Return a word in double quotes, with escapes for bytes that are not printable."""
-    return b'"%b"' % word.decode("latin-1").translate(_TEXTS).encode()

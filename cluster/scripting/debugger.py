@@ -21,6 +21,7 @@ import attrs
 
 from cluster.compat.wording import reworded
 from cluster.keyspace.strings import atoi
+from cluster.resp.quoting import quote
 from cluster.scripting.conversion import ScriptFailure
 from cluster.settings import Settings
 
@@ -478,22 +479,6 @@ def _header(data: bytes, start: int) -> tuple[int, int] | None:
 
 
 # Formatting ---------------------------------------------------------------------------------------------------------
-
-_ESCAPES: Final = {
-    **{code: b"\\x%02x" % code for code in (*range(32), *range(127, 256))},
-    0x22: b'\\"',
-    0x5C: b"\\\\",
-    0x0A: b"\\n",
-    0x0D: b"\\r",
-    0x09: b"\\t",
-    0x07: b"\\a",
-    0x08: b"\\b",
-}
-
-
-def quote(text: bytes) -> bytes:
-    """Quote a string and escape bytes that are not printable (sdscatrepr)."""
-    return b'"' + b"".join([_ESCAPES.get(code) or bytes((code,)) for code in text]) + b'"'
 
 
 def describe_reply(reply: bytes) -> bytes:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.recovery.lost_writes_file import command_line, key_line, parse, quote
+from cluster.recovery.lost_writes_file import command_line, key_line, parse
+from cluster.resp.quoting import quote
 
 
 @given(st.binary(max_size=20))

@@ -7,7 +7,7 @@ from collections import deque
 import pytest
 
 from cluster.scripting.conversion import ScriptFailure
-from cluster.scripting.debugger import DebugSession, describe_reply, quote
+from cluster.scripting.debugger import DebugSession, describe_reply
 from cluster.settings import Settings
 
 SOURCE = b"one\ntwo\nthree\nfour\n\r\n"
@@ -189,7 +189,3 @@ def test_long_values_are_cut_until_told_otherwise(session: DebugSession, console
 )
 def test_replies_are_described(reply: bytes, text: bytes) -> None:
     assert describe_reply(reply) == text
-
-
-def test_strings_are_quoted() -> None:
-    assert quote(b'a"\\\n\r\t\a\b\0\x7f\xff~ ') == b'"a\\"\\\\\\n\\r\\t\\a\\b\\x00\\x7f\\xff~ "'

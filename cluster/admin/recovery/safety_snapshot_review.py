@@ -26,8 +26,8 @@ from cluster.admin.nodes.indexes import read_indexes
 from cluster.admin.printable import printable_name
 from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
 from cluster.clock import unix_ms
-from cluster.recovery.lost_writes_file import quote
 from cluster.recovery.safety_snapshots import NOTE_SUFFIX, State
+from cluster.resp.quoting import quote
 from cluster.shell_commands import as_argument, cli_command
 
 _LISTED_KEYS: Final = 100
