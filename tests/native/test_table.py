@@ -172,8 +172,8 @@ def test_an_empty_table_takes_no_memory_for_keys(module: Any) -> None:
 def test_the_table_counts_what_it_allocates(compiled: ModuleType, has_slots: bool) -> None:
     with traced_memory() as allocated:
         _clock, table = new(compiled, has_slots=has_slots)
-        for number in range(3000):
-            table.put(b"%d" % (number % 2000), b"x" * (number % 1500))
+        for number in range(15_000):  # So many that the slabs that are partly used do not matter.
+            table.put(b"%d" % (number % 10_000), b"x" * (number % 1500))
             table.set_expiry(b"%d" % number, number)
             table.remove(b"%d" % (number // 4))
         assert 0.98 < table.memory_bytes / allocated() < 1.02
@@ -461,7 +461,7 @@ def test_the_type_of_a_packed_value_is_that_of_its_class(compiled: ModuleType) -
 
 @pytest.mark.parametrize("value_bytes", [1, 100, 300])
 def test_slabs_of_deleted_keys_are_freed_although_some_keys_survive(compiled: ModuleType, value_bytes: int) -> None:
-    _, table = new(compiled, False)
+    _, table = new(compiled)
     with traced_memory() as allocated:
         for number in range(10_000):
             table.put(b"%d" % number, bytes(value_bytes))
@@ -475,7 +475,7 @@ def test_slabs_of_deleted_keys_are_freed_although_some_keys_survive(compiled: Mo
 
 @pytest.mark.parametrize("has_slots", [False, True])
 def test_values_survive_when_their_entries_move_between_slabs(compiled: ModuleType, has_slots: bool) -> None:
-    _, table = new(compiled, has_slots)
+    _, table = new(compiled, has_slots=has_slots)
     rng, expected = random.Random(1), {}
     for _ in range(20_000):
         key = b"%d" % rng.randrange(2000)
