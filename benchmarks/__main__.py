@@ -19,9 +19,9 @@ from collections.abc import Callable
 
 from benchmarks import (
     availability,
-    backup_speed,
     cache,
     changing_cluster,
+    cluster_life,
     commands,
     deployment,
     documents,
@@ -45,6 +45,7 @@ from benchmarks import (
     publishing,
     replicated,
     resharding,
+    restore_speed,
     scripts,
     search,
     sentinel_outage,
@@ -148,12 +149,11 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "large-cluster": lambda progress: large_cluster.measure(int(large_cluster.SIZE * scale), progress),
         "large-cluster-cli": lambda progress: large_cluster.measure_tools(int(large_cluster.SIZE * scale), progress),
         "resharding": lambda progress: resharding.measure(1, scale, progress),
-        "whole-reshard": lambda progress: resharding.measure_atomic_reshard(few, scale, progress),
         "whole-moves": lambda progress: resharding.measure_atomic_migrations(1 if quick else 3, scale, progress),
         "setslot": lambda progress: setslot.measure(few, scale, progress),
         "large-hash": lambda progress: resharding.measure_large_hash(1 if quick else 2, scale, progress),
-        "backup-speed": lambda progress: backup_speed.measure(1 if quick else 3, scale, progress),
-        "restore-speed": lambda progress: backup_speed.measure_restore(few, scale, progress),
+        "cluster-life": lambda progress: cluster_life.measure(few, scale, progress),
+        "restore-speed": lambda progress: restore_speed.measure(few, scale, progress),
         "test-servers": lambda progress: servers_for_tests.measure(few, progress),
         other_tools.NAME: lambda progress: other_tools.measure(few, progress),
     }

@@ -9,17 +9,15 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from pathlib import Path
 
 import attrs
 
-from benchmarks.backup_speed import OUR_CLI, run_cli
 from benchmarks.key_memory import store
+from benchmarks.support.cli_runs import OUR_CLI, run_cli
 from benchmarks.support.figures import Progress, Row, Section, medians
-from benchmarks.throughput import TICKS_PER_SECOND
+from benchmarks.support.turns import cpu_seconds, is_idle
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.clusters import ClusterFixture, key_slot
-from tests.support.real_servers import newer_program
 from tests.support.servers import Kind, ReplyError, Server, redis_cli
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import encode
@@ -80,38 +78,6 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     )
 
 
-def measure_atomic_reshard(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Move slots with redis-cluster-cli, and between nodes of Valkey with valkey-cli's atomic migration."""
-    keys = int(WHOLE_KEYS * scale)
-    rates: dict[Kind, list[float]] = defaultdict(list)
-    for kind, tool in zip(_WHOLE_KINDS, (_by_our_cli, _by_valkey_cli), strict=True):
-        with ClusterFixture(masters=3, kind=kind) as cluster:
-            source, target = cluster.prevent_failovers().nodes[:2]
-            giver, taker = cluster.node_id(source), cluster.node_id(target)
-            _fill(source, SLOTS, keys // SLOTS, b"x" * VALUE_BYTES)
-            for _ in range(repetitions):
-                eventually(lambda: _agree(cluster) and _is_idle(source) and _is_idle(target))  # noqa: B023
-                began = time.perf_counter()
-                tool(source, giver, taker, SLOTS)  # Both tools take the lowest slots, so the same ones move back.
-                rates[kind].append(keys / (time.perf_counter() - began))
-                assert (source.call("DBSIZE"), target.call("DBSIZE")) == (0, keys)
-                progress(f"{kind} {rates[kind][-1]:,.0f} keys/s")
-                source, target, giver, taker = target, source, taker, giver
-    return Section(
-        command="`redis-cluster-cli reshard`; Valkey 9.1 with `valkey-cli --cluster-use-atomic-slot-migration`",
-        unit="/s",
-        rows=[Row(f"{keys:,} keys", rates["ours"], rates["valkey-9.1"])],
-        remark=(
-            f"Keys of {VALUE_BYTES} bytes in {SLOTS:,} slots. Three masters without replicas. Each time includes the "
-            "start of the tool."
-        ),
-    )
-
-
-def _agree(cluster: ClusterFixture) -> bool:
-    return len(set(cluster.each(lambda node: repr(sorted(node.call("CLUSTER", "SLOTS")))))) == 1
-
-
 def measure_atomic_migrations(repetitions: int, scale: float, progress: Progress) -> Section:
     """Move slots with CLUSTER MIGRATESLOTS between our nodes, and between nodes of Valkey."""
     rows = []
@@ -145,9 +111,9 @@ def measure_atomic_migrations(repetitions: int, scale: float, progress: Progress
 
 def _there_and_back(first: Server, second: Server) -> tuple[float, float, float]:
     """Return the CPU and elapsed seconds of a migration, and a writer's maximum latency in ms on the way back."""
-    before = _cpu_seconds(first) + _cpu_seconds(second)
+    before = cpu_seconds(first) + cpu_seconds(second)
     seconds = _migrate_atomically(first, second)
-    used = _cpu_seconds(first) + _cpu_seconds(second) - before
+    used = cpu_seconds(first) + cpu_seconds(second) - before
     with _writes(second, first, MOVING_KEY) as moving, _writes(second, first, STAYING_KEY) as staying:
         _migrate_atomically(second, first)
     return used, seconds, max(*moving, *staying)
@@ -165,24 +131,9 @@ def _migrate_atomically(source: Server, target: Server) -> float:
             assert b"failed" not in states and time.perf_counter() - began < TIMEOUT_SECONDS, states
             time.sleep(0.02)
         seconds = time.perf_counter() - began
-    eventually(lambda: _is_idle(source))
+    eventually(lambda: is_idle(source))
     assert source.call("DBSIZE") <= 1 and target.call("DBSIZE") >= expected
     return seconds
-
-
-def _is_idle(server: Server) -> bool:
-    """Return whether all work of a migration has finished.
-
-    Valkey frees keys in a background thread, and the CPU time of a child is counted only when it exits.
-    """
-    has_child = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text()
-    return server.info("memory")["lazyfree_pending_objects"] == "0" and not has_child
-
-
-def _cpu_seconds(server: Server) -> float:
-    """Return the user and system time of the server's process and of its ended children."""
-    fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11:15])) / TICKS_PER_SECOND
 
 
 @contextmanager
@@ -305,14 +256,6 @@ def _timed(request: Callable[[], object]) -> Iterator[list[float]]:
 
 def _by_our_cli(source: Server, giver: str, taker: str, slots: int) -> None:
     run_cli(*OUR_CLI, "reshard", "--from", giver, "--to", taker, "--slots", str(slots), "--yes", source.address)
-
-
-def _by_valkey_cli(source: Server, giver: str, taker: str, slots: int) -> None:
-    run_cli(
-        str(newer_program("valkey-cli")), "--cluster", "reshard", source.address,
-        "--cluster-from", giver, "--cluster-to", taker, "--cluster-slots", str(slots), "--cluster-yes",
-        "--cluster-use-atomic-slot-migration",
-    )  # fmt: skip
 
 
 def _by_redis_cli(source: Server, giver: str, taker: str, slots: int) -> None:

@@ -9,7 +9,7 @@ from benchmarks.support.figures import is_saved, ratio, saved_row
 
 BARS: Final = (
     ("failover after a crash", "outage", "SIGKILL"),
-    ("restore, beside redis-cli's import", "backup-speed", "restore, 100,000 keys"),
+    ("rebalancing a cluster", "cluster-life", "rebalance"),
     ("BGSAVE", "persistence", "BGSAVE"),
     ("memory of a key", "key-memory", "string of 64 bytes"),
     ("failover after a hang", "outage", "SIGSTOP"),

@@ -29,6 +29,7 @@ from benchmarks.support.figures import (
 from tests.support.servers import OurNode
 
 WORST: Final = "; longest {longest s} s; lost writes: {lost}"
+CPU: Final = "; CPU time {CPU s} s"
 SHOWN: Final = {
     "Requests": (
         ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
@@ -138,9 +139,16 @@ SHOWN: Final = {
         (f"the same{WORST}", "lost-machine", "beside a hasty Sentinel"),
         (f"the same{WORST}", "lost-machine", "beside etcd"),
     ),
+    "The life of a cluster with a million keys": (
+        (f"create it with six nodes{CPU}", "cluster-life", "create"),
+        (f"add a master{CPU}", "cluster-life", "add a node"),
+        (f"rebalance{CPU}", "cluster-life", "rebalance"),
+        (f"back up; the CLI needs {{peak MB}} MB{CPU}", "cluster-life", "back up"),
+        (f"restore; Valkey restarts its masters from the files{CPU}", "cluster-life", "restore"),
+        (f"replace a replica{CPU}", "cluster-life", "replace a replica"),
+    ),
     "Moving slots": (
         ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
-        ("`reshard` of 200,000 keys", "whole-reshard", "200,000 keys"),
         ("atomic migration, CPU time per million keys; max latency {wait ms} ms", "whole-moves", "200,000 keys"),
         ("the same with ten times the keys; max latency {wait ms} ms", "whole-moves", "2,000,000 keys"),
         ("`CLUSTER SETSLOT`, CPU time", "setslot", "2,000 empty slots"),
@@ -160,10 +168,7 @@ SHOWN: Final = {
         ("`SET` and `CLUSTER SHARDS`, 1,024 ranges", "changing-cluster", "SHARDS"),
         ("a master in a minority of 400 played nodes", "changing-cluster", "minority, CPU time"),
     ),
-    "Backup, restore and import": (
-        ("`backup` of 100,000 keys; the CLI needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
-        ("`restore` of 100,000 keys; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
-        ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
+    "Restore and import": (
         ("`restore` of a million keys; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
         ("`import` of a million keys; {peak MB} MB", "restore-speed", "import, 1,000,000 keys"),
     ),
@@ -214,9 +219,8 @@ PEER_OF_SECTION: Final = {
     "sentinel": f"{REDIS} with Sentinel",
     "lost-machine": f"{REDIS} with Sentinel",
     "resharding": f"{REDIS} with `redis-cli`",
-    "whole-reshard": f"{VALKEY} with `valkey-cli`",
+    "cluster-life": f"{VALKEY} with `valkey-cli`",
     "whole-moves": VALKEY,
-    "backup-speed": f"{REDIS}, `import` of `redis-cli`",
     "restore-speed": "a Hashslot node that loads the keys",
 }
 """The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
@@ -229,7 +233,6 @@ PEER_OF_ROW: Final = {
     ("large-values", "RESTORE, stream"): REDIS,
     ("lost-machine", "beside a hasty Sentinel"): f"{REDIS} with Sentinel, `down-after-milliseconds 1000`",
     ("lost-machine", "beside etcd"): "etcd {etcd}",
-    ("backup-speed", "backup, 100,000 keys"): f"{REDIS}, `backup` of `redis-cli`",
 }
 """The rows whose peer is not that of their section."""
 

@@ -15,6 +15,7 @@ import signal
 import statistics
 import time
 from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 from typing import Final, TypeVar
 
 from benchmarks.support.figures import Row, Samples
@@ -63,6 +64,21 @@ def cpu_ns(server: Server) -> int:
     if error := _LIBC.clock_getcpuclockid(server.pid, ctypes.byref(clock)):
         raise OSError(error, os.strerror(error))
     return time.clock_gettime_ns(clock.value)
+
+
+def cpu_seconds(server: Server) -> float:
+    """Return the CPU time of the server's process and of its ended children."""
+    fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
+    return cpu_ns(server) / 1e9 + sum(map(int, fields[13:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def is_idle(server: Server) -> bool:
+    """Return whether the work in the background has finished.
+
+    Valkey frees keys in a thread, and the CPU time of a child is counted only when it exits.
+    """
+    has_child = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text()
+    return server.info("memory")["lazyfree_pending_objects"] == "0" and not has_child
 
 
 def settled_us(server: Server) -> float:
