@@ -135,6 +135,8 @@ def _single_commands(selector: Selector, reached: int) -> list[bytes]:
 
     First arguments are listed only for commands that are otherwise forbidden.
     """
+    if selector.commands == reached and not selector.first_arguments:
+        return []
     words: list[bytes] = []
 
     def correct(command: CatalogCommand) -> None:
