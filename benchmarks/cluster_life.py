@@ -11,7 +11,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from benchmarks.key_memory import store
 from benchmarks.support import mixed_keys
@@ -24,7 +24,7 @@ from tests.support.servers import Kind, Server, make_server
 from tests.support.waiting import eventually
 
 _KINDS: Final[tuple[Kind, Kind]] = ("ours", "valkey-9.1")
-_DIRECTIVES: Final = {"cluster_node_timeout": 15_000, "cluster_allow_replica_migration": "no"}
+_DIRECTIVES: Final[dict[str, Any]] = {"cluster_node_timeout": 15_000, "cluster_allow_replica_migration": "no"}
 """The default timeout. Replica migration would give the added master a replica while another one is replaced."""
 _TIMEOUT_SECONDS: Final = 300.0
 
@@ -94,10 +94,10 @@ class _Life:
     def replace_replica(self) -> _Cost:
         views = nodes_seen_by(self._cluster.nodes[0]).values()
         old = next(view for view in views if view.master_id and not view.is_myself)
-        new = self._enlist_spare()
+        new, master_id = self._enlist_spare(), str(old.master_id)
 
         def replace() -> None:
-            self._cli("add-node", new.address, self._contact, "--cluster-slave", "--cluster-master-id", old.master_id)
+            self._cli("add-node", new.address, self._contact, "--cluster-slave", "--cluster-master-id", master_id)
             self._settle()
             self._cli("del-node", self._contact, old.node_id)
             self._cluster.nodes = [node for node in self._cluster.nodes if node.port != old.port]

@@ -178,7 +178,7 @@ def test_the_table_counts_what_it_allocates(compiled: ModuleType, has_slots: boo
             table.remove(b"%d" % (number // 4))
         assert 0.98 < table.memory_bytes / allocated() < 1.02
         del table
-        assert allocated() < 30_000
+        assert allocated() < 30_000 + 32 * 4096  # An empty slab of each size stays.
 
 
 def test_large_arrays_stay_out_of_the_allocator_which_would_copy_them(compiled: ModuleType) -> None:
