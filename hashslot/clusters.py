@@ -17,6 +17,7 @@ from hashslot.directives import values_of, word_of
 from hashslot.errors import FaultError, ReplyError, StartError
 from hashslot.faults import Fault
 from hashslot.injection import answering, exclusive, setting_of
+from hashslot.libraries import Endpoint
 from hashslot.lifecycle import PATIENCE_S, Options
 from hashslot.listening import LOOPBACK
 from hashslot.migrations import Migrations, SlotTraffic
@@ -139,6 +140,9 @@ class Cluster(ServerSet):
     def url(self) -> str:
         """The URL of one node. Cluster clients ask this node for the others."""
         return self._endpoint().server.url
+
+    def _endpoint(self) -> Endpoint:
+        return super()._endpoint()._replace(is_cluster=True)
 
     def slot_of(self, key: str | bytes) -> int:
         """Return the hash slot of a key."""

@@ -19,6 +19,7 @@ class Endpoint(NamedTuple):
     """The master, or any node of a cluster."""
     sentinels: Sequence[Server] = ()
     service_name: str = ""
+    is_cluster: bool = False
 
 
 def sentinel_url(endpoint: Endpoint) -> str:
@@ -37,7 +38,16 @@ def sentinel_client(endpoint: Endpoint, options: dict[str, Any]) -> redis.sentin
     return Sentinel(hosts, **{**endpoint.server.access.client_options, **options, "sentinel_kwargs": of_sentinels})
 
 
+def _refuse_a_cluster(endpoint: Endpoint, client: str) -> None:
+    if endpoint.is_cluster:
+        raise ValueError(
+            f"{client} cannot use a cluster, because it follows no redirections and mixes slots in one request. "
+            "Use hashslot.Shard (the fixture hashslot_shard), or a library from docs/how-to/use-from-an-application.md"
+        )
+
+
 def _celery_url(endpoint: Endpoint) -> str:
+    _refuse_a_cluster(endpoint, "Celery")
     server = endpoint.server
     if endpoint.sentinels:
         return sentinel_url(endpoint)
@@ -60,6 +70,7 @@ def _celery_settings(endpoint: Endpoint) -> dict[str, Any]:
 
 
 def _django_settings(endpoint: Endpoint) -> dict[str, Any]:
+    _refuse_a_cluster(endpoint, "Django's RedisCache")
     return {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": endpoint.server.url}
 
 

@@ -65,7 +65,10 @@ class Topology(Resettable):
         return libraries.URLS[_known(library)](self._endpoint())
 
     def settings_for(self, library: str) -> dict[str, Any]:
-        """Return the settings for "redis-py", "django" (an entry of CACHES), "ioredis" or "celery"."""
+        """Return the settings for "redis-py", "django" (an entry of CACHES), "ioredis" or "celery".
+
+        A cluster raises ValueError for Django and Celery. Its other settings are for the libraries' cluster clients.
+        """
         return libraries.SETTINGS[_known(library)](self._endpoint())
 
     def _endpoint(self) -> libraries.Endpoint:

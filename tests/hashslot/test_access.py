@@ -62,6 +62,19 @@ def assert_that_celery_reads_the_order(servers: hashslot.ServerSet) -> None:
             assert broker.channel().client.get("order:17") == b"paid"
 
 
+def test_settings_for_a_cluster_work_with_every_master_or_are_refused() -> None:
+    with hashslot.Cluster(2, 0, password=PASSWORD) as cluster:
+        with redis.RedisCluster(**cluster.settings_for("redis-py")) as client:
+            assert client.mset_nonatomic({"a": 1, "b": 2}) == [True, True]
+        for ask, library in [
+            (cluster.settings_for, "django"),
+            (cluster.settings_for, "celery"),
+            (cluster.url_for, "celery"),
+        ]:
+            with pytest.raises(ValueError, match="cannot use a cluster"):
+                ask(library)
+
+
 @pytest.mark.parametrize("way", ["tls", "unix_socket"])
 def test_urls_carry_the_password_and_the_way(way: str) -> None:
     with hashslot.Node(password=PASSWORD, **{way: True}) as server:
