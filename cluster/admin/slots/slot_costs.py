@@ -66,7 +66,7 @@ def _memory(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
             costs[slot] = sample.total()
             for key, _ in sample.most_common(1):
                 text = f"Slot {slot} of {node.address} has {short_bytes(costs[slot])}, and cannot be split"
-                context.console.warn(f"*** WARNING: {text}. Its largest key: {printable_name(key)}")
+                context.console.warn(f"*** WARNING: {text}. The largest key found there: {printable_name(key)}")
     return costs
 
 
@@ -96,8 +96,9 @@ def _sample_memory(node: ClusterNode, slots: Sequence[int], key_count: int) -> d
                 raise Refused(
                     f"[ERR] {node.address} cannot report the memory usage of its slots. MEMORY USAGE: {error}"
                 )
+            rare_size = 100 * sum(found) / max(len(keys), 1)  # A key so far above the mean stands only for itself.
             for key, size in zip(keys, found, strict=True):
-                results[slot][key] += size * count // len(keys)
+                results[slot][key] += size if size > rare_size else size * count // len(keys)
     return results
 
 

@@ -9,8 +9,9 @@ from cluster.admin.slots.slot_costs import MEASURES
 from tests.admin.decisions import K0, K1, World, has
 
 
-@pytest.mark.parametrize("neighbours", [0, 99], ids=["alone", "in a slot with more keys than the sample"])
-def test_a_large_key_is_named_as_text_and_counts_once(neighbours: int) -> None:
+@pytest.mark.parametrize("neighbours", [0, 99, 399], ids=["alone", "above the first sample", "above the second sample"])
+def test_a_large_key_is_named_as_text_and_counts_once(neighbours: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.slots.slot_costs._KEYS_OF_A_LARGE_SLOT", 200)
     world = World(())
     small = [K0 + b"%d" % number for number in range(neighbours)]
     world.apply([has("A", K0 + b"\x1b\n", value=bytes(5000)), has("A", K1, *small)])
@@ -19,6 +20,6 @@ def test_a_large_key_is_named_as_text_and_counts_once(neighbours: int) -> None:
 
     costs = MEASURES["memory"].read(world.user.context, [view.contact])
 
-    assert costs == {0: 5000 + neighbours, 1: 1}
+    assert costs == {0: pytest.approx(5000 + neighbours, rel=0.01), 1: 1}
     (warning,) = world.output.splitlines()
-    assert "Slot 0 of A" in warning and warning.endswith(r"Its largest key: {06S}\x1b\x0a")
+    assert "Slot 0 of A" in warning and warning.endswith(r"found there: {06S}\x1b\x0a")
