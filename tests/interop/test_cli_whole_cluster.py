@@ -47,7 +47,7 @@ def test_the_advice_repairs_the_cluster_and_a_stop_keeps_all() -> None:
         ours.call("FUNCTION", "LOAD", LIBRARY)
         real.call("ACL", "SETUSER", "app$1", "on", ">secret", "~a:*", "+@read", "-keys", "(~b +set)")
         found = differences(cluster)
-        assert len(found) == 3
+        assert len(found) == 5  # Also the unsaved settings of both Hashslot nodes.
         for finding in found:
             for command in finding["commands"]:
                 repair(command)

@@ -1,7 +1,4 @@
-"""The conventions of ``hotkeys``, ``bigkeys`` and ``slowlog``, which merge the nodes' answers into one ranking.
-
-A node that cannot answer is named and left out, and the others are still listed.
-"""
+"""The conventions of ``hotkeys``, ``bigkeys`` and ``slowlog``, which merge the nodes' answers into one ranking."""
 
 from __future__ import annotations
 

@@ -60,7 +60,7 @@ def sized(name: str, key: bytes, size: int) -> State:
         "slowlog A",
         QUIET,
         logs("A", (11_000, b"GET " + HOSTILE), client_name=HOSTILE),
-        says=f"{ESCAPED}  GET '{ESCAPED}'\n",
+        says=f"{ESCAPED}  GET {ESCAPED}\n",
     ),
     succeeds("long command", "slowlog A", QUIET, logs("A", (1, b"DEL " + b"k" * 128)), says="k" * 93 + "...\n"),
     succeeds(
