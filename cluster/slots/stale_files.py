@@ -14,9 +14,8 @@ with the loaded ledger at startup:
   for a node timeout after the start, and then fail as if the shard were down. If a working source does not ask for the
   outcome within ``doubt_ms`` (two node timeouts and ten seconds), it has forgotten the migration, and the slots stay.
 
-Keys that may be the only copy are never deleted. That covers slots that no other master claims, other keys in foreign
-slots (as in Redis), and a backup that an operator has restored on a master, because the target may be restored too. The
-slots of such a backup are marked as importing, as in Redis.
+Keys that may be the only copy are never deleted. That covers slots that no other master claims, and other keys in
+foreign slots, as in Redis.
 
 Sets of slots are integer bitmasks.
 """
@@ -76,12 +75,12 @@ class StaleFiles:
             self.outdated or self.claims or owners.grants() or self._ctx.ledger.departed != owners.departed()
         )
 
-    def files_loaded(self, may_delete: Callable[[], bool], *, is_backup: bool) -> None:
+    def files_loaded(self, may_delete: Callable[[], bool]) -> None:
         """Compare the ledger of the loaded files with nodes.conf."""
         ctx = self._ctx
         missed = ctx.owners.departed() & ~ctx.ledger.departed
         slots = ctx.owners.claimed(missed) & ~ctx.owners.importing() if missed else 0
-        self.outdated = slots if slots and not is_backup and ctx.data.size_of(slots).keys else 0
+        self.outdated = slots if slots and ctx.data.size_of(slots).keys else 0
         entries = _parse_grants(ctx.owners.grants())
         self.claims = {entry.name: entry for entry in entries if not entry.is_export and self._lacks_keys(entry)}
         grants = (entry for entry in entries if entry.is_export and self._is_missed(entry))

@@ -60,6 +60,12 @@ class Story:
         self.replica.command("CLUSTER", "FAILOVER", "TAKEOVER")
         self.world.run_until(lambda: self.replica.serves(KEPT_SLOT))
 
+    def check_set_aside(self) -> None:
+        self.world.run_until(lambda: any(file.state is State.UNVERIFIED for file in kept_by(self.master)), 15_000)
+        assert {MOVED_KEY} in [keys_in(self.master, file) for file in kept_by(self.master)]
+        assert self.target.command("GET", MOVED_KEY) is None
+        assert not self.master.state.importing
+
     def check_return_of_slot(self, master: Node) -> None:
         self.world.run(500)
         self.world.run_until(lambda: master.serves(KEPT_SLOT) and self.target.serves(MOVED_SLOT))
@@ -122,7 +128,7 @@ def test_a_rollback_to_a_snapshot_from_before_an_atomic_migration_drops_the_move
     except_for=["data-snapshot-key-by-key", "data-aof-whole", "folder-snapshot-whole", "folder-aof-key-by-key"]
 )
 def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, how: str, part: str) -> None:
-    """With its old nodes.conf, the source has the slot again. Otherwise ``fix`` brings the keys to the target."""
+    """With its old nodes.conf, the source has the slot again. Otherwise it keeps the keys in a safety snapshot."""
     story = Story(files, how)
     perform(story.world, "send nodes SAVE; copy-folder nodes")
     story.move_to(story.target)
@@ -130,7 +136,32 @@ def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, 
 
     perform(story.world, "tool fix at:node0")
 
-    assert (story.master if part == "folder" else story.target).command("GET", MOVED_KEY) == b"old"
+    if part == "folder":
+        assert story.master.command("GET", MOVED_KEY) == b"old"
+    else:
+        story.check_set_aside()
+
+
+@pytest.mark.ci
+@both_moves
+@pytest.mark.parametrize("origin", ["backup", "own snapshot"])
+def test_fix_revives_no_deleted_key_after_a_start_from_a_file_older_than_the_move(how: str, origin: str) -> None:
+    story = Story("snapshot", how)
+    source, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
+    story.stop(story.replica)
+    story.world.run(GONE_MS)
+    story.move_away_and_delete()
+    if origin == "backup":
+        story.stop(source)
+        source.disk.write(f"{DIR}/dump.rdb", backup)
+    else:
+        source.kill()
+
+    perform(story.world, "start node0; wait 3000; tool fix at:node0")
+
+    assert story.target.command("GET", MOVED_KEY) is None
+    story.check_return_of_slot(source)
+    assert any(MOVED_KEY in keys_in(source, file) for file in kept_by(source))
 
 
 @pytest.mark.ci
@@ -150,7 +181,7 @@ def test_moved_keys_that_a_restored_directory_loses_survive_in_a_safety_snapshot
 
 @pytest.mark.ci
 @both_moves
-def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_fix(how: str) -> None:
+def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_in_a_safety_snapshot(how: str) -> None:
     story = Story("snapshot", how, "2 2 1")
     source, target = story.master, story.target
     target.command("SET", "{c}own", "old")
@@ -166,10 +197,7 @@ def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_
         assert node.serves(slot)
     story.world.run(2500)
 
-    assert target.command("GET", MOVED_KEY) is None
-    assert source.command("CLUSTER", "GETKEYSINSLOT", MOVED_SLOT, 10) == [MOVED_KEY.encode()]
-    for node in (source, story.replica):
-        assert node.state.importing[MOVED_SLOT].node_id == target.node_id
+    story.check_set_aside()
 
 
 @pytest.mark.ci

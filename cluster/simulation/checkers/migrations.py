@@ -201,10 +201,10 @@ class Migrations(Rule):
         if text.endswith(_ASKS_TARGET):
             self.older_than_grant[node] = self.older_than_grant.get(node, 0) | node.migrations.engine.ledger.slots_in()
         elif node.is_starting and (found := _OPENS_SLOT.match(text)):
-            state, engine, ledger = node.server.cluster, node.server.engine, node.migrations.engine.ledger
-            assert state is not None and engine is not None
+            state, ledger = node.server.cluster, node.migrations.engine.ledger
+            assert state is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
-            if of_atomic_migrations >> int(found[1]) & 1 and not engine.loaded_files.is_restored:
+            if of_atomic_migrations >> int(found[1]) & 1:
                 self.world.fail(f"{node} treats the atomic migration of slot {found[1]} as a key-by-key one")
 
 

@@ -127,7 +127,7 @@ def test_restart_from_an_old_snapshot_deletes_keys_of_a_lost_slot_unless_it_was_
     assert (MOVED in bench.state.importing) is has_returned
 
 
-def test_restart_from_a_restored_backup_keeps_keys_of_a_lost_slot_and_marks_it_importing() -> None:
+def test_restart_from_a_restored_backup_deletes_keys_of_a_lost_slot() -> None:
     bench = Master()
     bench.hear_new_owner()
     bench.effects.clear()
@@ -138,8 +138,8 @@ def test_restart_from_a_restored_backup_keeps_keys_of_a_lost_slot_and_marks_it_i
     bench.link_to(bench.find("b"))
     bench.ticks(3 * TIMEOUT_MS, answering=[bench.find("b")])
 
-    assert deleted(bench) == []
-    assert MOVED in bench.state.importing
+    assert deleted(bench) == [MOVED]
+    assert not bench.state.importing
 
 
 def test_nodes_conf_changes_when_only_the_set_of_slots_with_stale_keys_changes() -> None:
