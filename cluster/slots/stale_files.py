@@ -13,6 +13,7 @@ with the loaded ledger at startup:
   will take the slots back, and writes would be lost, so until then they are neither served nor migrated. Requests wait
   for a node timeout after the start, and then fail as if the shard were down. If a working source does not ask for the
   outcome within ``doubt_ms`` (two node timeouts and ten seconds), it has forgotten the migration, and the slots stay.
+  The target's replicas record the import too, until they have saved it, because one of them may replace the target.
 
 Keys that may be the only copy are never deleted. That covers slots that no other master claims, and other keys in
 foreign slots, as in Redis.
@@ -44,6 +45,8 @@ class StaleFiles:
         """The grants that only nodes.conf has."""
         self.claims: dict[str, Entry] = {}
         """The imports that only nodes.conf has, by name."""
+        self._unsaved: dict[Entry, Callable[[], bool]] = {}
+        """The imports that this replica has followed, each with the test of whether its snapshot has them."""
         self._source_works_since_ms: dict[str, int] = {}
         """For each entry of ``claims``, the time since which its source's shard has had a working master."""
         self._started_ms: int | None = None
@@ -92,6 +95,19 @@ class StaleFiles:
                 ctx.effects.append(Log("warning", _wait_notice(lacking, claim.peer.node_id)))
         self._has_files = True
 
+    def follow(self, entry: Entry) -> None:
+        """Note an entry of the master's stream, which brings the keys that the files lack, or of the AOF."""
+        self.claims = {name: claim for name, claim in self.claims.items() if not claim.slots & entry.slots}
+        if entry.phase is Phase.COMPLETE and self._has_files:
+            self._unsaved[entry] = self._ctx.data.ask_for_save()
+
+    def data_replaced(self) -> None:
+        """Note another data set. That of a master which has restarted too can lack the same keys."""
+        self.outdated, self.grants, imported = 0, [], self._ctx.ledger.imported()
+        self.claims = {
+            name: one for name, one in self.claims.items() if self._lacks_keys(one) and one.slots & ~imported
+        }
+
     def advance(self, imports: Iterable[Entry], *, may_record: bool) -> None:
         """Release the outdated keys if this master may add an entry, and keep the record in nodes.conf current.
 
@@ -112,8 +128,11 @@ class StaleFiles:
         granted = (entry for entry in ctx.ledger.open.values() if entry.phase is Phase.GRANTED)
         given = [format_entry(entry) for entry in (*granted, *self.grants) if not entry.slots & ctx.owners.mine()]
         self.claims = {name: claim for name, claim in self.claims.items() if self._awaits_source(claim)}
+        self._unsaved = {entry: is_saved for entry, is_saved in self._unsaved.items() if not is_saved()}
         if ctx.settings.save and not ctx.settings.appendonly:
-            claims = (entry for entry in (*imports, *self.claims.values()) if entry.slots & ctx.owners.mine())
+            claims = (
+                entry for entry in (*imports, *self._unsaved, *self.claims.values()) if entry.slots & ctx.owners.mine()
+            )
             given += [format_entry(entry._replace(phase=Phase.COMPLETE)) for entry in claims]
         ctx.owners.note_departed(ctx.ledger.departed | self.outdated, quote("\n".join(given)))
 

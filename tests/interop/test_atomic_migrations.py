@@ -194,3 +194,30 @@ def test_a_vector_set_moves_to_our_node() -> None:
         vector = source.call("VEMB", "vectors", "element")
         assert Move(source, target).wait() == b"success"
         assert target.call("VEMB", "vectors", "element") == vector
+
+
+def attach(replica: Server, master: Server, observer: Server) -> None:
+    """Make a node a replica, and wait until ``observer`` has heard of it."""
+    master_id = master.call("CLUSTER", "MYID")
+    replica.call("CLUSTER", "REPLICATE", master_id)
+    eventually(lambda: observer.call("CLUSTER", "REPLICAS", master_id))
+
+
+@pytest.mark.real_redis
+@pytest.mark.parametrize("side", [0, 1], ids=["source", "target"])
+def test_migrateslots_is_refused_if_a_redis_replica_could_replace_either_master(side: int) -> None:
+    with masters("ours", "ours", "real", ours={}) as nodes:
+        attach(nodes[2], nodes[side], observer=nodes[0])
+        with pytest.raises(ReplyError, match="could not finish an atomic migration"):
+            Move(nodes[0], nodes[1])
+
+
+@pytest.mark.newer_servers
+def test_migration_to_valkey_fails_if_the_source_cannot_wait_for_its_replicas() -> None:
+    with masters("ours", "valkey-9.1", "valkey-9.1", ours={}) as (source, target, replica):
+        attach(replica, target, observer=source)
+        source.call("SET", "key", "value")
+        target.call("ACL", "SETUSER", "default", "-info")
+
+        assert Move(source, target).wait().startswith(b"failed The target does not report its replicas")
+        assert source.call("GET", "key") == b"value"

@@ -237,7 +237,7 @@ class AtomicMigration:
         if MigrationError.NO_PERMISSION.matches(job.message):
             raise Blocker(
                 f"the masteruser of {source} lacks permissions at {target} ({job.message})",
-                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LIST, FUNCTION LOAD and writes to all keys, "
+                "Allow that user CLUSTER SYNCSLOTS, SELECT, INFO, FUNCTION LIST, FUNCTION LOAD and writes to all keys, "
                 "with ACL SETUSER.",
             )
         if MigrationError.LOGIN_FAILED.matches(job.message):

@@ -84,8 +84,9 @@ def _require_durability(source: ClusterNode, target: ClusterNode) -> None:
 def _require_persistence(route: Route) -> None:
     """Refuse to leave keys that the source has on disk in the memory of a single node.
 
-    Only Hashslot, in an atomic migration, keeps its copy until the target has taken a snapshot. Other sources delete
-    it at once, so the target must save as soon as they do. Valkey's deletion of whole slots can trigger a save point.
+    Only in an atomic migration between Hashslot nodes does the source await the target's snapshot. Otherwise it deletes
+    its copy at once, so the target must save as soon as the source does. Valkey's deletion of whole slots can trigger a
+    save point.
     """
     source, target = route.source.master, route.target.master
     if len(route.target.members) > 1 or not (needed := _persistence(source, unknown=_NOTHING)):
@@ -93,7 +94,7 @@ def _require_persistence(route: Route) -> None:
     info = read_info(source.link, "server")
     if is_valkey(info):
         needed = _AOF
-    elif is_hashslot(info) and route.is_atomic:
+    elif route.is_atomic and is_hashslot(info) and is_hashslot(read_info(target.link, "server")):
         needed = _SNAPSHOTS
     if _persistence(target, unknown=_SNAPSHOTS) < needed and any(keys_by_slot(source, route.slots).values()):
         raise Refused(

@@ -7,6 +7,7 @@ bitmaps.
 from __future__ import annotations
 
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
+from cluster.gossip.extensions.persistence_levels import SAVES_AT_STOP, SAVES_NOTHING, UNKNOWN
 from cluster.gossip.nodes import Node
 from cluster.gossip.ownership import my_role
 from cluster.gossip.state import Todo
@@ -91,6 +92,22 @@ class SlotOwners:
     def peer(self, node_id: str) -> Peer | None:
         node = self._ctx.state.find(node_id)
         return None if node is None or node.in_handshake else Peer(node_id, node.shard_id)
+
+    def obstacle(self, source_id: str, target_id: str, *, has_keys: bool) -> str:
+        """Return why the target's shard would keep the keys less safely than the source's, or nothing."""
+        state = self._ctx.state
+        ends = source, target = state.nodes[source_id], state.nodes[target_id]
+        ordinary = [node for node in ends if not (state.rules if node.is_myself else node.rules).is_durable]
+        if ordinary == [target]:
+            return "The target's shard is not durable. Set durable-writes yes there, or no here"
+        is_saved = has_keys and UNKNOWN < source.persistence_level < SAVES_AT_STOP
+        if is_saved and target.persistence_level == SAVES_NOTHING and not target.replicas:
+            return "The target has neither a replica nor persistence, so its crash would lose saved keys"
+        for master in ordinary:
+            for node in master.replicas if master.is_myself or master.is_hashslot else ():
+                if node.answered_link_created_ms and not (node.is_hashslot or node.is_suspected):
+                    return f"The replica {node.node_id} could not finish an atomic migration. Migrate key by key"
+        return ""
 
     def master_of(self, peer: Peer) -> Master | None:
         """Return the present master of the peer's shard, or None if no node of that shard is known."""

@@ -76,12 +76,11 @@ class ServerData:
         return room_bytes(self._server)
 
     def ask_for_sync(self) -> Callable[[], bool]:
-        aof, settings = self._server.aof, self._server.settings
+        aof = self._server.aof
         position = aof.position
 
         def is_synced() -> bool:
-            is_deferred = settings.no_appendfsync_on_rewrite and self._server.saving.child_is_active()
-            if aof.state is not AofState.ON or settings.appendfsync == "no" or is_deferred or aof.has_synced(position):
+            if aof.state is AofState.OFF or aof.has_synced(position):
                 return True
             aof.request_sync(position)  # The source's writers may be waiting.
             return False

@@ -354,7 +354,7 @@ class _Connection:
     async def _await_replicas(self, scope: trio.CancelScope) -> None:
         with scope:
             try:
-                await wait_for_replicas(self._server, *self._address)
+                await wait_for_replicas(self._server, self.link, *self._address)
             except Exception:
                 self._server.report_exception()
             self.link.awaits_replicas = False

@@ -231,7 +231,7 @@ TO_HASHSLOT = on("B", info=HASHSLOT)
         "vector set",
         TWO,
         ATOMIC,
-        on("A", info=HASHSLOT, types={K1: "vectorset"}),
+        on("AD", info=HASHSLOT, types={K1: "vectorset"}),
         has("A", K1),
         server("B", "v9.0.0", 80),
         says="{Qi} is a vector set",
@@ -347,7 +347,7 @@ def fails_with(failure: str, **fields: object) -> State:
         says=FALLS_BACK,
     ),
     succeeds("keys of an open job are not stray", TWO, stray, job("A", "B", range(2)), says="Continuing"),
-    succeeds("Hashslot looks for stray keys itself", TWO, stray, on("AB", info=HASHSLOT), sends=STARTS),
+    succeeds("Hashslot looks for stray keys itself", TWO, stray, on("ABD", info=HASHSLOT), sends=STARTS),
     fails(
         "stray keys and a durable source", ONE, stray, durable("AD"), says=[NEEDS_ATOMIC, "--search-multiple-owners"]
     ),
