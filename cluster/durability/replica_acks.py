@@ -4,8 +4,7 @@ In a durable shard, a majority must have committed the stream and a shard config
 In an ordinary shard, every working replica must have acknowledged the offset. A replica does not count if it is PFAIL
 or FAIL, has had no link for a node timeout, or is outside the cluster and so cannot be elected.
 
-A replica names its node id in the replication handshake. Redis and Valkey do not, and are matched by address.
-Behind NAT that fails, so after the node timeout all unidentified links must acknowledge instead.
+A replica names its node id in the replication handshake. Redis and Valkey do not, but no migration begins with them.
 
 The caller can limit the wait for a connected replica that lags. The limit runs from that replica's oldest unanswered
 request, so consecutive waits do not add up.
@@ -23,7 +22,7 @@ from cluster.durability.engine import Durability
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 from cluster.replication.manager import Replication
-from cluster.replication.replica import Replica, ReplicaState
+from cluster.replication.replica import ReplicaState
 from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
 
 _NOTHING: Final = -1
@@ -68,17 +67,9 @@ class ReplicaAcks:
             self._missing_since_ms.clear()  # The replicas may have been back meanwhile.
             self._owed.clear()
         self._looked_ms = now_ms
-        nodes, links = self._ctx.state.myself.replicas, self._replication.feed.replicas
-        unknown = [
-            link
-            for link in links
-            if link.announced.listening_port
-            and not link.announced.node_id
-            and not any(_is_link_of(link, node) for node in nodes)
-        ]
         awaited = 0
-        for node in nodes:
-            acknowledged = self._acknowledged_by(node, unknown, now_ms)
+        for node in self._ctx.state.myself.replicas:
+            acknowledged = self._acknowledged_by(node, now_ms)
             if node in self._owed and acknowledged >= self._owed[node][0]:
                 del self._owed[node]
             if acknowledged < offset and not (node.is_suspected or node.refused_since_ms):
@@ -86,27 +77,15 @@ class ReplicaAcks:
                 awaited += patience_ms is None or now_ms - since_ms <= patience_ms
         return not awaited
 
-    def _acknowledged_by(self, node: Node, unknown: list[Replica], now_ms: int) -> int:
+    def _acknowledged_by(self, node: Node, now_ms: int) -> int:
         """Return the offset that a replica has. A replica that is away for good counts as one that has all."""
-        if own := [link for link in self._replication.feed.replicas if _is_link_of(link, node)]:
+        if own := [link for link in self._replication.feed.replicas if link.announced.node_id == node.node_id]:
             self._missing_since_ms.pop(node, None)
-            return _offset_of(own[-1])  # An older link is of a former process, or of a lost connection.
+            link = own[-1]  # An older link is of a former process, or of a lost connection.
+            return link.acknowledged_offset if link.state is ReplicaState.ONLINE else _NOTHING
         if now_ms - self._missing_since_ms.setdefault(node, now_ms) <= self._ctx.node_timeout_ms:
             return _NOTHING
-        return min(map(_offset_of, unknown), default=self._replication.state.master_repl_offset)
-
-
-def _is_link_of(link: Replica, node: Node) -> bool:
-    announced = link.announced
-    if announced.node_id:
-        return announced.node_id == node.node_id
-    hosts = (node.ip, node.hostname, *[one.peer_ip for one in (node.link, node.inbound_link) if one is not None])
-    has_port = announced.listening_port != 0 and announced.listening_port in (node.port, node.second_port)
-    return has_port and link.host in hosts
-
-
-def _offset_of(link: Replica) -> int:
-    return link.acknowledged_offset if link.state is ReplicaState.ONLINE else _NOTHING
+        return self._replication.state.master_repl_offset
 
 
 class _Commit:

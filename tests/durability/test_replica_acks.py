@@ -48,10 +48,8 @@ class Master:
         return is_copied(self.now_ms)
 
 
-@pytest.mark.parametrize("has_id", [True, False], ids=["by id", "by address"])
-def test_no_follower_stands_in_for_a_replica_and_none_is_awaited(has_id: bool) -> None:
+def test_no_follower_stands_in_for_a_replica_and_none_is_awaited() -> None:
     master = Master()
-    master.own.announced.node_id = master.announced_id if has_id else ""
     follower, is_copied = master.add_follower(master.offset), master.ask()
     assert not master.wait(is_copied, 3 * TIMEOUT_MS)
     master.own.acknowledged_offset, follower.acknowledged_offset = master.offset, 0
@@ -72,15 +70,6 @@ def test_a_replica_without_a_link_is_awaited_for_a_node_timeout_whatever_follows
     is_copied = master.ask()
     assert not master.wait(is_copied, TIMEOUT_MS)
     assert master.wait(is_copied, 100)
-
-
-def test_an_unknown_link_may_be_that_of_a_replica_without_an_id_behind_nat() -> None:
-    master = Master()
-    master.own.announced.listening_port, master.own.announced.node_id = 9, ""
-    is_copied = master.ask()
-    assert not master.wait(is_copied, 3 * TIMEOUT_MS)
-    master.own.acknowledged_offset = master.offset
-    assert master.wait(is_copied, 0)
 
 
 def test_the_waits_for_a_replica_that_never_synchronises_do_not_add_up() -> None:
