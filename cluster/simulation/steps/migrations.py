@@ -169,6 +169,8 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
         ended = () if owner is None else owner.migrations.engine.ledger.ended.values()
         if any(DIFFERENT_CODE in entry.message for entry in ended):
             return False  # A fault has kept a library from one of the shards, so the source is right to refuse.
+        if owner is not None and owner.state.rules.is_durable and not targets[0].state.rules.is_durable:
+            return False  # The source must refuse.
         if owner is not None and targets[0].is_master and _has_lost_request(owner, order):
             _send(world, MigrationRequest(owner, targets[0], order.slots))
         return True
