@@ -128,7 +128,8 @@ class StaleFiles:
         granted = (entry for entry in ctx.ledger.open.values() if entry.phase is Phase.GRANTED)
         given = [format_entry(entry) for entry in (*granted, *self.grants) if not entry.slots & ctx.owners.mine()]
         self.claims = {name: claim for name, claim in self.claims.items() if self._awaits_source(claim)}
-        self._unsaved = {entry: is_saved for entry, is_saved in self._unsaved.items() if not is_saved()}
+        # The test starts a save, whose fork must not delay the switch.
+        self._unsaved = {one: test for one, test in self._unsaved.items() if one.name in ctx.ledger.open or not test()}
         if ctx.settings.save and not ctx.settings.appendonly:
             claims = (
                 entry for entry in (*imports, *self._unsaved, *self.claims.values()) if entry.slots & ctx.owners.mine()
