@@ -249,8 +249,8 @@ def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -
 
 
 @pytest.mark.ci
-def test_a_backup_from_before_a_move_keeps_its_keys() -> None:
-    with ClusterFixture(masters=2) as cluster:
+def test_a_backup_from_before_a_move_keeps_its_keys_in_a_safety_snapshot() -> None:
+    with ClusterFixture(masters=2, save="3600 1") as cluster:
         move = Move(cluster.prevent_failovers())
         source = move.source
         source.call("SAVE")
@@ -263,8 +263,9 @@ def test_a_backup_from_before_a_move_keeps_its_keys() -> None:
         dump.write_bytes(backup)
         for _ in range(2):  # At the second start, the file is older than nodes.conf.
             source.start()
-            assert eventually(lambda: [source.call("DBSIZE")], ignore=NOT_YET) == [KEYS]
-            assert b"[%d-<-" % move.slot in source.call("CLUSTER", "NODES")
+            eventually(lambda: source.call("DBSIZE") == 0, ignore=NOT_YET)
+            eventually(lambda: f"Saved {KEYS} keys to the safety snapshot" in source.log_text())
+            assert b"-<-" not in source.call("CLUSTER", "NODES")
             source.kill9()
 
 

@@ -8,6 +8,7 @@ import attrs
 import pytest
 
 from cluster.failover.epochs import resolve_collision
+from cluster.failover.extensions.slot_owners import SlotOwners
 from cluster.gossip.nodes import Node as Peer
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.outgoing import build_header
@@ -26,6 +27,12 @@ KEPT = 1
 """A slot of the first shard that never moves."""
 THEIRS = 16000
 """A slot of the last shard."""
+
+
+@pytest.fixture(autouse=True)
+def _sources_of_release_0_8(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let durable shards give slots to ordinary ones, as they do until their upgrade."""
+    monkeypatch.setattr(SlotOwners, "obstacle", lambda *_ends, **_facts: "")
 
 
 def order(node: Node, *words: str | bytes | int) -> object:

@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+import attrs
+
 from cluster import clock, errors
 from cluster.commands.large_values import IN_ONE_PIECE, Steps, is_large
 from cluster.commands.large_values import steps as steps_of
@@ -45,37 +47,26 @@ SLICES_UNDER_WAY: Final = 2
 """While the target loads one slice, this server prepares the next one."""
 
 
+@attrs.define
 class Migration:
     """The arguments of MIGRATE."""
 
-    def __init__(
-        self,
-        source: Database,
-        host: bytes,
-        port: bytes,
-        database: int,
-        timeout_ms: int,
-        keys: list[bytes],
-        copy: bool,
-        replace: bool,
-        credentials: list[bytes],
-    ) -> None:
-        self.source = source
-        self.host = host
-        self.port = port
-        self.database = database
-        self.timeout_ms = timeout_ms
-        self.keys = keys
-        self.copy = copy
-        self.replace = replace
-        self.credentials = credentials
-        """The arguments of AUTH or AUTH2: a password, or a user and a password."""
-        self.refusals: dict[bytes, int] = {}
-        """How often the target has refused each hash with expiring fields.
+    source: Database
+    host: bytes
+    port: bytes
+    database: int
+    timeout_ms: int
+    keys: list[bytes]
+    copy: bool
+    replace: bool
+    credentials: list[bytes] = attrs.field(repr=False)
+    """The arguments of AUTH or AUTH2: a password, or a user and a password."""
+    refusals: dict[bytes, int] = attrs.field(factory=dict)
+    """How often the target has refused each hash with expiring fields.
 
-        Redis and Valkey serialize these differently, and the target may be either. MIGRATE therefore tries the format
-        of this node's compatibility mode first, and then the other one.
-        """
+    Redis and Valkey serialize these differently, and the target may be either. MIGRATE therefore tries the format of
+    this node's compatibility mode first, and then the other one.
+    """
 
     def tries_again(self, key: bytes) -> bool:
         """Record that the target has refused a key; return whether to send it in the other format."""
