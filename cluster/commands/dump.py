@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
+from cluster.commands.chunks import restore_chunk
 from cluster.commands.large_values import COMPLETE, OUT_OF_ORDER, PIECE, PartialValue
 from cluster.compat.families import Family
 from cluster.errors import CommandError, RdbError
@@ -18,6 +19,7 @@ from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.strings import INT64_MAX
 from cluster.persistence.added_types import AddedType, added_type_of
 from cluster.persistence.aof_base_writer import commands_of, field_time_commands
+from cluster.persistence.chunks import CHUNK
 from cluster.persistence.dump_payload import dump as dump_value
 from cluster.persistence.dump_payload import only_reader, version_of
 from cluster.persistence.dump_payload import restore as restore_value
@@ -42,7 +44,7 @@ def dump(client: Session, argv: list[bytes]) -> bytes:
 @command("restore", Flag.IMPORTS_LATE)
 def restore(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]."""
-    return _restore(client, argv)
+    return restore_chunk(client, argv) if len(argv) > 4 and argv[4] == CHUNK else _restore(client, argv)
 
 
 @command("restore-asking", Flag.IMPORTS_LATE)

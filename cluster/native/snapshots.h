@@ -178,6 +178,7 @@ enum {
     LIST_QUICKLIST_2 = 18,
     SET_LISTPACK = 20
 };
+enum { STREAM_1 = 15, STREAM_2 = 19, STREAM_3 = 21 };
 enum { IDLE = 248, FREQ = 249, EXPIRETIME_MS = 252 };
 
 #define COMPRESSED 0xC3 /* the first byte of a string */

@@ -49,7 +49,7 @@ def read_keys_in_python(
     return keys, position
 
 
-def _cut_nothing(_data: bytes, position: int, _most: int, _database: int, _version: int) -> tuple[list[Any], int, int]:
+def _cut_nothing(_data: bytes, position: int, _most: int, *_options: object) -> tuple[list[Any], int, int]:
     return [], position, 0
 
 
@@ -113,7 +113,8 @@ def _unpack_nothing(_packed: PackedValue) -> list[Any]:
 read_keys: Final = chosen("read_keys", read_keys_in_python)
 cut_entries: Final = chosen("cut_entries", _cut_nothing)
 """``cut_entries(data, position, most, database, version)`` returns the fields of the next usual keys as in
-rdb_entries.py, the position after them, and the bytes that the following key is known to lack."""
+rdb_entries.py, the position after them, and the bytes that the following key is known to lack. With ``routes``,
+``now_ms`` and ``chunked_slots`` of EntryParser as further arguments, it adds chunks, which can exceed ``most``."""
 rdb_runs: Final = runs_of(chosen("encode_entries", None))
 """``rdb_runs(values, expires, chunk_bytes, compresses)`` encodes keys for an RDB file."""
 command_runs: Final = runs_of(chosen("encode_commands", None))

@@ -10,5 +10,5 @@
 * Encodings: rdb_format.py, crc64.py, listpack.py, intset.py, ziplist.py, zipmap.py, stream_layout.py, stream_extent.py.
 * Types that Redis 7.0 lacks: added_types.py, module_fields.py, expiring_hash_layout.py, hash_templates.py,
   vector_set_layout.py.
-* Payloads: dump_payload.py, function_payload.py.
+* Payloads: dump_payload.py, chunks.py, function_payload.py.
 """

@@ -15,6 +15,7 @@ from typing import BinaryIO, Final, NamedTuple
 from cluster.errors import RdbError
 from cluster.native.rdb_strings import StringEncoding, encode_length, encode_string
 from cluster.native.snapshots import cut_entries
+from cluster.persistence.chunks import CHUNK_TYPE
 from cluster.persistence.hash_templates import TEMPLATE_TYPES, read_fields
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import RdbType
@@ -40,6 +41,11 @@ class Entry(NamedTuple):
     expire_ms: int | None
     size: int  # The bytes of the value without compression.
     members: int = 0  # The elements that a server stores in a hash table.
+
+    @property
+    def is_chunk(self) -> bool:
+        """Whether this is a chunk (chunks.py) of ``members`` keys instead, of which ``key`` is the first."""
+        return self.body[0] == CHUNK_TYPE
 
 
 def _skip_string(cursor: Cursor) -> int:
@@ -145,7 +151,7 @@ class SkippingParser(RdbParser):
     def _entry(self) -> bool:
         """Try the native reader first. Python would rescan a large collection with each chunk that arrives."""
         count, missing_bytes = self._cut(1)
-        if missing_bytes:
+        if missing_bytes and not count:
             raise ShortRead(missing_bytes)
         return count > 0 or super()._entry()
 
@@ -180,15 +186,22 @@ class SkippingParser(RdbParser):
 
 
 class EntryParser(SkippingParser):
-    """A parser of one file. With ``decodes`` it checks every value, as a file without a checksum needs it."""
+    """A parser of one file. With ``decodes`` it checks every value, as a file without a checksum needs it.
 
-    def __init__(self, total_bytes: int, *, decodes: bool = False) -> None:
+    ``routes`` has a byte for each slot. The C extension joins the small keys of slots with the same byte into chunks,
+    unless that byte is 0, or the key has expired by ``now_ms``.
+    """
+
+    def __init__(self, total_bytes: int, *, decodes: bool = False, routes: bytes = b"", now_ms: int = 0) -> None:
         sink = _Libraries()
         super().__init__(sink, LoadPolicy(database_count=_ANY_DATABASE, total_bytes=total_bytes, accepts_damage=False))
         self.libraries = sink.sources
         """The sources of the function libraries that were read."""
         self._decodes = decodes
         self._entries: list[Entry] = []
+        self.chunked_slots = bytearray(len(routes))
+        """A byte for each slot, which is 1 once a key of the slot has gone into a chunk."""
+        self._chunking = routes, now_ms, self.chunked_slots
 
     def portions(self, file: BinaryIO) -> Iterator[list[Entry]]:
         """Yield the keys in portions of one database. Raises RdbError; a wrong checksum shows only at the end."""
@@ -200,9 +213,11 @@ class EntryParser(SkippingParser):
         if self._decodes or not (self._expire_ms is self._idle_s is self._frequency is None):
             return 0, 0
         cursor = self._cursor
-        rows, cursor.position, missing = cut_entries(cursor.data, cursor.position, most, self._database, self.version)
+        rows, cursor.position, missing = cut_entries(
+            cursor.data, cursor.position, most, self._database, self.version, *self._chunking
+        )
         self._entries += map(tuple.__new__, repeat(Entry), rows)  # Entry(*row) would run Python for each key.
-        return len(rows), missing
+        return min(len(rows), most), missing
 
     def _key(self, code: int) -> None:
         cursor = self._cursor

@@ -166,6 +166,7 @@ class Session:
         "has_asked_sentinel",
         "has_failed",
         "id",
+        "imported_slots",
         "in_exec",
         "is_durable",
         "is_durable_once",
@@ -253,6 +254,8 @@ class Session:
         self.prevent_propagation = False
         self.partial_value: PartialValue | None = None
         """The large value that a MIGRATE of another node is sending on this connection."""
+        self.imported_slots: bytes | None = None
+        """On the link of an atomic slot migration: a byte for each slot, which is 1 if the link carries it."""
         self.has_failed = False
         """True if the handler of the last command refused it or raised an unexpected exception."""
         self.request: list[bytes] | None = None

@@ -18,11 +18,13 @@ from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length
 from cluster.persistence import aof_reader, rdb_values
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
+from cluster.persistence.chunks import chunk_command, read_chunk
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.dump_payload import restore
 from cluster.persistence.rdb_entries import EntryParser
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, RdbSink
+from cluster.slots.hashing import SLOT_COUNT
 from tests.fuzz.target import MANY, Target, halves
 from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
 
@@ -226,6 +228,41 @@ def encodings_target() -> Target:
 
 def _payload(value: bytes) -> bytes:
     return value + b"\x0a\0" + bytes(8)
+
+
+def chunk_target() -> Target:
+    def parse(data: bytes) -> object:
+        keys = read_chunk(chunk_command(b"", data)[3], rdb_values.DEFAULTS)
+        return min(len(keys), MANY), data[:1]
+
+    def content(entries: bytes) -> list[tuple[bytes, bytes, int | None]]:
+        keys = read_chunk(chunk_command(b"", entries)[3], rdb_values.DEFAULTS)
+        return [(key, _written(value), expire_ms) for key, value, expire_ms in keys]
+
+    def compare(data: bytes) -> None:
+        """A node loads what a file with these entries has, and the CLI's chunks of that file change nothing."""
+        file, chunks = b"REDIS0011%b\xff%b" % (data, bytes(8)), []
+        with contextlib.suppress(RdbError):
+            portions = EntryParser(len(file), routes=b"\1" * SLOT_COUNT, now_ms=-(1 << 63)).portions(BytesIO(file))
+            chunks = [entry.body[1:] for portion in portions for entry in portion if entry.is_chunk]
+        try:
+            loaded = content(data)
+        except RdbError:
+            return
+        parser = RdbParser(sink := _Sink(), LoadPolicy(accepts_damage=False))
+        parser.feed(file)
+        assert parser.parse() is Progress.DONE
+        assert sink.seen == [(0, key, value, (expire_ms, None, None)) for key, value, expire_ms in loaded]
+        assert all(key in loaded for entries in chunks for key in content(entries))
+
+    keys = [bytes((code, 1, 65)) + body for code, body in _VALUES.items()]
+    for layout, blob in _blobs():
+        code, before, behind = _BLOBS[layout]
+        keys.append(bytes((code, 1, 66)) + before + stored(blob) + behind)
+    expiry = b"\xfc" + bytes(7) + b"\x7f"
+    samples = (*keys, *(expiry + key + keys[0] for key in keys[::3]))
+    tokens = (b"\xff", b"\xfe\0", expiry, b"\xf8\1", b"\0\1k\1v", b"\xc0\1", b"\xc3\5\x14", b"\x81" + b"\xff" * 8)
+    return Target("chunk", samples, tokens, parse, (RdbError,), compare)
 
 
 def lzf_target() -> Target:

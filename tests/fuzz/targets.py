@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from tests.fuzz.data_file_targets import aof_target, encodings_target, lzf_target, manifest_target, rdb_target
+from tests.fuzz.data_file_targets import (
+    aof_target,
+    chunk_target,
+    encodings_target,
+    lzf_target,
+    manifest_target,
+    rdb_target,
+)
 from tests.fuzz.document_targets import cbor_target, json_path_target, json_target
 from tests.fuzz.protocol_targets import bus_target, handshake_target, replies_target, resp_target
 from tests.fuzz.result_targets import expression_target, request_target
@@ -21,6 +28,7 @@ TARGETS: Final[dict[str, Callable[[], Target]]] = {
     "handshake": handshake_target,
     "rdb": rdb_target,
     "encodings": encodings_target,
+    "chunk": chunk_target,
     "lzf": lzf_target,
     "aof": aof_target,
     "manifest": manifest_target,

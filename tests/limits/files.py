@@ -14,9 +14,11 @@ from cluster.native.rdb_strings import encode_length
 from cluster.node.config import file as config_file
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
+from cluster.persistence.chunks import CHUNK_BYTES_MAX, read_chunk
 from cluster.persistence.dump_payload import restore
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import RdbParser, RdbSink
+from cluster.persistence.rdb_values import DEFAULTS
 from tests.limits.rows import capped, error_in, raises, row
 from tests.node.config.config_support import loaded
 
@@ -33,6 +35,11 @@ def _length_in_an_rdb_file() -> None:
     with pytest.raises(RdbError, match="Bad data format"):
         restore(bytes((RdbType.SET,)) + encode_length(1 << 40) + b"\x0a\0" + bytes(8), check_crc=False)
     read_rdb(b"REDIS0010\0\1k" + encode_length(1 << 40))
+
+
+@raises("chunk", RdbError)
+def _chunk() -> None:
+    read_chunk(bytes(CHUNK_BYTES_MAX + 1), DEFAULTS)
 
 
 @raises("compressed string", RdbError)

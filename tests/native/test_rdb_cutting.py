@@ -5,14 +5,19 @@ from __future__ import annotations
 import contextlib
 import io
 import struct
+from typing import Any
 
 import pytest
 from hypothesis import given
 
+from cluster.admin.loading.payloads import count_keys, single_keys
 from cluster.errors import RdbError
 from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.persistence import rdb_entries, rdb_reader
+from cluster.persistence.chunks import CHUNK_BYTES_MAX, SMALL_KEY_BYTES
 from cluster.persistence.rdb_entries import Entry, EntryParser
+from cluster.slots.hashing import SLOT_COUNT, key_slot
+from tests.persistence.compact_samples import stream
 from tests.persistence.kernel import compiled_kernel
 from tests.persistence.rdb_samples import mutations, rdb
 
@@ -33,13 +38,13 @@ RARE = [b"\xfd\1\2\3\4", USUAL[1], EXPIRY + b"\2\5empty\0", USUAL[1], EXPIRY + b
 FILE = rdb(*USUAL, *RARE, *USUAL[:3])[:-8] + bytes(8)  # Without a checksum, which would refuse most damage.
 
 
-def portions(data: bytes, *, in_c: bool, chunk_bytes: int = 1 << 20) -> list[list[Entry]] | None:
+def portions(data: bytes, *, in_c: bool, chunk_bytes: int = 1 << 20, **chunking: Any) -> list[list[Entry]] | None:
     """Return the keys of a file; None if it is refused."""
     with pytest.MonkeyPatch.context() as patch, contextlib.suppress(RdbError):
         patch.setattr(rdb_reader, "READ_CHUNK_BYTES", chunk_bytes)
         if in_c:
             patch.setattr(rdb_entries, "cut_entries", compiled_kernel().cut_entries)
-        return list(EntryParser(len(data)).portions(io.BytesIO(data)))
+        return list(EntryParser(len(data), **chunking).portions(io.BytesIO(data)))
     return None
 
 
@@ -61,3 +66,38 @@ def test_the_kernel_takes_all_usual_keys_and_names_the_missing_bytes() -> None:
     rows, position, _ = cut_entries(data, 0, -1, 0, 10)
     assert (len(rows), position) == (len(USUAL), len(data))
     assert cut_entries(USUAL[6][:-5], 0, 1, 0, 10) == ([], 0, 5)
+
+
+ROUTES = bytes(slot % 3 for slot in range(SLOT_COUNT))
+STREAMS = [b"\x13\2x%d%b" % (number, stream([], 0, 6, 0, 0, 0, 0, 0, 2)) for number in range(6)]
+
+
+def joined(data: bytes, **options: Any) -> list[Entry]:
+    return [entry for portion in portions(data, in_c=True, routes=ROUTES, **options) or () for entry in portion]
+
+
+def facts(entries: Any) -> list[tuple[int, bytes, bytes, int]]:
+    return sorted((entry.database, entry.key, entry.body, entry.expire_ms or 0) for entry in entries)
+
+
+@pytest.mark.parametrize("chunk_bytes", [1, 7, 100, 1 << 20])
+def test_chunks_have_each_key_once_however_the_file_is_read(chunk_bytes: int) -> None:
+    data = rdb(*STREAMS, *USUAL, *RARE, *USUAL, *STREAMS)
+    expected = [entry for portion in portions(data, in_c=False) or () for entry in portion]
+    found = joined(data, chunk_bytes=chunk_bytes)
+    assert any(entry.is_chunk for entry in found) and count_keys(found) == len(expected)
+    assert facts(single_keys(found)) == facts(expected)
+
+
+def test_chunk_has_only_small_unexpired_keys_of_one_route() -> None:
+    large = encode_string(bytes(SMALL_KEY_BYTES), compress=True)
+    values = [(b"", STRINGS[6]), (b"", STRINGS[7]), (EXPIRY, b"\1v"), (b"", large)]
+    keys = [b"%b\0\4%04d%b" % (head, number, value) for number, (head, value) in enumerate(values * 800)]
+    found = joined(rdb(*keys), now_ms=1 << 42)
+    chunks = [entry for entry in found if entry.is_chunk]
+    assert count_keys(found) == len(keys) and len(chunks) > 2
+    for chunk in chunks:
+        inside = list(single_keys([chunk]))
+        assert len(chunk.body) <= chunk.size < CHUNK_BYTES_MAX and ROUTES[key_slot(chunk.key)]
+        assert {ROUTES[key_slot(entry.key)] for entry in inside} == {ROUTES[key_slot(chunk.key)]}
+        assert all(entry.expire_ms is None and entry.size < SMALL_KEY_BYTES for entry in inside)

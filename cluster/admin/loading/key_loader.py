@@ -1,7 +1,10 @@
 """Writing keys to a target, and comparing them with what the target has. ``restore`` and ``import`` share this.
 
-Expiry times are absolute. A value that is sent in chunks is built under a temporary name in the same slot, so that no
-client sees a part of it. That key has the expiry time ``_UNFINISHED_MS``, which shows that nothing has replaced it.
+A chunk that the target refuses is sent again key by key, so that only single keys need redirections and messages.
+
+Expiry times are absolute. A value that is too large for RESTORE is built under a temporary name in the same slot, so
+that no client sees a part of it. That key has the expiry time ``_UNFINISHED_MS``, which shows that nothing has replaced
+it.
 """
 
 from __future__ import annotations
@@ -23,22 +26,24 @@ from cluster.admin.loading.payloads import (
     CannotHold,
     Entry,
     Format,
+    chunk_command,
     entry_of,
     is_plain,
     is_same_value,
     module_of,
     sealed,
+    single_keys,
 )
 from cluster.admin.loading.replicas import find_replicas
 from cluster.admin.nodes.node_config import read_number
 from cluster.admin.nodes.types import has_type, module_names
-from cluster.admin.nodes.versions import is_hashslot, release, version_text
+from cluster.admin.nodes.versions import hashslot_release, is_hashslot, release, version_text
 from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
 from cluster.machine import MACHINE
 from cluster.persistence.added_types import added_type_in, is_only_for_hashslot
 from cluster.slots.hash_tags import tag_of_slot
-from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.slots.hashing import key_slot
 
 T = TypeVar("T")
 
@@ -50,6 +55,7 @@ _LIMITS: Final = {"proto-max-bulk-len": 512 << 20, "client-query-buffer-limit": 
 """The defaults, for a target that refuses CONFIG."""
 _NAME_BYTES: Final = 100
 _EMPTY_STRING: Final = b"\0\0"
+_FIRST_WITH_CHUNKS: Final = (0, 9)
 _Batch: TypeAlias = tuple[list[Entry], list[Request], list[Entry]]
 """The keys that fit into a RESTORE, those commands, and the larger keys."""
 
@@ -130,7 +136,7 @@ class KeyLoader:
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store a value. A value that loses a part counts as left out."""
-        if is_plain(entry) or self.format.is_surely_held(entry):
+        if is_plain(entry) or entry.is_chunk or self.format.is_surely_held(entry):
             return
         self.format.check(entry)
         if (entry.database, entry.key) not in self._changed_keys:
@@ -179,12 +185,12 @@ class KeyLoader:
 
     def _trial_keys(self) -> Iterator[tuple[Address | None, bytes]]:
         """Yield each master with slots, and an unused key in one of its slots."""
-        owners = set(map(self.router.owner, range(SLOT_COUNT)))
+        owners = set(self.router.owners)
         while owners:
             key = _unused_key()
             if (owner := self.router.owner(key_slot(key))) in owners:
                 yield owner, key
-                owners = (owners - {owner}) & set(map(self.router.owner, range(SLOT_COUNT)))  # Slots may have moved.
+                owners = (owners - {owner}) & set(self.router.owners)  # Slots may have moved.
 
     def require_deletable(self, *, everything: bool) -> None:
         """Raise Refused if a master would refuse to delete keys. The command is queued, and never executed."""
@@ -199,6 +205,13 @@ class KeyLoader:
     def _try_value(self, body: bytes, key: bytes) -> Reply:
         """Send a value whose time has passed. A server decodes such a value, and stores nothing."""
         return self.router.run(0, [(key, (b"RESTORE", key, b"1", sealed(body), b"ABSTTL"))])[0]
+
+    def routes(self) -> bytes:
+        """Return ``routes`` for EntryParser, or nothing if a master takes no chunks. 255 masters can get some."""
+        if any(hashslot_release(info) < _FIRST_WITH_CHUNKS for info in self.infos.values()):
+            return b""
+        numbers: dict[Address | None, int] = dict(zip(self.router.masters, range(1, 256), strict=False))
+        return bytes(map(numbers.get, self.router.owners, itertools.repeat(0)))
 
     def write(self, entries: Sequence[Entry], *, replace: bool, meanwhile: Work | None = None) -> list[Entry]:
         """Write a batch of checked entries. Return those that were not written, because the target has their keys."""
@@ -217,6 +230,10 @@ class KeyLoader:
             key, expire_ms = entry.key, entry.expire_ms
             if is_plain(entry):
                 payload = sealed(entry.body)
+            elif entry.is_chunk:
+                small.append(entry)
+                requests.append((key, chunk_command(key, entry.body[1:]) + options))
+                continue
             elif not self.format.fits(key, len(payload := self.format.payload(entry))):
                 large.append(entry)
                 continue
@@ -230,13 +247,17 @@ class KeyLoader:
         busy: list[Entry] = []
         for entry in large:
             is_busy = not replace and self._run_one(entry, (b"EXISTS", entry.key))
-            if is_busy or not self._write_in_chunks(entry, replace):
+            if is_busy or not self._write_in_parts(entry, replace):
                 busy.append(entry)
         for entry, reply in zip(small, self._run(small, requests, meanwhile), strict=True):
-            if reply != b"OK":
-                if not str(reply).startswith("BUSYKEY"):
-                    raise self._refusal(entry, reply)
+            if reply == b"OK":
+                continue
+            if entry.is_chunk:
+                busy += self.write(list(single_keys([entry])), replace=replace)
+            elif str(reply).startswith("BUSYKEY"):
                 busy.append(entry)
+            else:
+                raise self._refusal(entry, reply)
         return busy
 
     def add(self, entries: Sequence[Entry]) -> None:
@@ -257,7 +278,7 @@ class KeyLoader:
         large = [entry for entry in entries if not self.format.is_surely_held(entry)]
         return sum(self._run_one(entry, (b"EXISTS", entry.key)) for entry in map(_temporary, large))
 
-    def _write_in_chunks(self, entry: Entry, replace: bool) -> bool:
+    def _write_in_parts(self, entry: Entry, replace: bool) -> bool:
         """Build a value with several commands, and give it its name. Return False if a client has taken that name."""
         part = _temporary(entry)
         try:

@@ -6,11 +6,14 @@ the target cannot hold raises CannotHold. ``Format.changes`` names what a stream
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from io import BytesIO
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 import attrs
 
+from cluster.admin.errors import Refused
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.compat.families import Family
 from cluster.errors import RdbError
@@ -24,11 +27,13 @@ from cluster.keyspace.producers import PRODUCERS_GROUP
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
+from cluster.native.rdb_strings import encode_length
 from cluster.persistence.added_types import added_type_in, added_type_of, module_id_in
 from cluster.persistence.aof_base_writer import commands_of
+from cluster.persistence.chunks import chunk_command
 from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of, with_checksum
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_entries import SKIPPED_TYPES, Entry
+from cluster.persistence.rdb_entries import SKIPPED_TYPES, Entry, EntryParser
 from cluster.persistence.rdb_format import (
     RDB_VERSION,
     REDIS_8_VERSION,
@@ -39,22 +44,7 @@ from cluster.persistence.rdb_format import (
     module_type_name,
 )
 
-__all__ = [
-    "FOOTER_BYTES",
-    "CannotHold",
-    "Entry",
-    "Format",
-    "Shape",
-    "matcher",
-    "entry_of",
-    "has_exact_size",
-    "has_expired",
-    "is_plain",
-    "is_same_value",
-    "module_of",
-    "sealed",
-    "shape_of",
-]
+__all__ = ["FOOTER_BYTES", "Entry", "EntryParser", "chunk_command", "matcher"]
 
 _REDIS_7_2_VERSION: Final = 11
 _FIRST_VERSIONS: Final[dict[int, int]] = {
@@ -222,6 +212,24 @@ def entry_of(database: int, key: bytes, payload: bytes, expire_ms: int | None) -
     """Return the entry for a reply to DUMP."""
     fields = database, key, payload[:-FOOTER_BYTES], version_of(payload), expire_ms, len(payload), 0
     return tuple.__new__(Entry, fields)  # Entry() would run a Python function.
+
+
+def count_keys(entries: Iterable[Entry]) -> int:
+    """Return the number of keys, with those in chunks."""
+    return sum(entry.members if entry.is_chunk else 1 for entry in entries)
+
+
+def single_keys(entries: Iterable[Entry]) -> Iterator[Entry]:
+    """Yield the entries, with their keys in place of the chunks. Raises Refused for a stream that is damaged."""
+    for entry in entries:
+        if not entry.is_chunk:
+            yield entry
+            continue
+        file = b"REDIS0011\xfe%b%b\xff%b" % (encode_length(entry.database), entry.body[1:], bytes(8))  # No checksum.
+        try:
+            yield from chain.from_iterable(EntryParser(len(file)).portions(BytesIO(file)))
+        except RdbError as error:
+            raise Refused(f"[ERR] Cannot read the {error}") from None
 
 
 def module_of(entry: Entry) -> str | None:

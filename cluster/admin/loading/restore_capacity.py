@@ -124,7 +124,8 @@ class Needs:
         for costs, sizes in self.by_slot.items():
             for_key, for_element = costs.kinds["other"]
             for slot, entry in portion:
-                sizes[slot] += len(entry.key) + for_key + entry.size + for_element * entry.members
+                for_member = for_key if entry.is_chunk else for_element
+                sizes[slot] += len(entry.key) + for_key + entry.size + for_member * entry.members
 
     @property
     def total_bytes(self) -> int:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Generator, Iterable, Set
-from typing import Final
+from collections.abc import Callable, Generator, Iterable, Set
+from functools import partial
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -16,7 +17,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name, key_text
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.libraries import compare_libraries
-from cluster.admin.loading.payloads import CannotHold, Entry, has_expired, is_plain, shape_of
+from cluster.admin.loading.payloads import CannotHold, Entry, count_keys, has_expired, is_plain, shape_of
 from cluster.admin.loading.restore_capacity import Needs, SampledShapes, require_capacity
 from cluster.admin.loading.restore_coverage import slots_to_spare, uncovered_slots
 from cluster.admin.loading.restore_files import Portion, RestoreFiles, Unreadable
@@ -35,6 +36,7 @@ UNCHANGED: Final = "Nothing was changed."
 _KEEP_HINT: Final = (
     f"{UNCHANGED} --missing adds only the keys that the target lacks. --slots and --match choose a part of the backup."
 )
+_Reader: TypeAlias = Callable[[bytes], Iterable[Portion]]
 _SKIP_HINT: Final = "--skip-unreadable restores the rest."
 
 
@@ -134,15 +136,15 @@ def _scan_files(console: Console, files: RestoreFiles, loader: KeyLoader | None,
     files.open()
     with console.progress("Checking (KB)", files.total_bytes // _KB) as bar:
         files.verify(lambda done: bar.show(done // _KB, "checksums"))
-        plan = _count(files, files.scan_files(lambda done: bar.show(done // _KB, "keys")), loader, options)
+        plan = _count(files, partial(files.scan_files, lambda done: bar.show(done // _KB, "keys")), loader, options)
         if files.has_shared_slots:
-            entries = files.entries(lambda done: bar.show(done // _KB, "keys in several files"))
+            entries = partial(files.entries, lambda done: bar.show(done // _KB, "keys in several files"))
             plan = _count(files, entries, loader, options)
     plan.selection.slots = plan.selection.slots - slots_to_spare(files)
     return plan
 
 
-def _count(files: RestoreFiles, portions: Iterable[Portion], loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+def _count(files: RestoreFiles, read: _Reader, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
     slots = ALL_SLOTS if options.slots is None else options.slots
     selection = Selection(slots - files.skipped_slots, options.patterns)
     plan, now_ms = Plan(selection, Needs.at(loader)), unix_ms()
@@ -150,6 +152,8 @@ def _count(files: RestoreFiles, portions: Iterable[Portion], loader: KeyLoader |
     deletes = options.replace and loader is not None and any(map(total_keys, loader.infos.values()))
     decodes_all = options.only_checks or (deletes and not all(file.source for file in files.files))
     find_shape = shape_of if decodes_all else SampledShapes().of if plan.needs.has_limit else None
+    # The keys in a chunk are only counted. Not even streams are decoded then, which is too little before a deletion.
+    routes = loader.routes() if loader and selection.is_everything and not (find_shape or deletes) else b""
 
     def admit(slot: int, entry: Entry) -> bool:
         try:
@@ -162,14 +166,14 @@ def _count(files: RestoreFiles, portions: Iterable[Portion], loader: KeyLoader |
             return False
         return True
 
-    for portion in portions:
+    for portion in read(routes):
         chosen = _chosen(portion, selection)
         alive = _alive(chosen, now_ms)
         held = [pair for pair in alive if (find_shape is None and is_plain(pair[1])) or admit(*pair)]
         if find_shape is None:
             plan.needs.add_roughly(held)
         plan.expired += len(chosen) - len(alive)
-        plan.keys += len(held)
+        plan.keys += count_keys(entry for _, entry in held)
         plan.databases.update(entry.database for _, entry in held[:1])
     return plan
 
@@ -185,13 +189,13 @@ def _alive(portion: Portion, now_ms: int) -> Portion:
 
 
 def batches(
-    console: Console, label: str, files: RestoreFiles, selection: Selection, *, with_expired: bool = False
+    console: Console, label: str, files: RestoreFiles, part: Selection, routes: bytes = b"", with_expired: bool = False
 ) -> Generator[list[Entry], None, None]:
-    """Yield the selected keys in batches of one database, and show the progress."""
+    """Yield the selected keys in batches of one database, and show the progress. ``routes`` allows chunks."""
     now_ms = unix_ms()
     with console.progress(label, files.total_bytes // _KB) as bar:
-        for portion in files.entries(lambda done: bar.show(done // _KB)):
-            chosen = _chosen(portion, selection)
+        for portion in files.entries(lambda done: bar.show(done // _KB), routes if part.is_everything else b""):
+            chosen = _chosen(portion, part)
             entries = [entry for _, entry in (chosen if with_expired else _alive(chosen, now_ms))]
             yield from bounded(entries, [entry.size + len(entry.key) for entry in entries])
 
