@@ -13,7 +13,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from cluster.machine import MACHINE
 
-_SHARE_OF_FREE_SPACE: Final = 4
+SHARE_OF_FREE_SPACE: Final = 4
 """Copies take at most one part in so many, because a node may write to the same disk."""
 
 
@@ -66,7 +66,7 @@ class HeldFiles:
         """Copy files into temporary files without names. Return the cause if that fails, and else an empty text."""
         directory, copies = MACHINE.files.temporary_directory(), {}
         try:
-            if sum(self.hold(path).size for path in paths) * _SHARE_OF_FREE_SPACE > MACHINE.files.free_bytes(directory):
+            if sum(self.hold(path).size for path in paths) * SHARE_OF_FREE_SPACE > MACHINE.files.free_bytes(directory):
                 return f"{directory} has too little free space"
             with contextlib.ExitStack() as stack:
                 for path in paths:

@@ -25,10 +25,11 @@ from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.loading.key_loader import KeyLoader, Presence, ReadAhead, bounded, key_name, key_text, require_loaded
 from cluster.admin.loading.key_router import KeyRouter, Request, Work
 from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
-from cluster.admin.loading.payloads import CannotHold, Entry, entry_of, shape_of
+from cluster.admin.loading.payloads import CannotHold, Entry, count_keys, entry_of, shape_of, single_keys
 from cluster.admin.loading.replicas import open_target
 from cluster.admin.loading.restore_capacity import capacity_error, costs_of, free_bytes, memory_of
 from cluster.admin.loading.selection import scan
+from cluster.admin.loading.source_snapshot import read_snapshot
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.indexes import HiddenIndexes, create_indexes, read_indexes
 from cluster.admin.nodes.memory import evicts
@@ -150,8 +151,7 @@ class _Import:
             self._copy_indexes()
         try:
             with StopAtNextStep(self._console, "batch") as stop:
-                for database in databases:
-                    self._import_database(database, counts[database], stop)
+                self._import(databases, counts, layout == self._layout(), stop)  # An open slot needs redirections.
         finally:
             self._console.result({f"{name}_keys": count for name, count in self._counts.items()})
         return self._conclude(layout)
@@ -262,42 +262,53 @@ class _Import:
 
     # The keys
 
-    def _import_database(self, database: int, total: int, stop: StopAtNextStep) -> None:
-        self._console.warn(f"*** Importing {total} keys from DB {database}")
-        done = 0
+    def _import(self, databases: list[int], counts: Counter[int], may_sync: bool, stop: StopAtNextStep) -> None:
+        for database in databases:
+            self._console.warn(f"*** Importing {counts[database]} keys from DB {database}")
+        done, total = 0, sum(counts[database] for database in databases)
         with self._console.progress("Importing", total) as bar:
-            batches = ReadAhead(self._read(database, keys) for keys in self._batches(database))
+            batches = ReadAhead(self._batches(databases, may_sync))
             for entries in batches:
                 if stop.is_requested:
                     raise Refused("[ERR] Interrupted. Repeat the command to import the other keys.")
                 self._copy(self._held(entries), batches.fetch)
-                done += len(entries)
+                done += count_keys(entries)
                 bar.show(min(done, total))
 
-    def _batches(self, database: int) -> Iterator[list[bytes]]:
+    def _batches(self, databases: list[int], may_sync: bool) -> Iterator[list[Entry]]:
         """Yield the keys of all masters, in batches whose values are small enough for this program's memory."""
-        # SCAN can repeat a key, whose second value could be taken for a conflict with the first.
-        previous: set[bytes] = set()
+        routes = b"" if self._evicts or self._console.is_verbose else self._loader.routes()  # Both need single keys.
         for address in self._source.masters:
+            with contextlib.ExitStack() as stack:
+                portions = read_snapshot(self._source, address, databases, routes, stack) if may_sync else None
+                for part in portions or self._scan(address, databases):
+                    is_moved = part and part[0].database and not self._keeps_databases
+                    entries = [entry._replace(database=0) for entry in part] if is_moved else part
+                    yield from bounded(entries, [entry.size for entry in entries])
+
+    def _scan(self, address: Address, databases: list[int]) -> Iterator[list[Entry]]:
+        for database in databases:
+            # SCAN can repeat a key, whose second value could be taken for a conflict with the first.
+            previous: set[bytes] = set()
             for found in scan(self._source, address, database):
                 keys = [key for key in dict.fromkeys(found) if key not in previous]
                 replies = self._source.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])
                 for batch in bounded(keys, [size if type(size) is int else _GUESSED_BYTES for size in replies]):
                     previous = set(batch)
-                    yield batch
+                    yield self._read(database, batch)
 
     def _copy(self, entries: list[Entry], meanwhile: Work) -> None:
         """Import some keys. Raises Refused if the target has one of them with another value."""
         conflicts: list[Entry] = []
         for _ in range(_TRIES):
             conflicts += self._write(entries, meanwhile)
-            busy = {entry.key for entry in conflicts}
-            entries = [entry for entry in entries if entry.key not in busy]
+            if busy := {entry.key for entry in conflicts}:
+                entries = [entry for entry in single_keys(entries) if entry.key not in busy]
             if self._loader.router.settle():
                 self._report_imported(entries)
                 break
         else:
-            for entry in entries:
+            for entry in single_keys(entries):
                 self._leave_out(entry, "The target's master changes too often.")
         for entry in conflicts:
             self._leave_out(entry, "The target has a different value for it.")
@@ -313,9 +324,8 @@ class _Import:
         names = (b"DUMP", self._time_command)
         replies = self._ask(database, [(key, (name, key)) for key in keys for name in names])
         origin_ms = 0 if self._has_exact_times else unix_ms()
-        target_database = database if self._keeps_databases else 0
         return [
-            entry_of(target_database, key, payload, None if time < 0 else origin_ms + time)
+            entry_of(database, key, payload, None if time < 0 else origin_ms + time)
             for key, payload, time in zip(keys, replies[::2], replies[1::2], strict=True)
             if payload is not None and time != -2
         ]
@@ -374,7 +384,7 @@ class _Import:
     # Messages
 
     def _report_imported(self, entries: Sequence[Entry]) -> None:
-        self._counts["imported"] += len(entries)
+        self._counts["imported"] += count_keys(entries)
         for entry in entries if self._console.is_verbose else ():
             self._console.verbose(
                 f"Migrating {key_text(entry)} to {self._loader.router.owner(key_slot(entry.key))}: OK"
