@@ -127,7 +127,13 @@ static Outcome write_entry(Output *out, PyObject *key, PyObject *value, const vo
 {
     const Context *context = shared;
     Record record = {.key = (uint8_t *)PyBytes_AS_STRING(key), .key_size = (size_t)PyBytes_GET_SIZE(key)};
-    if (!borrow_value(&record, value, NULL) || record.key_size >= context->enough || record.value_size >= context->enough)
+    uint8_t digits[INT64_TEXT_MAX_BYTES];
+    if (PyLong_CheckExact(value)) {
+        record.value = digits;
+        record.value_size = put_signed(digits, PyLong_AsLongLong(value));
+    } else if (!borrow_value(&record, value, NULL))
+        return LEFT;
+    if (record.key_size >= context->enough || record.value_size >= context->enough)
         return LEFT;
     PyObject *expire_ms = PyDict_GET_SIZE(context->expires) ? PyDict_GetItemWithError(context->expires, key) : NULL;
     if ((record.expires = expire_ms != NULL))

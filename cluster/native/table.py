@@ -636,6 +636,9 @@ class Table:
         """Prefetch for one request with many keys: the arguments ``first``, ``first + step`` and so on."""
         return len(request)
 
+    def look_ahead_slots(self, slots: list[int]) -> None:
+        """Prefetch for up to 32 hash slots whose keys are read or removed next."""
+
 
 TABLE: Final[type[Table]] = getattr(kernel, "Table", Table)
 KEY_CLOCK: Final[type[KeyClock]] = getattr(kernel, "KeyClock", KeyClock)

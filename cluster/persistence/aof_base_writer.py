@@ -220,11 +220,12 @@ def write_table(
         if chunk:
             write(chunk)
         if other_key is not None:
-            _write_key(other_key, other_value, expires.get(other_key), write)
+            write_key(other_key, other_value, expires.get(other_key), write)
         yield count + (other_key is not None)
 
 
-def _write_key(key: bytes, value: Any, expire_ms: int | None, write: Callable[[bytes], object]) -> None:
+def write_key(key: bytes, value: Any, expire_ms: int | None, write: Callable[[bytes], object]) -> None:
+    """Write the commands for one key."""
     pieces: list[bytes] = []
     size = 0
     for words in commands_of(key, value, expire_ms):

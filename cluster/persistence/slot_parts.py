@@ -9,7 +9,7 @@ from typing import Any, Final
 from cluster.keyspace.database import Database
 from cluster.native.table import Table
 
-_KEYS_AT_ONCE: Final = 512
+_KEYS_AT_ONCE: Final = 1024
 WHOLE_SLOT_KEYS_MAX: Final = 50_000
 """The values of a larger slot are not copied at once, because that would take much memory."""
 
@@ -27,6 +27,7 @@ def parts_of_slots(database: Database, slots: Iterable[int]) -> Iterator[tuple[d
             group.append(slot)
             count += size
             if count >= _KEYS_AT_ONCE:
+                table.look_ahead_slots(group)
                 yield table.slots_part(group)
                 group, count = [], 0
     if group:

@@ -1,7 +1,8 @@
 """The snapshot of some slots for an atomic slot migration: their keys as commands.
 
 The commands begin and end in database 0, and select another database only if it has keys. Redis and Valkey both know
-them, except for those of module types. Expired keys are included: their deletions follow as writes.
+them, except for those of module types. Hashslot can get small keys in chunks. Expired keys are included: their
+deletions follow as writes.
 """
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ import hiredis
 
 from cluster.errors import HashslotError
 from cluster.keyspace.keyspace import Keyspace
+from cluster.native.snapshots import rdb_runs
 from cluster.persistence.added_types import AddedType, added_type_of
-from cluster.persistence.aof_base_writer import write_table
+from cluster.persistence.aof_base_writer import write_key, write_table
+from cluster.persistence.chunks import CHUNK_BYTES, SMALL_KEY_BYTES, chunk_command, encode_entry
 from cluster.persistence.slot_parts import parts_of_slots
 from cluster.slots.ranges import bits_to_slots
 
@@ -41,6 +44,7 @@ class SlotSnapshotRequest:
     lacked_types: frozenset[AddedType] = frozenset()
     """The types that the target cannot hold."""
     key_save_delay_us: int = 0
+    in_chunks: bool = False
 
 
 def write_slots(keyspace: Keyspace, order: SlotSnapshotRequest, write: Callable[[bytes], object]) -> Iterator[int]:
@@ -54,9 +58,28 @@ def write_slots(keyspace: Keyspace, order: SlotSnapshotRequest, write: Callable[
                 write(_encode((b"SELECT", b"%d" % index)))
             if order.lacked_types:
                 _check_types(values, order.lacked_types)
-            yield from write_table(values, expiries, write, one_by_one=bool(order.key_save_delay_us))
+            if order.in_chunks:
+                _write_chunks(values, expiries, write)
+                yield len(values)
+            else:
+                yield from write_table(values, expiries, write, one_by_one=bool(order.key_save_delay_us))
     if selected:
         write(_encode((b"SELECT", b"0")))
+
+
+def _write_chunks(values: dict[bytes, Any], expiries: dict[bytes, int], write: Callable[[bytes], object]) -> None:
+    routing_key, entries = min(values, key=len), b""
+    for run, _count, key, value in rdb_runs(values, expiries, SMALL_KEY_BYTES, False):
+        other = b"" if key is None else encode_entry(key, value, expiries.get(key))
+        if key is not None and not other:
+            write_key(key, value, expiries.get(key), write)
+        for part in (run, other):
+            if entries and len(entries) + len(part) > CHUNK_BYTES:
+                write(_encode((*chunk_command(routing_key, entries, has_crc=False), b"REPLACE")))
+                entries = b""
+            entries += part
+    if entries:
+        write(_encode((*chunk_command(routing_key, entries, has_crc=False), b"REPLACE")))
 
 
 def _check_types(values: dict[bytes, Any], lacked_types: frozenset[AddedType]) -> None:

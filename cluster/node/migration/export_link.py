@@ -38,7 +38,7 @@ from cluster.persistence.child import ChildProcess
 from cluster.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
-from cluster.slots.migration_effects import ABORT, ACK, REQUEST_PAUSE, SNAPSHOT_EOF, Link
+from cluster.slots.migration_effects import ABORT, ACK, CHUNKS, REQUEST_PAUSE, SNAPSHOT_EOF, Link
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -219,7 +219,8 @@ class _Connection:
             link.is_snapshot_sent = True
             self._wake()  # The libraries leave with SNAPSHOT_EOF.
             return
-        request = SlotSnapshotRequest(link.slots, self._lacked_types, settings.rdb_key_save_delay)
+        in_chunks = CHUNKS in link.messages and not settings.rdb_key_save_delay
+        request = SlotSnapshotRequest(link.slots, self._lacked_types, settings.rdb_key_save_delay, in_chunks)
         try:
             self.snapshot = SlotSnapshot(server.keyspace, request)
         except OSError as problem:

@@ -25,7 +25,7 @@ from cluster.replication.feed_cron import SILENCE_MS
 from cluster.replication.replica import ReplicaState
 from cluster.replication.unit_encoding import encode_command
 from cluster.sessions.session import BlockedState
-from cluster.slots.migration_effects import ABORT, SNAPSHOT_EOF
+from cluster.slots.migration_effects import ABORT, CHUNKS, SNAPSHOT_EOF
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -79,7 +79,7 @@ class _Connection:
         self._client = client
         self._link = link
         self._stream = ImportStream(server, client, link)
-        self.messages: list[tuple[bytes, ...]] = []
+        self.messages: list[tuple[bytes, ...]] = [(CHUNKS,)] if self._stream.takes_chunks() else []
         self.is_closed = False
         self._has_begun = False
         """False until the end of the event-loop iteration that handled the handshake, when the slots become hidden."""

@@ -18,6 +18,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.commands.chunks import has_indexes
 from cluster.node.clients.connection import Client
 from cluster.node.execution.checks import disk_error
 from cluster.node.execution.import_waits import awaits_import
@@ -70,10 +71,14 @@ class ImportStream:
         slots = bytearray(SLOT_COUNT)
         for start, end in bits_to_ranges(link.slots):
             slots[start : end + 1] = b"\x01" * (end + 1 - start)
-        self._slots = bytes(slots)
+        self._slots = session.imported_slots = bytes(slots)
         self._is_in_transaction = False
         self._held: tuple[Command, list[bytes], int] | None = None
         """The command that waits for the import of its code, with its size."""
+
+    def takes_chunks(self) -> bool:
+        """Return whether the source should send chunks. Its user needs RESTORE for them, unlike for commands."""
+        return self._link.is_hashslot and not has_indexes(self._client) and self._may_run([b"RESTORE", b"", b"0", b""])
 
     def awaits_code(self) -> bool:
         """Return whether the next command waits for the import of its code."""
@@ -101,9 +106,7 @@ class ImportStream:
 
     def _run_until(self, deadline_ns: int) -> bool:
         link, parser = self._link, self._parser
-        runs_batches = self._server.conditions.is_ordinary and link.takes_data
-        if self._server.search is not None and self._server.search.followers:
-            runs_batches = False  # With an index, a batch could take far longer than a slice.
+        runs_batches = self._server.conditions.is_ordinary and link.takes_data and not has_indexes(self._client)
         while not link.failure:
             if self.awaits_code():
                 return True
@@ -237,7 +240,7 @@ class ImportStream:
         if not cmd.accepts(len(argv)):
             return b"wrong number of arguments"
         denial = server.acl.check(session.user, cmd, argv, session.db.index)
-        if denial is not None and not (cmd.name in UNLISTED_WRITES and self._may_set(argv[1])):
+        if denial is not None and not (cmd.name in UNLISTED_WRITES and self._may_run([b"SET", argv[1], b""])):
             server.acl_adapter.note_denial(self._client, denial.reason, denial.subject(argv))
             return denial.reply_text()
         if cmd.name == b"select":
@@ -254,10 +257,10 @@ class ImportStream:
             return b"the migration accepts no more data"
         return disk_error(server) or b""
 
-    def _may_set(self, key: bytes) -> bool:
-        server, session, argv = self._server, self._session, [b"SET", key, b""]
+    def _may_run(self, argv: list[bytes]) -> bool:
+        server = self._server
         cmd = server.commands.resolve_replicated(argv)
-        return cmd is not None and server.acl.check(session.user, cmd, argv, session.db.index) is None
+        return cmd is not None and server.acl.check(self._client.user, cmd, argv, self._session.db.index) is None
 
     def _run(self, cmd: Command, argv: list[bytes], size_bytes: int) -> None:
         server, session = self._server, self._session

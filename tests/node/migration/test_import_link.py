@@ -49,8 +49,8 @@ class HandSource:
             self.link.send(*words)
 
     def message(self) -> list[bytes]:
-        """Return the target's next message, other than ACK."""
-        while (words := self.link.reply())[2] == b"ACK":
+        """Return the target's next message, other than ACK and the offer of chunks."""
+        while (words := self.link.reply())[2] in (b"ACK", b"CHUNKS"):
             pass
         assert tuple(words[:2]) == SYNCSLOTS
         return list(words[2:])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,11 +14,13 @@ from cluster.node.migration.headroom import room_bytes
 from cluster.node.migration.import_stream import OUT_OF_MEMORY, UNLISTED_WRITES, ImportStream
 from cluster.node.migration.libraries import commands_for
 from cluster.node.migration.slot_writes import SlotWrites
+from cluster.persistence.chunks import chunk_command
 from cluster.persistence.slot_snapshot import SlotSnapshotRequest, write_slots
 from cluster.resp.replies import ReplyReader
 from cluster.slots.hashing import key_slot
 from cluster.slots.migration_effects import Link
 from cluster.unexpected_exceptions import reraise
+from tests.persistence.kernel import with_kernel
 from tests.support.differential.changes import REQUESTS
 from tests.support.sessions import ServerHarness
 from tests.support.wire import Argument, encode
@@ -172,3 +175,34 @@ def test_a_full_target_evicts_its_own_keys_as_its_policy_allows(
 def test_a_step_out_of_order_ends_the_move(target: Node, steps: str) -> None:
     failure = target.take(b"".join(encode("CLUSTER", "SYNCSLOTS", step) for step in steps.split()))
     assert failure == f"The source has sent an unexpected '{steps.rsplit(maxsplit=1)[-1]}'"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("build", [with_kernel, contextlib.nullcontext])
+def test_snapshot_in_chunks_arrives_with_all_values_and_expiry_times(build: Any) -> None:
+    settings = {"enable_debug_command": "yes"}
+    with build(), ServerHarness(**settings) as first, ServerHarness(**settings) as second:
+        source, target, snapshot = Node(first), Node(second), list[bytes]()
+        for number in range(40):
+            source.client.pipeline(
+                *(("SET", f"{{t}}text{number}", "x" * 500 * number, "EX", 100), ("INCRBY", f"{{t}}{number}", -number)),
+                *(("HSET", f"{{t}}hash{number}", "f", number), ("XADD", f"{{t}}stream{number}", "*", "f", "v")),
+                *((name, f"{{t}}{name}{number}", *range(2 + 150 * number)) for name in ("SADD", "ZADD", "RPUSH")),
+            )
+        request = SlotSnapshotRequest(SLOT, in_chunks=True)
+        assert sum(write_slots(source.server.keyspace, request, snapshot.append)) == 280
+
+        assert b"CHUNK" in b"".join(snapshot) and b"HMSET" not in b"".join(snapshot)
+        assert target.take(b"".join(snapshot)) == "" and target.link.keys == 280
+        assert target.facts() == source.facts() and target.call("TTL", "{t}text1") == 100
+
+
+def test_chunk_with_a_key_of_another_slot_ends_the_migration(target: Node) -> None:
+    assert "CROSSSLOT" in target.take(encode(*chunk_command(b"{t}", b"\0\3{t}\1v\0\3{u}\1v")))
+    assert target.call("DBSIZE") == 0
+
+
+@pytest.mark.parametrize(("rule", "is_offered"), [("+restore", True), ("-restore", False)])
+def test_chunks_are_offered_only_if_the_user_may_run_restore(target: Node, rule: str, is_offered: bool) -> None:
+    target.client.pipeline(("ACL", "SETUSER", "mover", *RIGHTS, rule), ("AUTH", "mover", ""))
+    assert ImportStream(target.server, target.client.session, target.link).takes_chunks() is is_offered
