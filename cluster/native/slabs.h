@@ -11,6 +11,7 @@
 
 #define SLAB_BYTES 4096
 #define POSITION_BITS 6
+#define MOST_ADDED 128
 #ifdef __SANITIZE_ADDRESS__
 #define SMALL_BYTES 0 /* The sanitizer sees only the blocks of malloc. */
 #else
@@ -24,6 +25,7 @@ typedef struct Slab {
 } Slab;
 
 static Slab *open_slabs[SMALL_BYTES / 16 + 1]; /* for each size, the slabs that have a free block */
+static size_t slab_counts[SMALL_BYTES / 16 + 1];
 
 static inline unsigned blocks_in_slab(size_t size)
 {
@@ -45,18 +47,30 @@ static inline void close_slab(Slab *slab)
     slab->link = NULL;
 }
 
+/* Add slabs, several at once for a common size. Slabs fill the gaps that freed buffers leave in the heap, and the rest
+ * of each gap is lost. One slab at a time would lose such a rest for every pipeline of new keys. */
+static void add_slabs(size_t size)
+{
+    for (size_t count = Py_MIN(1 + slab_counts[size / 16] / 64, MOST_ADDED); count; count--) {
+        Slab *slab = PyMem_RawMalloc(sizeof *slab + blocks_in_slab(size) * size);
+        if (!slab)
+            return;
+        slab->used = 0;
+        open_slab(slab, size);
+        slab_counts[size / 16]++;
+    }
+}
+
 /* Return a new block, or NULL if there is no memory. */
 static inline char *allocate_block(size_t size, unsigned *position)
 {
     if (size > SMALL_BYTES)
         return PyMem_RawMalloc(size);
+    if (!open_slabs[size / 16])
+        add_slabs(size);
     Slab *slab = open_slabs[size / 16];
-    if (!slab) {
-        if (!(slab = PyMem_RawMalloc(sizeof *slab + blocks_in_slab(size) * size)))
-            return NULL;
-        slab->used = 0;
-        open_slab(slab, size);
-    }
+    if (!slab)
+        return NULL;
     *position = (unsigned)__builtin_ctzll(~slab->used);
     slab->used |= (uint64_t)1 << *position;
     if (slab->used == UINT64_MAX >> (64 - blocks_in_slab(size)))
@@ -77,6 +91,7 @@ static inline void free_block(char *block, size_t size, unsigned position)
     if (!slab->used && (slab->next || open_slabs[size / 16] != slab)) { /* The only open slab stays for the next key. */
         close_slab(slab);
         PyMem_RawFree(slab);
+        slab_counts[size / 16]--;
     }
 }
 
