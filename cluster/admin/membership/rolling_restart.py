@@ -195,6 +195,8 @@ class RollingRestart:
             view = self._view = self._discover(restarting)
             reports = {node.node_id: read_report(view, node) for node in (*view.nodes, *view.failed_nodes)}
             found = self._processes(reports, restarting) or list(obstacles(list(reports.values())))
+            if view.failed_nodes and not found:  # The view is older than the reports, and lacks that node.
+                found = [Blocker(f"{view.failed_nodes[0].address} is marked as failed", is_transient=True)]
             behind = {} if found else switchover.wait_for_sync(self.context, dict(replica_pairs(view)))
         except NodeError as error:
             return [Blocker(str(error), is_transient=isinstance(error, ReplyError) and error.is_temporary)]

@@ -66,6 +66,11 @@ def moves(name: str) -> State:
     return on(name, address=Address("10.0.9.9", 7000))
 
 
+def after_nodes(state: State) -> State:
+    """Change the state after the next CLUSTER NODES."""
+    return lambda world: world.events.append((lambda _: world.cluster.trace[-1][1] == [b"CLUSTER", b"NODES"], [state]))
+
+
 def ends(command: str) -> State:
     """Let the operator's command have this result."""
     return lambda world: setattr(world, "result", command)
@@ -129,6 +134,12 @@ def ends(command: str) -> State:
         after("E RESTART", reports("B", silent_members=IDS["E"])),
         says=["B has no majority", "restart: B lacks a member"],
         sends="D RESTART; E RESTART",
+    ),
+    succeeds(
+        "a restarted node loses its flag FAIL between two requests",
+        RUN,
+        after("A RESTART", marks("BCDEF", "A", "fail"), after_nodes(marks("BCDEF", "A", ""))),
+        sends=ALL,
     ),
     fails("the command fails", RUN, ends("has failed"), says=["command for D has failed", HINT], sends="D RESTART"),
     fails("the command does nothing", RUN, ends(""), says=["restart: D has not restarted", HINT], sends="D RESTART"),
