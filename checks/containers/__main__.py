@@ -10,7 +10,7 @@ import time
 import traceback
 from typing import Final
 
-from checks.containers import clusters, commands, guide, limits, random_ports
+from checks.containers import clusters, commands, full_shard, guide, limits, random_ports
 from checks.containers.workspace import COMPOSE, docker, workspace
 from checks.images.engines import IMAGES, TAG, Docker, docker_answers
 from tests.support.fetch_servers import fetch
@@ -26,10 +26,13 @@ PARTS: Final = {
     "health": commands.health_check_on_any_port,
     "restrictions": limits.data_survives_under_restrictions,
     "memory": limits.save_under_a_memory_limit,
+    "full-shard": full_shard.full_shard_through_faults,
     "guide": guide.documented_commands,
     "compose-1": guide.files_load_in_version_1,
     "testcontainers": random_ports.two_clusters_under_testcontainers,
+    "later": random_ports.ports_listen_before_the_announcement,
     "cli": clusters.cli_through_published_ports,
+    "upgrade": clusters.upgrades_and_growth_of_the_guide,
     "six-node": clusters.six_nodes_through_faults,
     "six-node-password": clusters.six_nodes_with_a_password_through_faults,
     "durable": clusters.durable_shard_through_faults,

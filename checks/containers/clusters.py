@@ -15,6 +15,7 @@ from checks.containers.desktop import desktop
 from checks.containers.guide import make_secrets
 from checks.containers.workspace import COMPOSE_PROGRAM, DURABLE_SHARD, SIX_NODES, Container, Workspace, docker, output
 from checks.containers.writers import Writer
+from checks.kubernetes.terminal import blocks, patched
 from tests.support.machines import Machine
 from tests.support.waiting import eventually
 
@@ -23,6 +24,8 @@ _KEYS: Final = ("b", "c", "a")
 """One for each of three shards. The faults hit the master of the first."""
 _REPLICATION_LAG_S: Final = 1.0
 _WRITES_BETWEEN_FAULTS: Final = 100
+_COMPOSE_AS_DOCKER: Final = f'#!/bin/sh\nshift\n[ "$1" = build ] || exec {COMPOSE_PROGRAM} "$@"\n'
+"""Stands in for ``docker compose``. It builds nothing, because the image under test exists."""
 
 
 class Cluster:
@@ -49,6 +52,17 @@ class Cluster:
     def compose(self, *words: str) -> str:
         files = (f"--file={self.space.directory / self.file}", f"--file={self._override}")
         return output(COMPOSE_PROGRAM, f"--project-name={self.space.name}", *files, *words)
+
+    def type_block(self, block: str) -> None:
+        """Run commands of the guide on the host."""
+        (program := self.space.directory / "docker").write_text(_COMPOSE_AS_DOCKER)
+        program.chmod(0o755)
+        variables = {
+            "PATH": f"{program.parent}:{Path(_CLI).parent}:{os.environ['PATH']}",
+            "COMPOSE_FILE": f"{self.space.directory / self.file}:{self._override}",
+            "COMPOSE_PROJECT_NAME": self.space.name,
+        }
+        output(*self.host.command(["bash", "-ec", block]), cwd=self.space.directory, env=os.environ | variables)
 
     def on_host(self, *command: str) -> str:
         login = {"REDISCLI_AUTH": self.password} if self.password else {}
@@ -190,7 +204,7 @@ def _count_writes_through_faults(cluster: Cluster) -> Iterator[str]:
 
 @contextlib.contextmanager
 def _started(space: Workspace, file: str, ports: range, password: str | None = None) -> Iterator[Cluster]:
-    with desktop(space.published_ip, ports) as host:
+    with desktop(space.published_ip, range(ports.start, ports.stop + 2)) as host:  # For one further shard.
         cluster = Cluster(space, file, host, ports, password)
         cluster.up()
         eventually(cluster.has_converged)
@@ -212,6 +226,38 @@ def six_nodes_with_a_password_through_faults(space: Workspace) -> Iterator[str]:
 def durable_shard_through_faults(space: Workspace) -> Iterator[str]:
     with _started(space, DURABLE_SHARD, range(6380, 6383), make_secrets(space)) as cluster:
         yield from _count_writes_through_faults(cluster)
+
+
+def _type_under_writes(cluster: Cluster, name: str, block: str) -> str:
+    """Type commands that must replace every container, and lose no write."""
+    keys = _KEYS[: 1 if cluster.is_durable else None]
+    writers = [Writer(f"{{{key}}}{name}", cluster.ports, cluster.password) for key in keys]
+    former, began = {container.name for container in cluster.space.containers()}, time.monotonic()
+    with contextlib.ExitStack() as stack:
+        for writer in writers:
+            stack.enter_context(writer.running_on(cluster.host))
+        _wait_for_writes(writers, 2)
+        cluster.type_block(block)
+        _wait_for_writes(writers, 2)
+    assert former.isdisjoint(container.name for container in cluster.space.containers())
+    for writer in writers:
+        assert {number for _, number in writer.acknowledged} <= cluster.numbers_in(writer.key), "writes are lost"
+    return f"{name}: no writes for {max(writer.longest_outage_s(began) for writer in writers):.1f} s, 0 lost"
+
+
+def upgrades_and_growth_of_the_guide(space: Workspace) -> Iterator[str]:
+    with _started(space, DURABLE_SHARD, range(6380, 6383), make_secrets(space)) as cluster:
+        yield _type_under_writes(cluster, "durable", *blocks("Upgrade the shard"))
+    space.clear()
+    with _started(space, SIX_NODES, range(7000, 7006)) as cluster:
+        roles = [cluster.role(number)[0] for number in range(6)]
+        (upgrade,), (diff,), (grow,) = blocks("Upgrade them"), blocks("Add a shard", "diff"), blocks("Add a shard")
+        yield _type_under_writes(cluster, "upgrade", upgrade)
+        file = space.directory / SIX_NODES
+        file.write_text(patched(file.read_text(), space.adapted(diff)))
+        yield _type_under_writes(cluster, "growth", grow + upgrade)
+        assert [cluster.role(number)[0] for number in range(6)] == roles
+        assert "cluster_size:4" in cluster.cli(7007, "CLUSTER", "INFO").split()
 
 
 def cli_through_published_ports(space: Workspace) -> Iterator[str]:

@@ -20,6 +20,7 @@ _FORMS: Final = {
     (_FILE,): ("32000000", 999),
     ("redis-server", _FILE, "--maxmemory", "64000000"): ("64000000", 999),
     ("sh", "-c", f"cp {_FILE} /etc/copy.conf && exec redis-server /etc/copy.conf"): ("32000000", 0),
+    ("sh", "-c", "exec gosu redis redis-server"): ("0", 999),
     ("sh", "-c", f"exec docker-entrypoint.sh {_FILE}"): ("32000000", 999),
 }
 """For each command, the resulting maxmemory and the server's user."""
@@ -55,6 +56,8 @@ def official_commands(space: Workspace) -> Iterator[str]:
         server.stop()
     assert not server.inspect()["Config"].get("Healthcheck")
     assert space.run(REDIS, "redis-server", "--version").startswith("Redis server v=7.0.")
+    programs = ("redis-cli", "redis-benchmark", "redis-check-aof", "redis-check-rdb", "gosu")
+    space.run(REDIS, "ls", "--dereference", *(f"/usr/local/bin/{program}" for program in programs))
     yield f"{len(_FORMS)} forms of redis-server run, and stop with status 0"
 
 
@@ -76,16 +79,14 @@ def mounted_directory_of_root(space: Workspace) -> Iterator[str]:
 
 def cluster_made_by_redis_cli(space: Workspace) -> Iterator[str]:
     network, names = f"--network={space.network()}", ("one", "two", "three")
-    options = ("--cluster-enabled", "yes", "--appendonly", "yes", "--cluster-announce-ip")
-    nodes = [space.start(REDIS, *options, name, options=(network, f"--network-alias={name}")) for name in names]
-    for node in nodes:
-        node.wait_for_server()
+    late = 'sleep 3 && exec redis-server --cluster-enabled yes --appendonly yes --cluster-announce-ip "$0"'
+    nodes = [space.start(REDIS, "sh", "-c", late, name, options=(network, f"--network-alias={name}")) for name in names]
     addresses = [f"{name}:6379" for name in names]
     space.run(REDIS, "redis-cli", "--cluster", "create", *addresses, "--cluster-yes", options=(network,))
     for key in "abc":
         eventually(lambda key=key: nodes[0].cli("-c", "SET", key, "1") == "OK")  # type: ignore[misc]
     assert [node.cli("DBSIZE") for node in nodes] == ["1"] * 3
-    yield "redis-cli --cluster create joins nodes that announce their services' names"
+    yield "redis-cli --cluster create waits for nodes that start late, and announce their services' names"
 
 
 def sentinels_with_one_mounted_file(space: Workspace) -> Iterator[str]:
