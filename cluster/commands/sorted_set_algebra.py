@@ -7,14 +7,14 @@ smallest first.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import partial
-from itertools import islice, repeat, starmap
+from itertools import repeat, starmap
 from typing import Final
 
 from cluster import errors
-from cluster.commands.sorted_set_ranges import store_result
-from cluster.commands.sorted_sets import window_reply
+from cluster.commands.sorted_set_ranges import Scores, new_scores, put_score, store_result
+from cluster.commands.sorted_sets import scored_reply, window_reply
 from cluster.errors import CommandError
 from cluster.keyspace.access.collection import split_span
 from cluster.keyspace.access.sets import Set
@@ -22,9 +22,8 @@ from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.database import Database
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.strings import INT64_MAX
-from cluster.native.members import RANKED_TABLE, RankedTable, ranked
-from cluster.resp.encode import integer
-from cluster.resp.long_replies import BATCH, merged
+from cluster.resp.encode import bulk_array, integer
+from cluster.resp.long_replies import merged
 from cluster.sessions.arguments import parse_bounded, parse_double, parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
@@ -58,12 +57,6 @@ class Source:
             return members.score(member)
         return 1.0 if members.has(member) else None
 
-    def lacking(self, table: RankedTable) -> Iterator[tuple[bytes, float]]:
-        """Yield the items of a table whose members this input does not have."""
-        for member, score in table.items():
-            if self.score(member) is None:
-                yield member, score
-
 
 def _size(source: Source) -> int:
     return source.size
@@ -89,7 +82,7 @@ class Request:
         self._may_count = client.may_use_redis_8_8()
         self.counts = False
         """True for AGGREGATE COUNT of Redis 8.8: a sum in which all scores are 1."""
-        self.limit = 0
+        self._limit = 0
         self.with_scores = False
         index = count + 1
         while index < len(words):
@@ -112,7 +105,7 @@ class Request:
         elif option == b"AGGREGATE" and words and words[0].upper() == b"COUNT" and self._may_count:
             self._aggregate, self.counts = _SUM, True
         elif option == b"LIMIT" and words:
-            self.limit = parse_bounded(words[0], 0, INT64_MAX, b"ERR LIMIT can't be negative")
+            self._limit = parse_bounded(words[0], 0, INT64_MAX, b"ERR LIMIT can't be negative")
         else:
             raise CommandError(errors.SYNTAX)
         return 1
@@ -122,23 +115,20 @@ class Request:
             return _or_zero(total + score)
         return score if (score < total if self._aggregate == _MIN else score > total) else total
 
-    def union(self) -> RankedTable:
-        result = RANKED_TABLE()
+    def union(self) -> Scores:
+        result = new_scores(sum(map(_size, self._sources)))
         for source in sorted(self._sources, key=_size):
             for member, score in source.items():
                 weighted = source.weight if self.counts else _or_zero(score * source.weight)
                 total = result.get(member)
-                if total is not None:
-                    weighted = self._combined(total, weighted)
-                    if not total:
-                        result.discard(member)  # The table would not replace -0 by 0.
-                result.set(member, weighted)
+                put_score(result, member, weighted if total is None else self._combined(total, weighted))
         return result
 
-    def intersection(self) -> Iterator[tuple[bytes, float]]:
-        """Yield the common members with their scores."""
+    def intersection(self) -> Scores:
+        """Return the common members, or as many as LIMIT allows."""
         others = sorted(self._sources, key=_size)
         smallest = others.pop(0)
+        result = new_scores(smallest.size)
         for member, score in smallest.items():
             total = smallest.weight if self.counts else _or_zero(score * smallest.weight)
             for other in others:
@@ -147,27 +137,41 @@ class Request:
                     break
                 total = self._combined(total, other.weight if self.counts else found * other.weight)
             else:
-                yield member, total
+                put_score(result, member, total)
+                if len(result) == self._limit:
+                    break
+        return result
 
-    def difference(self) -> RankedTable:
-        result = ranked(self._sources[0].items())
-        for other in self._sources[1:]:
-            if other.size <= len(result):
+    def difference(self) -> Scores:
+        """Look each member of the first input up in the larger ones, then remove the members of the smaller ones."""
+        first, others = self._sources[0], self._sources[1:]
+        larger = [other for other in others if other.size >= first.size]
+        result = new_scores(first.size)
+        for member, score in first.items():
+            if all(other.score(member) is None for other in larger):
+                put_score(result, member, score)
+        for other in others:
+            if other.size < first.size and len(result):
                 for member, _score in other.items():
-                    result.discard(member)
-            else:
-                result = ranked(other.lacking(result))
+                    if isinstance(result, dict):
+                        result.pop(member, None)
+                    else:
+                        result.discard(member)
         return result
 
 
-def _reply(client: Session, request: Request, result: RankedTable) -> bytes:
-    if len(result) <= BATCH:
-        return window_reply(client, request.with_scores, result.window(0, len(result)))
-    windows = starmap(result.window, split_span(0, len(result), False))
-    return merged(map(partial(window_reply, client, request.with_scores), windows))
+def _reply(client: Session, request: Request, result: Scores) -> bytes:
+    if not isinstance(result, dict):
+        windows = starmap(result.window, split_span(0, len(result), False))
+        return merged(map(partial(window_reply, client, request.with_scores), windows))
+    members = sorted(result)
+    members.sort(key=result.__getitem__)
+    if not request.with_scores:
+        return bulk_array(members)
+    return scored_reply(client, members, [result[member] for member in members])
 
 
-def _store(client: Session, key: bytes, request: Request, result: RankedTable, event: bytes) -> bytes:
+def _store(client: Session, key: bytes, request: Request, result: Scores, event: bytes) -> bytes:
     """Store a union or an intersection. Replicas get the result of AGGREGATE COUNT, which older servers lack."""
     if request.counts:
         client.server.replication.note_command_of_redis_8_8(client)
@@ -194,13 +198,13 @@ def zunionstore(client: Session, argv: list[bytes]) -> bytes:
 @command("zinter")
 def zinter(client: Session, argv: list[bytes]) -> bytes:
     request = Request(client, b"zinter", argv[1:], [b"WEIGHTS", b"AGGREGATE", b"WITHSCORES"])
-    return _reply(client, request, ranked(request.intersection()))
+    return _reply(client, request, request.intersection())
 
 
 @command("zinterstore")
 def zinterstore(client: Session, argv: list[bytes]) -> bytes:
     request = Request(client, b"zinterstore", argv[2:], [b"WEIGHTS", b"AGGREGATE"])
-    return _store(client, argv[1], request, ranked(request.intersection()), b"zinterstore")
+    return _store(client, argv[1], request, request.intersection(), b"zinterstore")
 
 
 @command("zdiff")
@@ -217,5 +221,4 @@ def zdiffstore(client: Session, argv: list[bytes]) -> bytes:
 
 @command("zintercard")
 def zintercard(client: Session, argv: list[bytes]) -> bytes:
-    request = Request(client, b"zintercard", argv[1:], [b"LIMIT"])
-    return integer(sum(1 for _ in islice(request.intersection(), request.limit or None)))
+    return integer(len(Request(client, b"zintercard", argv[1:], [b"LIMIT"]).intersection()))

@@ -32,6 +32,7 @@ _BY_SCORE: Final = 2
 _BY_BYTES: Final = 3
 """The kinds of bounds. With ``_OPEN``, the options of the command choose the kind."""
 _PARENTHESIS: Final = 40
+_DICT_MEMBERS_MAX: Final = 4096
 
 
 class Range(ABC):
@@ -243,6 +244,21 @@ def zrevrangebylex(client: Session, argv: list[bytes]) -> bytes:
     return _range(client, argv, _BY_BYTES, descending=True)
 
 
+def new_scores(most: int) -> Scores:
+    """Return an empty result for up to ``most`` members. A dict is faster, and a native table is smaller."""
+    return RANKED_TABLE() if most > _DICT_MEMBERS_MAX else {}
+
+
+def put_score(scores: Scores, member: bytes, score: float) -> None:
+    """Add a member to a result, or replace its score."""
+    if isinstance(scores, dict):
+        scores[member] = score
+        return
+    if not score:
+        scores.discard(member)  # The table would not replace -0 by 0.
+    scores.set(member, score)
+
+
 def store_result(client: Session, key: bytes, scores: Scores, event: bytes, changes: int = 1) -> bytes:
     """Store the result of a ...STORE command at ``key``; an empty result deletes the key.
 
@@ -277,10 +293,10 @@ def zrangestore(client: Session, argv: list[bytes]) -> bytes:
     if client.db.keyspace.collects_effects and _depends_on_encoding(selection.range, source):
         ranks = (start, stop - 1) if start < stop else (1, 0)
         client.propagated_commands = [[b"ZRANGESTORE", argv[1], argv[2], b"%d" % ranks[0], b"%d" % ranks[1]]]
-    result = RANKED_TABLE()
+    result = new_scores(stop - start)
     for members, scores in source.windows(start, stop, False):
         for at, member in enumerate(members):
-            result.set(member, scores[at])
+            put_score(result, member, scores[at])
     return store_result(client, argv[1], result, b"zrangestore")
 
 

@@ -19,7 +19,7 @@ import sys
 from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator
-from itertools import chain, filterfalse, islice, repeat
+from itertools import chain, filterfalse, repeat
 from typing import ClassVar, Final, final
 
 from cluster.keyspace.digest import mix, xor
@@ -319,9 +319,12 @@ def _in_none_of(members: Distinct, others: list[Distinct]) -> Iterator[bytes]:
 
 def _set_unless_long(members: Iterator[bytes], most_integers: int) -> Iterable[bytes]:
     """Return few distinct members as a set, which orders integers, and many as an iterator."""
-    most = min(max(most_integers, _LISTED_MAX), 1 << 30)
-    head = list(islice(members, most + 1))
-    return SetValue.of(head, most_integers) if len(head) <= most else chain(head, members)
+    head: list[bytes] = []
+    for member in members:
+        head.append(member)
+        if len(head) > max(most_integers, _LISTED_MAX):
+            return chain(head, members)
+    return SetValue.of(head, most_integers)
 
 
 def stored_set(members: Iterable[bytes], most_integers: int) -> SetValue:

@@ -29,6 +29,7 @@ MINUS_TWO: Final = b":-2\r\n"
 EMPTY_BULK: Final = b"$0\r\n\r\n"
 EMPTY_ARRAY: Final = b"*0\r\n"
 
+_LONG_BYTES: Final = 1 << 20
 _SMALL_INTEGERS: Final = tuple(b":%d\r\n" % n for n in range(1024))
 
 # Final values, not imported names, because other compiled modules read them faster.
@@ -62,10 +63,12 @@ def array(parts: Sequence[bytes]) -> bytes:
 
 
 def _behind(header: bytes, parts: Sequence[bytes]) -> bytes:
-    """Join a header and encoded parts, which are copied only once."""
-    pieces = [header]
-    pieces.extend(parts)
-    return b"".join(pieces)
+    """Join a header and encoded parts."""
+    body = b"".join(parts)
+    if len(body) <= _LONG_BYTES:
+        return header + body
+    body = b""  # Otherwise a long reply would be in memory three times.
+    return b"".join([header, *parts])
 
 
 class Encoder:

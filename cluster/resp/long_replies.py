@@ -33,11 +33,12 @@ def batches(items: Iterable[_T]) -> Iterator[list[_T]]:
 def bulk_reply(texts: Iterable[bytes], kind: bytes = ARRAY) -> bytes:
     """Encode any number of bulk strings. For a map, each key is followed by its value."""
     if not isinstance(texts, list):
-        rest = iter(texts)
-        texts = list(islice(rest, BATCH))
-        if len(texts) == BATCH:
-            first, texts = bulk_array(texts), []
-            return merged(chain([first], map(bulk_array, batches(rest))), kind)
+        rest, texts = iter(texts), []
+        for text in rest:
+            texts.append(text)
+            if len(texts) == BATCH:
+                first, texts = bulk_array(texts), []
+                return merged(chain([first], map(bulk_array, batches(rest))), kind)
     elif len(texts) > BATCH:
         return merged(map(bulk_array, batches(texts)), kind)
     return bulk_array(texts) if kind == ARRAY else _header(kind, len(texts)) + bulk_strings(texts, 0, len(texts), 0)

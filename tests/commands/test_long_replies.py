@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from cluster.commands import sorted_runs
+from cluster.commands import sort, sorted_runs, sorted_set_ranges
 from cluster.keyspace import sets
 from cluster.resp.long_replies import BATCH
 from cluster.resp.replies import ReplyReader
@@ -54,6 +54,8 @@ def fill(client: HarnessClient, request: str, numbers: range) -> None:
 @pytest.fixture(autouse=True)
 def short_lists(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sorted_runs, "RUN", BATCH)
+    monkeypatch.setattr(sort, "RUN", BATCH)
+    monkeypatch.setattr(sorted_set_ranges, "_DICT_MEMBERS_MAX", BATCH)
     monkeypatch.setattr(sorted_runs, "_BLOCK", 16)
     monkeypatch.setattr(sets, "_LISTED_MAX", BATCH)
 

@@ -6,6 +6,7 @@ A list that outgrows its packed form stays unpacked. Otherwise a list near the l
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, starmap
 from typing import TYPE_CHECKING, Final, cast, final
 
 from cluster import errors
@@ -53,9 +54,9 @@ class List(Collection):
         return [] if self._value is None else self._value.slice(start, stop)
 
     def walk(self, start: int, stop: int, backwards: bool) -> Iterator[bytes]:
-        """Yield the same elements, or yield them in reverse, without listing all at once."""
-        for first, behind in split_span(start, stop, backwards):
-            yield from self.slice(first, behind)[:: -1 if backwards else 1]
+        """Iterate over the same elements in either direction, without listing all at once."""
+        slices = starmap(self.slice, split_span(start, stop, backwards))
+        return chain.from_iterable(map(reversed, slices) if backwards else slices)
 
     def pieces(self, start: int, stop: int) -> list[tuple[Node, int, int]]:
         """Return the same elements as parts of nodes, which ``bulk_strings`` encodes without unpacking them."""
