@@ -8,7 +8,7 @@ With ``appendfsync always``, all effects fed before a flush are on the disk afte
 exception is a member of a durable shard, which survives disk errors because its replies wait for other members. One
 fsync covers all commands of an event-loop iteration. After a short write, the written part is removed again, or the
 next write continues with the rest. After a failed fsync, pages may be lost although the next fsync succeeds. The server
-therefore refuses writes until a rewrite has replaced the file.
+therefore refuses writes until a rewrite has replaced the file, and each start writes the incr files again.
 
 The states are OFF, ON and WAIT_REWRITE. In WAIT_REWRITE the AOF was switched on at run time, and the first rewrite
 still writes the existing data. New commands go to a temporary file, which becomes part of the AOF together with that

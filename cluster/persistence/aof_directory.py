@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from cluster.errors import ConfigError
 from cluster.files.atomic_files import DATA_DIRECTORY_MODE, Replacement, sync_directory
@@ -28,6 +28,7 @@ from cluster.persistence.aof_manifest import (
 from cluster.settings import Settings
 
 Log = Callable[[str, str], None]
+_BLOCK_BYTES = 4 << 20
 
 
 class AofDirectory:
@@ -64,6 +65,23 @@ class AofDirectory:
         """Make the names in the directory durable, or report the failure."""
         try:
             sync_directory(self.path(""))
+        except OSError as failure:
+            self._on_failed_sync(failure.errno or errno.EIO)
+
+    def write_again(self, name: str) -> Iterator[int]:
+        """Overwrite a file with its own content and sync it, or report the failure. Yield 0 after each block.
+
+        If an fsync of an earlier process has failed, the kernel still shows pages that it will never write. A power
+        cut would turn them into a hole, and nothing behind it could be loaded. No call tells which pages these are.
+        """
+        try:
+            with MACHINE.files.open_file(self.path(name), "r+b") as file:
+                while block := file.read(_BLOCK_BYTES):
+                    file.seek(-len(block), os.SEEK_CUR)
+                    file.write(block)
+                    file.flush()
+                    MACHINE.files.sync_data(file.fileno())
+                    yield 0
         except OSError as failure:
             self._on_failed_sync(failure.errno or errno.EIO)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.checkers.syncs import log_paths
+from cluster.simulation.checkers.syncs import has_hole, log_paths
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
@@ -38,12 +38,28 @@ def test_a_file_that_is_cut_at_its_hole_has_all_that_was_synced_before() -> None
     world = world_after("servers 1; page-size node0 16; clients log; wait 200", appendfsync="always")
     (node,) = world.nodes
     perform(world, "fail-call node0 sync error; until node0 exit")
-    synced = node.disk.read(log_paths(node)[-1], is_synced=True)
+    file = node.disk.find(log_paths(node)[-1])
+    synced = file.synced_data
+    file.data += b"*1\r\n$4\r\nPING\r\n" * 3  # Later pages can reach the disk although earlier ones have failed.
+    node.disk.sync(file)
 
-    perform(world, "wait 600; writes off; wait 100; cut-power node0; heal")
+    perform(world, "writes off; cut-power node0; heal")
 
     assert node.has_logged("is damaged")
     assert node.disk.read(log_paths(node)[-1]) == synced
+
+
+@pytest.mark.parametrize(("appendfsync", "end"), [("always", "until node0 exit"), ("everysec", "wait 50; kill node0")])
+def test_restart_after_a_failed_fsync_leaves_no_hole_before_later_writes(appendfsync: str, end: str) -> None:
+    world = world_after("child-time 400; servers 1; page-size node0 16; clients log; wait 200", appendfsync=appendfsync)
+    (node,) = world.nodes
+    perform(world, f"fail-call node0 sync error; until node0 failed-call; {end}")
+    assert has_hole(node)
+
+    node.start_when_down()
+    perform(world, "wait 1500; writes off; wait 1500; cut-power node0; heal")
+
+    assert not node.has_logged("is damaged")
 
 
 def test_the_checker_notices_a_start_without_a_promised_write() -> None:

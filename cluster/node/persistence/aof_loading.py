@@ -94,6 +94,8 @@ class AofLoader:
         for index, file in enumerate(files):
             is_last = index == len(files) - 1
             started = clock.monotonic_s()
+            if file.kind is not FileKind.BASE:  # A base is named in the manifest only after a successful fsync.
+                yield from self._directory.write_again(file.name)
             yield from self._file(file.name, is_last=is_last)
             result = self.result
             if result is LoadResult.OK or (result is LoadResult.TRUNCATED and is_last):

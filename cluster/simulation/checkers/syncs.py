@@ -10,8 +10,7 @@
 - Unless ``appendfsync`` is ``no``, a healthy server syncs each write within FSYNC_MS.
 - Startup leaves no unterminated MULTI at the end of the AOF, because the next startup would drop all later writes.
 
-A failed fsync leaves a hole: pages that are in the page cache but not on disk. As in Redis, a later process cannot
-detect it.
+A failed fsync leaves a hole: pages that are in the page cache but not on disk. The next start must fill it.
 """
 
 from __future__ import annotations
@@ -94,7 +93,6 @@ class End(NamedTuple):
 class Watch:
     """The checker's state for one process."""
 
-    has_old_hole: bool = False
     checked: object = None
     """The facts about the append-only file at its last check."""
     unsynced: deque[End] = attrs.field(factory=deque)
@@ -118,7 +116,7 @@ class Syncs(Rule):
         """The position of the file at the reply to each item's latest write."""
 
     def before_start(self, node: Node) -> None:
-        self._watches[node] = Watch(has_hole(node), position_ms=self.world.now_ms)
+        self._watches[node] = Watch(position_ms=self.world.now_ms)
 
     def started(self, node: Node) -> None:
         if self._keeps_log(node) and not node.server.aof.failed_command and not has_hole(node):
@@ -184,8 +182,6 @@ class Syncs(Rule):
 
     def _require_synced(self, node: Node, claim: str, last_bytes: int | None = None) -> None:
         """Fail unless a power cut leaves the manifest and its files. Of the last file it must leave so many bytes."""
-        if self._watches[node].has_old_hole and has_hole(node):
-            return
         if log_paths(node, is_synced=True) != (paths := log_paths(node)):
             self.world.fail(f"{node} {claim}, but a power cut can bring back an older manifest")
         for path in paths:
