@@ -175,11 +175,6 @@ def _for_any_server(client: Session, request: list[bytes], value: object) -> lis
 
 
 _UNSUPPORTED: Final = b"ERR Bad data format: Hashslot does not support"
-_ADVICE: Final = (
-    "The sender may still have the damaged value. "
-    "A redis-server that uses it can end with ASSERTION FAILED or Guru Meditation."
-)
-"""Quotes Redis's crash reports, so that a search of a mixed cluster's logs finds their cause."""
 
 
 def _restored(client: Session, key: bytes, payload: bytes) -> object:
@@ -203,7 +198,7 @@ def _restored(client: Session, key: bytes, payload: bytes) -> object:
         raise CommandError(text) from damage
     if repairs:
         name = key.decode("utf-8", "backslashreplace")
-        client.server.log.warning(f"RESTORE of '{name}': repaired {'. Repaired '.join(repairs)}. {_ADVICE}")
+        client.server.log.warning(f"RESTORE of '{name}': repaired {'. Repaired '.join(repairs)}.")
     return value
 
 

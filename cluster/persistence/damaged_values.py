@@ -120,7 +120,7 @@ def _scores(cursor: Cursor, pairs: dict[bytes, bytes]) -> dict[bytes, float]:
     for member, text in pairs.items():
         score = parse_double(text)
         if score is None or math.isnan(score):
-            cursor.repair(NO_NUMBER)
+            cursor.forgive("Zset with an invalid score", NO_NUMBER)
             score = 0.0
         scores[member] = score
     return scores

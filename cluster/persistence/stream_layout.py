@@ -318,7 +318,7 @@ def _read_consumer(cursor: Cursor, version: int, group: Group, unowned: dict[byt
                 raise cursor.error("Consumer entry not found in group global PEL")
             if pending.owner == name:
                 raise cursor.error("Duplicated consumer PEL entry  loading a stream consumer group")
-            cursor.repair(TWO_CONSUMERS)
+            cursor.forgive("Pending stream entry with two consumers", TWO_CONSUMERS)
             group.consumers[pending.owner].pending.remove(pending.entry_id)
         pending.owner = name
         entries.append(pending)

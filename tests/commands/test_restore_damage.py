@@ -44,7 +44,7 @@ def shared() -> Iterator[OurNode]:
 
 @pytest.fixture
 def node(shared: OurNode) -> OurNode:
-    """Provide a node without keys that sanitizes the payloads of all clients."""
+    """Provide a node without keys that trusts the payloads of all clients."""
     shared.call("FLUSHALL")
     shared.call("CONFIG", "SET", "sanitize-dump-payload", "no")
     shared.call("ACL", "SETUSER", "default", "sanitize-payload")
@@ -74,8 +74,7 @@ def test_damage_inside_a_trusted_payload_is_repaired(node: OurNode) -> None:
 def test_a_stream_without_a_readable_entry_is_empty(node: OurNode) -> None:
     assert node.call("RESTORE", "k", 0, UNREADABLE_STREAM) == b"OK"
     assert node.call("XLEN", "k") == 0
-    [line] = [line for line in node.log_text().splitlines() if "stream with a wrong length" in line]
-    assert line.endswith("can end with ASSERTION FAILED or Guru Meditation.")
+    assert "stream with a wrong length" in node.log_text()
 
 
 @pytest.mark.slow
@@ -102,3 +101,13 @@ def test_a_set_whose_header_counts_no_members_is_refused(client: HarnessClient) 
     body = b"\x14\x0a" + b"\x0a\0\0\0\0\0" + b"\x81m\x02\xff" + b"\x0b\0"
     payload = body + checksum(body).to_bytes(8, "little")
     assert client.ask("RESTORE", "k", 0, payload) == b"-ERR Bad data format\r\n"
+
+
+@pytest.mark.parametrize("damaged", [TWICE, WRONG_LENGTH, UNREADABLE_STREAM], ids=["duplicate", "list", "stream"])
+def test_restore_refuses_a_corrupt_payload_by_default_and_keeps_the_key(client: HarnessClient, damaged: bytes) -> None:
+    body = damaged[:-8]
+    client.ask("SET", "k", "old")
+
+    reply = client.ask("RESTORE", "k", 0, body + checksum(body).to_bytes(8, "little"), "REPLACE")
+
+    assert (reply, client.ask("GET", "k")) == (b"-ERR Bad data format\r\n", b"$3\r\nold\r\n")

@@ -99,7 +99,7 @@ def test_every_name_and_every_default_is_the_same(in_directory: Path) -> None:
 
     config = Config.load(parse_command_line(["redis-server", *words]))
 
-    assert dict(config.get([b"*"])) == theirs
+    assert dict(config.get([b"*"])) == theirs | {b"sanitize-dump-payload": b"clients"}
     assert dict(config.get([name.encode() for name in hidden])) == theirs_hidden
 
 

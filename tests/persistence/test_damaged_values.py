@@ -208,17 +208,17 @@ def test_a_damaged_node_is_repaired_wherever_the_pieces_of_its_list_end(place: i
     assert warnings == [f"RDB: repaired {rdb_values.LOST_ENTRIES}. Keys: 1 ('k')"]
 
 
-FOUND_BY_NO_CHECK = {"stream length", "stream last id", "stream order", "zset score", "zset ziplist score"}
+REPAIRED_WITHOUT_A_LOSS = {"stream length", "stream last id", "stream order"}
 
 
 @pytest.mark.parametrize("name", DAMAGED)
-def test_sanitize_dump_payload_refuses_what_deep_checks_find(name: str) -> None:
+def test_sanitize_dump_payload_refuses_every_repair_that_changes_data(name: str) -> None:
     code, body, _what, _expected = DAMAGED[name]
-    if name in FOUND_BY_NO_CHECK:
+    if name in REPAIRED_WITHOUT_A_LOSS:
         load(entry(code, body), accepts_damage=False)
     else:
         complaint = parse_error(rdb(entry(code, body)), LoadPolicy(accepts_damage=False))
-        assert "integrity check failed" in complaint or "dup" in complaint.lower()
+        assert any(text in complaint.lower() for text in ("integrity check failed", "dup", "invalid score"))
 
 
 def test_a_value_of_which_nothing_can_be_read_is_named_twice() -> None:
