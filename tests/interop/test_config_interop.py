@@ -54,6 +54,7 @@ def reference(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RawConnectio
     """Provide one real server for requests that do not depend on each other."""
     directory = tmp_path_factory.mktemp("reference")
     with bare_server(directory, "--enable-protected-configs", "yes", "--save", "") as connection:
+        connection.call("CONFIG", "SET", "sanitize-dump-payload", "clients")  # Our default.
         yield connection
 
 
