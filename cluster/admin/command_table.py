@@ -17,7 +17,7 @@ CERTIFICATE_DAYS = 14
 LOCAL_HOSTS = ("127.0.0.1", "localhost")
 _CONTACT = "<host:port> or <host> <port>"
 TLS_VALUES = {
-    "--sni": ("HOST", "server name to ask for (default: the host name)"),
+    "--sni": ("HOST", "server name to ask for and expect (default: the host name)"),
     "--cacert": ("FILE", "CA certificate used to verify the nodes"),
     "--cacertdir": ("DIR", "directory of CA certificates (default: the system's)"),
     "--cert": ("FILE", "client certificate"),

@@ -3,8 +3,8 @@
 Turns the options of the command line into a context of Python's ``ssl``, and encrypts connected sockets. Only imported
 with ``--tls``, because ``ssl`` takes longer to import than the rest of the CLI.
 
-The node's certificate is verified, unless ``insecure`` is set. As in redis-cli, the names in it are not compared with
-the node's address. The server name is ``sni``, or else the node's host name.
+The node's certificate is verified, unless ``insecure`` is set. The system's authorities sign for anyone, so with them
+the certificate must also have the node's name. With another authority, its signature is enough, as in redis-cli.
 
 Based on cliSecureConnection in cli_common.c.
 """
@@ -13,12 +13,16 @@ from __future__ import annotations
 
 import argparse
 import functools
+import os
 import socket
 import ssl
+from collections.abc import Iterable
 
 import attrs
 
+from cluster.admin.address import Address
 from cluster.admin.errors import TlsError
+from cluster.admin.nodes.node_table import NodeRow
 from cluster.net.hosts import as_server_name
 from cluster.node.tls.ciphersuites import choose_ciphersuites
 
@@ -35,23 +39,43 @@ class TlsOptions:
     tls_ciphers: str | None = None
     tls_ciphersuites: str | None = None
     insecure: bool = False
+    _names: dict[Address, str] = attrs.field(factory=dict, eq=False)
+    """The host names of the nodes, in the order in which the CLI has learnt them."""
 
     @classmethod
     def of(cls, arguments: argparse.Namespace) -> TlsOptions:
         """Return the options that a command line has."""
         return cls(**{name: getattr(arguments, name) for name in attrs.fields_dict(cls) if hasattr(arguments, name)})
 
-    def server_name(self, host: str) -> str | None:
-        return (as_server_name(host) or None) if self.sni is None else self.sni
+    @property
+    def checks_names(self) -> bool:
+        """True if certificates are verified with the system's authorities, even if an option names their path."""
+        system = ssl.get_default_verify_paths()
+        public = {os.path.realpath(path) for path in (system.cafile, system.capath) if path}
+        given = {os.path.realpath(path) for path in (self.cacert, self.cacertdir) if path}
+        return not self.insecure and (not given or not given.isdisjoint(public))
 
-    def secure(self, sock: socket.socket, host: str = "") -> ssl.SSLSocket:
+    def note_hostnames(self, rows: Iterable[NodeRow]) -> None:
+        """Remember the host names that a verified node reports."""
+        self._names.update({row.address: row.announced_hostname for row in rows if row.announced_hostname})
+
+    def server_name(self, address: Address) -> str | None:
+        """Return the name to ask for. A node that has only an IP address must prove the first known name."""
+        if self.sni is not None:
+            return self.sni
+        if name := as_server_name(address.host):
+            self._names[address] = name
+            return name
+        return self._names.get(address, next(iter(self._names.values()), address.host)) if self.checks_names else None
+
+    def secure(self, sock: socket.socket, address: Address) -> ssl.SSLSocket:
         """Negotiate TLS on a connected socket.
 
         Raises TlsError for an option that cannot be used, and OSError if the node refuses or is not trusted.
         """
         context = make_context(self)
         try:
-            return context.wrap_socket(sock, server_hostname=self.server_name(host))
+            return context.wrap_socket(sock, server_hostname=self.server_name(address))
         except OSError:  # An untrusted certificate is a ValueError, too.
             raise
         except ValueError:
@@ -62,7 +86,7 @@ class TlsOptions:
 def make_context(options: TlsOptions) -> ssl.SSLContext:
     """Return the context for all connections. Raises TlsError for an option that cannot be used."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
+    context.check_hostname = options.checks_names
     if options.insecure:
         context.verify_mode = ssl.CERT_NONE
     if options.cacert or options.cacertdir:

@@ -16,7 +16,8 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, call, connect
 from cluster.admin.errors import CannotConnect, TlsError
-from cluster.admin.tls import TlsOptions
+from cluster.admin.nodes.node_table import parse_nodes
+from cluster.admin.tls import TlsOptions, make_context
 from tests.support.certificates import shared_certificates
 
 CERT, KEY, AUTHORITY = "<cert>", "<key>", "<authority>"
@@ -92,7 +93,7 @@ def test_a_node_without_tls() -> None:
 @pytest.mark.parametrize("suite", ["TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256"])
 def test_the_cipher_suite_of_tls_1_3_can_be_chosen(node: Address, suite: str) -> None:
     options = tls_options(cacert=AUTHORITY, tls_ciphersuites=suite)
-    with options.secure(socket.create_connection((node.host, node.port))) as secured:
+    with options.secure(socket.create_connection((node.host, node.port)), node) as secured:
         assert secured.cipher() == (suite, "TLSv1.3", 128 if "128" in suite else 256)
 
 
@@ -123,3 +124,36 @@ def test_a_certificate_and_its_key_can_be_one_file(node: Address, tmp_path: Path
     both.write_text(shared_certificates().certificate.read_text() + shared_certificates().key.read_text())
 
     connect(node, credentials(insecure=True, cert=str(both))).close()
+
+
+@pytest.fixture
+def _public_authority(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Make the authority of the node's certificate, which names localhost and 127.0.0.1, that of the system."""
+    monkeypatch.setenv("SSL_CERT_FILE", str(shared_certificates().ca))
+    make_context.cache_clear()
+    yield
+    make_context.cache_clear()
+
+
+@pytest.mark.ci
+@pytest.mark.usefixtures("_public_authority")
+@pytest.mark.parametrize("options", [{}, {"cacert": AUTHORITY}])
+def test_host_name_of_a_public_certificate_is_checked(node: Address, options: dict[str, str]) -> None:
+    connect(node, credentials(**options)).close()
+    connect(Address("localhost", node.port), credentials(**options)).close()
+
+    with socket.create_connection((node.host, node.port)) as sock, pytest.raises(ssl.SSLError, match="mismatch"):
+        tls_options(**options).secure(sock, Address("redis.example.org", node.port))
+    with pytest.raises(CannotConnect) as failed:
+        connect(node, credentials(sni="redis.example.org", **options))
+    assert "Give its name with --sni" in failed.value.hint
+
+
+def test_node_that_is_announced_by_ip_must_prove_its_hostname_or_the_name_of_the_contact() -> None:
+    options, unnamed, named = TlsOptions(), Address("10.0.0.2", 7000), Address("10.0.0.3", 7000)
+    assert options.server_name(unnamed) == "10.0.0.2"
+
+    assert options.server_name(Address("redis.example.org", 7000)) == "redis.example.org"
+    options.note_hostnames(parse_nodes(f"{'a' * 40} {named}@17000,three.example.org myself,master - 0 0 1 connected\n"))
+
+    assert (options.server_name(unnamed), options.server_name(named)) == ("redis.example.org", "three.example.org")

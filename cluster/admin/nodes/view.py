@@ -168,6 +168,8 @@ def load_view(context: Context, contact: Address) -> ClusterView:
     link = context.connect(contact)
     require_cluster_mode(link)
     rows = read_nodes(link)
+    if context.credentials.tls is not None:
+        context.credentials.tls.note_hostnames(rows)
     first = ClusterNode.from_row(link, next(row for row in rows if row.is_myself))
     require_open_files(len(rows))
     view, loaded_ids = ClusterView([first]), {first.node_id}

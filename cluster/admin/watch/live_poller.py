@@ -116,7 +116,7 @@ class Poller:
             return await asyncio.open_connection(address.host, address.port)
 
         return await asyncio.open_connection(
-            address.host, address.port, ssl=make_context(tls), server_hostname=tls.server_name(address.host) or ""
+            address.host, address.port, ssl=make_context(tls), server_hostname=tls.server_name(address) or ""
         )
 
     async def _ask_node(self, address: Address) -> Answer:
@@ -147,6 +147,8 @@ class Poller:
                 return await self._with_jobs(address, Answer(info, at_ms))
             replies = await self._call(address, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
             answer = Answer.parse([_text(one) for one in (reply, *replies)], at_ms)
+            if self.credentials.tls is not None:
+                self.credentials.tls.note_hostnames(answer.rows)
             if may_be_published(address, answer.rows):
                 (client_info,) = await self._call(address, ("CLIENT", "INFO"))
                 answer = attrs.evolve(answer, rows=tuple(as_published(answer.rows, client_info)))
