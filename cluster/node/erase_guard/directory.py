@@ -7,8 +7,8 @@ A snapshot is named ``<name>.part`` until it is complete. Its *note*, the file `
 the verdict survives a restart. Without a note, the snapshot counts as unchecked. The note of an alarm stays when the
 node deletes the snapshot, because only an operator may end an alarm.
 
-The regular data files have priority for disk space. :func:`next_to_delete` enforces that and the other limits. No limit
-of age or number applies to an alarm, because its file is the only copy of acknowledged writes.
+The regular data files have priority for disk space. :func:`next_to_delete` enforces that and the other limits. Limits
+of age and number apply only to quiet files, because any other may be the only copy of acknowledged writes.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from cluster.machine import MACHINE
 from cluster.recovery.lost_writes_file import PREFIX
 from cluster.recovery.safety_snapshots import NAME, NOTE_SUFFIX, SafetySnapshot, State, from_description
 
-FILES_MAX: Final = 10
+NOTES_MAX: Final = 10
+"""The number of alarms without a file that a node remembers."""
 QUIET_FILES_MAX: Final = 2
-AGE_S_MAX: Final = 30 * 86_400
 QUIET_AGE_S_MAX: Final = 7 * 86_400
 """The age limit for quiet safety snapshots. They can still have newer values than the cluster."""
 MARGIN_BYTES: Final = 4 << 20
@@ -93,11 +93,11 @@ def next_to_delete(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> 
     files = [file for file in files if not file.needs_acknowledgement]
     if not files:
         return None
-    for file in files:
-        if _age_s(file, unix_s) > (QUIET_AGE_S_MAX if _is_quiet(file) else AGE_S_MAX):
-            return file, "it has reached its maximum age"
-    if len(files) > FILES_MAX or sum(map(_is_quiet, files)) > QUIET_FILES_MAX:
-        return files[0], "there are too many such files"
+    quiet = [file for file in files if _is_quiet(file)]
+    if quiet and _age_s(quiet[0], unix_s) > QUIET_AGE_S_MAX:
+        return quiet[0], "it has reached its maximum age"
+    if len(quiet) > QUIET_FILES_MAX:
+        return quiet[0], "there are too many such files"
     if room.free_bytes < room.needed_bytes + MARGIN_BYTES:
         return files[0], "the disk is low on space"
     all_but_most_important = files[:-1]

@@ -8,8 +8,6 @@ from pathlib import Path
 import pytest
 
 from cluster.node.erase_guard.directory import (
-    AGE_S_MAX,
-    FILES_MAX,
     MARGIN_BYTES,
     QUIET_AGE_S_MAX,
     QUIET_FILES_MAX,
@@ -24,6 +22,7 @@ from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
 
 NOW_S = 1_800_000_000
 PLENTY = 1 << 40
+YEAR_S = 365 * 86_400
 
 
 def file(age_s: int, state: State = State.UNVERIFIED, size_bytes: int = 1000) -> SafetySnapshot:
@@ -35,24 +34,29 @@ def next_to_go(files: list[SafetySnapshot], free_bytes: int = PLENTY, next_bytes
     return found and found[0]
 
 
-@pytest.mark.parametrize(("state", "age_s"), [(State.UNVERIFIED, AGE_S_MAX), (State.QUIET, QUIET_AGE_S_MAX)])
-def test_a_file_goes_at_its_age(state: State, age_s: int) -> None:
-    assert next_to_go([file(age_s, state)]) is None
-    assert next_to_go([file(0, State.QUIET), file(age_s + 1, state)]) == file(age_s + 1, state)
+def test_a_quiet_file_goes_at_its_age() -> None:
+    old = file(QUIET_AGE_S_MAX + 1, State.QUIET)
+
+    assert next_to_go([file(QUIET_AGE_S_MAX, State.QUIET)]) is None
+    assert next_to_go([file(0, State.QUIET), old]) == old
+
+
+@pytest.mark.parametrize("state", [State.UNVERIFIED, State.UNCHECKED])
+def test_unverified_safety_snapshot_has_no_limit_of_age_or_number(state: State) -> None:
+    assert next_to_go([file(YEAR_S + number, state) for number in range(100)]) is None
 
 
 def test_alarm_outlasts_every_limit_until_the_disk_is_full() -> None:
-    alarms = [file(AGE_S_MAX + 1 + number, State.MISSING, MARGIN_BYTES + number) for number in range(FILES_MAX + 1)]
+    alarms = [file(YEAR_S + number, State.MISSING, MARGIN_BYTES + number) for number in range(11)]
 
     assert next_to_go(alarms, MARGIN_BYTES, next_bytes=PLENTY) is None
     assert next_to_go(alarms, MARGIN_BYTES - 1) == alarms[0]
 
 
 def test_many_small_files_do_not_displace_an_older_full_one() -> None:
-    files = [file(100, size_bytes=1_000_000), *(file(age_s) for age_s in range(FILES_MAX - 1))]
+    files = [file(100, size_bytes=1_000_000), file(50, size_bytes=10), file(0)]
 
-    assert next_to_go(files) is None
-    assert next_to_go([*files, file(50, size_bytes=10)]) == file(50, size_bytes=10)
+    assert next_to_go(files, next_bytes=PLENTY) == file(50, size_bytes=10)
 
 
 def test_the_oldest_quiet_file_goes_first() -> None:
