@@ -116,6 +116,8 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
 
 def require_same_persistence(context: Context, master: ClusterNode, successor: ClusterNode) -> None:
     """Raise Refused if a member of the cluster that is to replace ``master`` saves less than that node."""
+    if rules_of(master).is_durable:  # The shard imposes the strongest persistence on all members.
+        return
     before, after = _settings_to_compare(context, master, successor)
     known = [name for name in ("appendonly", "appendfsync", "save") if name in before and name in after]
     if weaker := [name for name in known if _SAFETY[name](after) < _SAFETY[name](before)]:
@@ -128,7 +130,10 @@ def require_same_persistence(context: Context, master: ClusterNode, successor: C
 
 def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
     """Return a description of each directive with which ``new`` loses data or results. Warn of other differences."""
-    before, after = _settings_to_compare(context, old, new)
+    try:
+        before, after = _settings_to_compare(context, old, new)
+    except Refused:
+        return {"": f"may have weaker settings than {old.address}, because one of them refuses CONFIG GET"}
     differing = [
         setting.name
         for setting in SETTINGS
@@ -209,27 +214,22 @@ def _lost_indexes(context: Context, pair: Pair, unproven: list[ClusterNode]) -> 
 
 
 def _settings_to_compare(context: Context, old: ClusterNode, new: ClusterNode) -> tuple[Settings, Settings]:
-    """Return the settings that both nodes have in the shard of ``old``. A durable one imposes its append-only file."""
-    before, after = _settings_of(context, old), _settings_of(context, new)
-    imposed = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite") if rules_of(old).is_durable else ()
-    return before, {**after, **{name: before[name] for name in imposed if name in before}}
+    """Return the settings that both nodes have in the shard of ``old``. A durable one imposes its append-only file.
 
-
-def _settings_of(context: Context, node: ClusterNode) -> Settings:
-    """Return the node's settings. If it refuses CONFIG, warn and return those that INFO shows."""
+    Raises Refused if a node refuses CONFIG.
+    """
     try:
-        return read_settings(node.link)
+        before, after = (context.read_with_retries(read_settings, node.link) for node in (old, new))
     except ReplyError as error:
         if error.is_temporary:
             raise
-        context.console.warn(f"   [WARNING] {node.address}: most of its settings are not compared: {error.reason}")
-    info = read_info(node.link)
-    shown = {
-        "appendonly": {"0": "no", "1": "yes"}.get(info.get("aof_enabled", "")),
-        "maxmemory": info.get("maxmemory"),
-        "maxmemory-policy": info.get("maxmemory_policy"),
-    }
-    return {name: value for name, value in shown.items() if value is not None}
+        raise Refused(
+            f"[ERR] {new.address} may save less than {old.address}, because {error.address} refuses CONFIG GET: "
+            f"{error.reason}. Nothing was changed.",
+            hint="Log in as a user with +config|get, and remove any rename-command of CONFIG.",
+        ) from None
+    imposed = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite") if rules_of(old).is_durable else ()
+    return before, {**after, **{name: before[name] for name in imposed if name in before}}
 
 
 def _lost_at_restart(old: ClusterNode, new: ClusterNode) -> Iterator[str]:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import attrs
 import pytest
 
+from cluster.admin.connection import ErrorReply
 from cluster.admin.errors import Aborted, NodeError, Refused
 from cluster.admin.membership.switchover import spread, switch_over
 from cluster.admin.nodes.view import load_view
@@ -172,5 +173,16 @@ def test_spread_respects_priorities_and_names_a_needed_replica_that_is_not_in_sy
 def test_switchover_refuses_a_named_replica_with_weaker_persistence(site: Site) -> None:
     site.settings[4] = {b"appendonly": b"no"}
     with pytest.raises(Refused, match="weaker persistence"):
+        site.switch_over(4)
+    assert site.masters == [0, 1, 2]
+
+
+@pytest.mark.parametrize("refusing", [0, 4])
+def test_switchover_refuses_if_a_node_refuses_config(
+    site: Site, monkeypatch: pytest.MonkeyPatch, refusing: int
+) -> None:
+    node = site.cluster.nodes[refusing]
+    monkeypatch.setattr(ModelNode, "do_config", lambda asked, _: ErrorReply("NOPERM") if asked is node else [])
+    with pytest.raises(Refused, match=f"{node.address} refuses CONFIG GET"):
         site.switch_over(4)
     assert site.masters == [0, 1, 2]
