@@ -404,6 +404,7 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
         case [b"hard"]:
             hard = True
         case [b"pubsub"]:
+            carry_out(client, operations.note_removal)
             _end_subscriptions(client)
             return OK
         case [_]:
@@ -425,7 +426,6 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
 
 def _end_subscriptions(client: Session) -> None:
     """Disconnect the subscribers of a node that has left its cluster, so that they subscribe where messages arrive."""
-    cluster_state(client).has_left_cluster = True
     for session in list(client.server.sessions.by_id.values()):
         if session.client_type() == "pubsub":
             client.server.sessions.close(session, after_reply=session is client)

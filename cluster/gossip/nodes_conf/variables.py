@@ -49,6 +49,7 @@ VARIABLES: Final = (
     Variable("outdatedSlots", "stale_keys.outdated", _SLOTS),
     Variable("movedSlots", "migrations.departed", _SLOTS),
     Variable("foreignData", "has_foreign_data", _FLAG),
+    Variable("leftCluster", "has_left_cluster", _FLAG),
     Variable("invited", "invited", _WORDS),
     Variable("stoppedReplicas", "restart.stopped_replicas", _WORDS),
     Variable("inStepFiles", "restart.in_sync_files", _WORDS),
