@@ -155,7 +155,9 @@ def hello(client: Session, argv: list[bytes]) -> bytes | None:
     except CommandError:
         # The handler may not have reached AUTH, or that word may be mistyped. So only a final name stays visible.
         end = len(argv) - (len(argv) > 3 and argv[-2].lower() == b"setname" and argv[-3].lower() != b"auth")
-        client.redact(argv, *(at for at in range(2, end) if argv[at].lower() not in (b"auth", b"setname")))
+        shown = (b"auth", b"setname")
+        first = 2 if argv[1:2] in ([b"2"], [b"3"]) else 1
+        client.redact(argv, *(at for at in range(first, end) if argv[at].lower() not in shown))
         raise
 
 

@@ -89,6 +89,8 @@ def test_publish_of_a_sentinel_hello_needs_the_permission_for_replicaof(
         "COMMAND GETKEYS MIGRATE host 1 key 0 0 AUTH {}",
         "COMMAND GETKEYSANDFLAGS ACL SETUSER name >{}",
         "HELLO 2 AUHT default {}",
+        "HELLO {}",
+        "HELLO {} SETNAME me",
         "MIGRATE host 1 key 0 0 AUHT {}",
         "MIGRATE host 1 key 0 0 AUTH user {}",
         "MIGRATE host 1 key 0 AUTH {}",
