@@ -46,6 +46,16 @@ def test_each_job_has_its_period(bench: ServerHarness) -> None:
     assert runs.count("often") == 30 and runs.count("seldom") == 3
 
 
+def test_idle_server_runs_the_jobs_of_each_second_also_after_a_late_round(bench: ServerHarness) -> None:
+    """One of them sends a replica's ACK, for which CONFIG SET durable-writes waits less than two seconds."""
+    runs: list[int] = []
+    cron = _with_jobs(bench, (1000, lambda: runs.append(bench.server.event_loop.now_ms)))
+    bench.server.event_loop.is_idle = True
+    for now_ms in 100_100, 101_000, 102_020, 103_000:
+        cron.run_due(now_ms)
+    assert runs == [100_100, 101_000, 102_020, 103_000]
+
+
 @pytest.mark.usefixtures("exceptions_in_bench")
 def test_a_job_that_raises_is_counted_and_the_others_run(bench: ServerHarness) -> None:
     runs: list[int] = []
