@@ -7,8 +7,8 @@ Only the record's witness, a node that once had the line, makes that update. So 
 D, which never had the line, the user is not deleted. Records from version 0.2 have no witness and are kept too.
 
 ``requirepass`` counts as the line of ``default``. An edit keeps the record's version counter, so any command overrides
-it. After a command, a differing line may be outdated instead of edited. So edits count again only once all nodes have
-started with a line that equals the command's result.
+it. After a command, a differing line may be outdated instead of edited. So until all nodes have started with the
+command's result, a line wins only if each node knows that its own is newer than the command (earlier_lines.py).
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from typing import Final, NamedTuple
 from cluster.acl.access import DEFAULT_NAME
 from cluster.sharing.records import ADOPTED, PROPOSED, SharedRecord, new_record
 
+EDITED: Final = b"local:"
+"""A report has a name a second time, after this prefix, if its line was edited after a command."""
 _MARK: Final = re.compile(r"=(\d{9}):(\w+)")
 """The part of a version's origin that names the witness. Its number makes a later mark the greater version."""
 _CONFIRMED: Final = "~"
@@ -57,7 +59,7 @@ def followed(name: bytes, record: SharedRecord, configured: ConfiguredLines) -> 
     verdicts = configured.verdicts(name)
     if witness != configured.my_id or verdicts is None:
         return None
-    if _overrides_lines(record):
+    if _overrides_lines(record) and len(configured.verdicts(EDITED + name) or ()) < len(configured.reports):
         confirmed = new_record(generation, counter, origin.replace("=", f"{_CONFIRMED}=", 1), record.value)
         return confirmed if sum(verdicts) == len(configured.reports) else None
     if any(verdicts):

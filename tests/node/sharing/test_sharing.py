@@ -418,7 +418,7 @@ def test_the_log_names_a_configured_user_that_is_ignored(token: str) -> None:
         replica.directives |= settings
         until_started(replica)
         assert ask(replica, ["AUTH", "old"]) == b"OK"
-        return [line for line in replica.log if "This node ignores what requirepass" in line]
+        return [line for line in replica.log if "has changed or deleted these shared users" in line]
 
     assert not warnings_after_restart()
     (warning,) = warnings_after_restart(requirepass="edited")

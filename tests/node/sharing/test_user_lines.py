@@ -148,6 +148,30 @@ def test_requirepass_follows_an_edit_of_all_files_with_shared_users() -> None:
     assert accepted() == [[b"old"]] * 2
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("name", ["former", "made"])
+def test_password_that_is_edited_in_all_files_after_a_command_takes_effect(name: str) -> None:
+    world = start(replicas=1)
+    nodes = world.nodes
+
+    def accepted() -> set[str]:
+        words = "one", "two", "three", "four"
+        return {word for word in words for node in nodes if ask(node, ["AUTH", name, word]) == b"OK"}
+
+    for password in ("one", "two", "three"):
+        do(nodes[0], "ACL", "SETUSER", name, "reset", "on", f">{password}", "~*", "+@all")
+        world.run(1100)
+
+    for outdated in ("one", "two"):  # The second is what a CONFIG REWRITE between the commands leaves.
+        restart(nodes, f"{name} reset on >{outdated} ~* +@all")
+        assert accepted() == {"three"}
+    for last in nodes:
+        restart([last], f"{name} on >four ~* +@all")
+        assert accepted() == {"four" if last is nodes[-1] else "three"}
+    restart(nodes, f"{name} on >one ~* +@all")
+    assert accepted() == {"one"}
+
+
 @pytest.mark.slow
 def test_the_log_and_doctor_name_a_changed_user_whose_line_is_gone_until_a_command_keeps_it() -> None:
     world = start(replicas=1)
