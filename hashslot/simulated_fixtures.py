@@ -7,12 +7,16 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import os
 import unittest
 from collections.abc import Callable, Iterable, Iterator
 from types import MethodType
 from typing import Any, Final
 
 import pytest
+
+from hashslot._real_redis_guard import guarded
+from hashslot.simulated_addresses import configured_addresses, redis_addresses
 
 __tracebackhide__ = True
 
@@ -53,6 +57,26 @@ def wants_fresh(item: Any) -> bool:
 def defer(item: Any) -> None:
     """Keep pytest from setting up the fixtures that belong inside a run."""
     item.funcargs.update(dict.fromkeys(needing_world(item)))
+
+
+@contextlib.contextmanager
+def without_real_redis(item: Any, fixture: Any, test_servers: Iterable[Any]) -> Iterator[None]:
+    """Guard the setup and the teardown of a fixture that a simulated test needs, unless it is inside a run.
+
+    The fixture may use the test's services, and the disposable servers of the plugin and of ``redis-cluster-cli run``.
+    """
+    if _WORLDS or not (options := options_of(item)) or fixture.func.__module__ == "hashslot.pytest_plugin":
+        yield
+        return
+    variables = [text for servers in test_servers for text in servers.environment.values()]
+    own = redis_addresses(" ".join([f"redis://run:{os.environ.get('HASHSLOT_PORT') or 0}", *variables]))
+    allowed = {*options.application.services, *(port for _, port in own)}
+    ports = {6379, 26379, *(port for _, port in configured_addresses(options.application.urls))} - allowed
+    teardown = contextlib.ExitStack()
+    fixture.addfinalizer(teardown.close)  # Finalizers run in reverse order.
+    with guarded(fixture.argname, ports):
+        yield
+    fixture.addfinalizer(lambda: teardown.enter_context(guarded(fixture.argname, ports)))
 
 
 def use_transactional_db(item: Any) -> None:
