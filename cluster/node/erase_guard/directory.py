@@ -13,7 +13,6 @@ of age and number apply only to quiet files, because any other may be the only c
 
 from __future__ import annotations
 
-import calendar
 import contextlib
 import os
 import stat
@@ -44,16 +43,6 @@ def new_name(unix_ms: int, port: int, suffix: str) -> str:
     """Return the name of a safety snapshot taken at this time."""
     seconds, milliseconds = divmod(unix_ms, 1000)
     return f"{PREFIX}{time.strftime(_TIME, time.gmtime(seconds))}.{milliseconds:03}-{port}{suffix}"
-
-
-def _age_s(file: SafetySnapshot, unix_s: int) -> int:
-    match = NAME.fullmatch(file.name)
-    assert match is not None
-    digits = match["time"].replace("-", "")
-    try:
-        return unix_s - calendar.timegm((int(digits[:4]), *(int(digits[at : at + 2]) for at in range(4, 14, 2))))
-    except ValueError:
-        return 0  # The name has no date.
 
 
 def in_deletion_order(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
@@ -94,7 +83,7 @@ def next_to_delete(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> 
     if not files:
         return None
     quiet = [file for file in files if _is_quiet(file)]
-    if quiet and _age_s(quiet[0], unix_s) > QUIET_AGE_S_MAX:
+    if quiet and quiet[0].name < new_name((unix_s - QUIET_AGE_S_MAX) * 1000, 0, ""):
         return quiet[0], "it has reached its maximum age"
     if len(quiet) > QUIET_FILES_MAX:
         return quiet[0], "there are too many such files"

@@ -110,7 +110,7 @@ class AofLoader:
             if result in (LoadResult.FAILED, LoadResult.NOT_EXIST):
                 self.result = LoadResult.FAILED
                 return
-            loaded_before += self._size(file.name)
+            loaded_before += self._directory.size(file.name)
             self._progress.loaded_bytes = loaded_before
         server.shard.file_loaded(ends_with_saved_position=self._logged.ends_with_saved_position)
         elapsed = max(clock.monotonic_s() - began, 1e-6)
@@ -119,12 +119,6 @@ class AofLoader:
             f"AOF loading speed: {self.commands} commands and keys, {megabytes:.2f} MB in {elapsed:.3f} seconds, "
             f"{self.commands / elapsed:.0f} per second, {megabytes / elapsed:.2f} MB per second"
         )
-
-    def _size(self, name: str) -> int:
-        try:
-            return MACHINE.files.stat(self._directory.path(name)).st_size
-        except OSError:
-            return 0
 
     # One file ---------------------------------------------------------------------------------------------------
 

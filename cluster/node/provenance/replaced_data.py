@@ -7,7 +7,6 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.node.erase_guard import replaced_dump
 from cluster.persistence.snapshot import save_file
 from cluster.persistence.snapshot_head import read_head
 
@@ -21,7 +20,7 @@ KEPT_S: Final = 3600
 def save_replaced_data(server: Server) -> bool:
     """Write the data set beside ``dbfilename``, while clients wait. Log the outcome, and return True on success."""
     saver, log = server.saving.saver, server.log
-    path = replaced_dump.path_of(server.settings)
+    path = server.erase_guard.replaced_dump_path
     name = os.path.basename(path)
     unix_s = clock.system_unix_ms() // 1000
     if server.settings.rdb_del_sync_files:
