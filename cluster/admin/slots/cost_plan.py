@@ -8,7 +8,6 @@ shares.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Mapping, Set
 from itertools import pairwise
 
@@ -36,9 +35,9 @@ def plan_by_cost(
     """Return the slots that move, by the ids of source and target. Return None if all masters are within the threshold.
 
     The plan is empty if no move helps, as when one slot costs more than a master's share. However costly a master's
-    other slots are, a plan leaves it ``least_share`` of its share of the ordinary ones.
+    other slots are, a plan takes it no lower than ``least_share`` of its share of the ordinary ones.
     """
-    plan = _Plan(slots_of, costs, weights, threshold_percent)
+    plan = _Plan(slots_of, costs, weights, threshold_percent, least_share)
     if threshold_percent <= 0:
         return None  # As without --by, a threshold of 0 turns the command off.
     if not plan.has_slots_on_weight_zero() and not plan.has_master_off_its_share():
@@ -46,7 +45,7 @@ def plan_by_cost(
     plan.set_hot_slots_apart()  # First, because that changes the shares of the other masters.
     plan.empty_masters_of_weight_zero()  # These slots must move anyway, and may be all that the others lack.
     plan.even_out()
-    plan.keep_ordinary_slots(least_share)
+    plan.give_least_shares()
     plan.close_holes()  # Last, because it moves only slots without a cost.
     return plan.moves()
 
@@ -60,6 +59,7 @@ class _Plan:
         costs: Mapping[int, int],
         weights: Mapping[str, float],
         threshold_percent: float,
+        least_share: float,
     ) -> None:
         self._costs, self._weights, self._threshold_percent = costs, weights, threshold_percent
         self._first_loads = loads_of(slots_of, costs)
@@ -73,6 +73,10 @@ class _Plan:
         self._costly = {slot: cost for slot, cost in costs.items() if cost * _COSTLY_PART * len(self._shares) > total}
         self._movable = sorted(self._owners, key=lambda slot: (-self._costly.get(slot, 0), slot))
         """The slots that may still move: the costly ones by their cost, then the ordinary ones by their number."""
+        ordinary = loads_of(slots_of, {slot: cost for slot, cost in costs.items() if slot not in self._costly})
+        least = _shares(sum(ordinary.values()) * least_share, weights)
+        self._spare = {node_id: load - least.get(node_id, 0) for node_id, load in ordinary.items()}
+        """The planned load of each master's ordinary slots, minus the least that it should have."""
 
     def has_slots_on_weight_zero(self) -> bool:
         return not set(self._owners.values()) <= self._shares.keys()
@@ -105,9 +109,9 @@ class _Plan:
         targets = list(self._shares)
         target = targets[0]
         for rank, slot in enumerate(leaving):
-            if cost := self._costs.get(slot, 0):
-                self._owners[slot] = target = self._target_of(slot, target)
-                self._excess[target] += cost
+            if self._costs.get(slot):
+                target = self._target_of(slot, target)
+                self._move(slot, target)
             else:
                 self._owners[slot] = targets[rank * len(targets) // len(leaving)]
 
@@ -118,20 +122,12 @@ class _Plan:
             while self._sweep(self._narrows_the_gap):
                 pass
 
-    def keep_ordinary_slots(self, least_share: float) -> None:
-        """Plan the ordinary slots again if a master gets too few. The costly ones stay where they are planned."""
-        self._movable = [slot for slot in self._movable if slot not in self._costly]
-        planned, first = Counter[str](), Counter[str]()
-        for slot in self._movable:
-            planned[self._owners[slot]] += self._costs.get(slot, 0)
-            first[self._first_owners[slot]] += self._costs.get(slot, 0)
-        least = _shares(planned.total() * least_share, self._weights)
-        if (short := {node_id: load for node_id, load in least.items() if planned[node_id] < load}) and self.moves():
-            others = {node_id: planned[node_id] for node_id in least if node_id not in short}
-            self._shares = short | _shares(planned.total() - sum(short.values()), others)
-            self._excess = {node_id: first[node_id] - share for node_id, share in self._shares.items()}
-            self._owners |= {slot: self._first_owners[slot] for slot in self._movable}
-            self.empty_masters_of_weight_zero()
+    def give_least_shares(self) -> None:
+        """Add ordinary slots to the masters that receive little but costly ones."""
+        for target in sorted({target for _, target in self.moves() if self._spare[target] < 0}):
+            for slot in self._movable:
+                if self._spare[target] < 0 and slot not in self._costly and self._can_leave(slot):
+                    self._move(slot, target)
             self.even_out()
 
     def close_holes(self) -> None:
@@ -156,12 +152,21 @@ class _Plan:
         for slot in self._movable:
             cost, source = self._costs.get(slot, 0), self._owners[slot]
             target = self._target_of(slot, target)
-            if cost and helps(cost, source, target):
-                self._owners[slot] = target
-                self._excess[source] -= cost
-                self._excess[target] += cost
+            if self._can_leave(slot) and helps(cost, source, target):
+                self._move(slot, target)
                 has_moved = True
         return has_moved
+
+    def _can_leave(self, slot: int) -> bool:
+        return slot in self._costly or 0 < self._costs.get(slot, 0) <= self._spare[self._owners[slot]]
+
+    def _move(self, slot: int, target: str) -> None:
+        for node_id, change in (self._owners[slot], -self._costs[slot]), (target, self._costs[slot]):
+            if node_id in self._excess:
+                self._excess[node_id] += change
+            if slot not in self._costly:
+                self._spare[node_id] += change
+        self._owners[slot] = target
 
     def _fits(self, cost: int, source: str, target: str) -> bool:
         """Return whether a move takes neither master past its share."""

@@ -58,15 +58,18 @@ def _memory(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
     """Measure all slots, and name each that is large enough to distort a plan."""
     tracked = context.console.track("Measuring slots", masters)
     costs = {slot: size for node in tracked for slot, size in memory_by_slot(node, node.slots).items()}
-    limit = sum(costs.values()) / max(sum(bool(node.slots) for node in masters), 1) * _LARGE_SHARE
+    part = _LARGE_SHARE / max(sum(bool(node.slots) for node in masters), 1)
+    limit, warnings = sum(costs.values()) * part, {}
     for node in masters:
         # In a small sample, one large key counts many times.
         large = sorted(slot for slot in node.slots if costs[slot] > limit)
         for slot, sample in _sample_memory(node, large, _KEYS_OF_A_LARGE_SLOT).items():
-            costs[slot] = sample.total()
-            for key, _ in sample.most_common(1):
-                text = f"Slot {slot} of {node.address} has {short_bytes(costs[slot])}, and cannot be split"
-                context.console.warn(f"*** WARNING: {text}. The largest key found there: {printable_name(key)}")
+            costs[slot], key = sample.total(), max(sample, key=sample.__getitem__, default=b"")
+            text = f"Slot {slot} of {node.address} has {short_bytes(costs[slot])}, and cannot be split"
+            warnings[slot] = f"*** WARNING: {text}. The largest key found there: {printable_name(key)}"
+    for slot, warning in warnings.items():
+        if costs[slot] > sum(costs.values()) * part:
+            context.console.warn(warning)
     return costs
 
 

@@ -95,11 +95,20 @@ def test_large_slots_leave_each_master_half_of_its_share_of_the_small_ones(
     costs = small | dict(enumerate(large, start=600))
     slots_of = {"a": costs.keys() - range(200, 600), "b": set(range(200, 400)), "c": set(range(400, 600)), "d": set()}
 
-    for _run in range(2):  # A second run must not take more.
-        move(slots_of, plan_by_cost(slots_of, costs, by_id, 2, least_share=0.5))
+    move(slots_of, plan_by_cost(slots_of, costs, by_id, 2, least_share=0.5))
 
-        loads = [load for name, load in loads_of(slots_of, small).items() if by_id[name]]
-        assert min(loads) == pytest.approx(fewest, abs=2)
+    loads = [load for name, load in loads_of(slots_of, small).items() if by_id[name]]
+    assert min(loads) == pytest.approx(fewest, abs=2)
+    assert not plan_by_cost(slots_of, costs, by_id, 2, least_share=0.5), "a second run moves slots"
+
+
+def test_least_share_adds_nothing_to_a_master_that_already_has_only_a_large_slot() -> None:
+    costs = dict.fromkeys(range(600), 1) | {600: 5000}
+    slots_of = {"a": {600}, "b": set(range(600)), "c": set()}
+
+    plan = plan_by_cost(slots_of, costs, dict.fromkeys("abc", 1.0), 2, least_share=0.5)
+
+    assert plan == {("b", "c"): list(range(300))}
 
 
 @given(
