@@ -38,7 +38,7 @@ def sized(name: str, key: bytes, size: int) -> State:
 
 
 @table(
-    succeeds("no entries", "slowlog A", QUIET, says="No command is logged"),
+    succeeds("no entries", "slowlog A", QUIET, says="No command slower"),
     succeeds(
         "slowest first, also of replicas",
         "slowlog A",
