@@ -74,8 +74,8 @@ class _Plan:
         self._movable = sorted(self._owners, key=lambda slot: (-self._costly.get(slot, 0), slot))
         """The slots that may still move: the costly ones by their cost, then the ordinary ones by their number."""
         ordinary = loads_of(slots_of, {slot: cost for slot, cost in costs.items() if slot not in self._costly})
-        least = _shares(sum(ordinary.values()) * least_share, weights)
-        self._spare = {node_id: load - least.get(node_id, 0) for node_id, load in ordinary.items()}
+        self._least = _shares(sum(ordinary.values()) * least_share, weights)
+        self._spare = {node_id: load - self._least.get(node_id, 0) for node_id, load in ordinary.items()}
         """The planned load of each master's ordinary slots, minus the least that it should have."""
 
     def has_slots_on_weight_zero(self) -> bool:
@@ -85,20 +85,24 @@ class _Plan:
         return any(map(self._is_off, self._shares))
 
     def set_hot_slots_apart(self) -> None:
-        """Give each slot that costs more than any share a master of its own. The others share the rest."""
+        """Give each slot that costs more than any share a master of its own. The others share the rest.
+
+        That master also keeps its least share of the ordinary slots, and gets it if the slot is new to it.
+        """
         owners, shares, loads = self._owners, self._shares, dict(self._first_loads)
-        rest = sum(loads.values())
+        rest: float = sum(loads.values())
         sharing = {node_id: self._weights[node_id] for node_id in shares}
         while self._movable and len(sharing) > 1:
             slot = self._movable[0]
             cost = self._costs.get(slot, 0)
             # The greatest weight comes closest to that cost. Among equals, the present owner spares a move.
             keeper = max(sharing, key=lambda node_id: (sharing[node_id], node_id == owners[slot], -loads[node_id]))
-            if cost <= shares[keeper]:
+            share = cost + self._least[keeper] + (min(self._spare[keeper], 0) if keeper == owners[slot] else 0)
+            if share <= shares[keeper]:
                 break
             loads[owners[slot]] -= cost
             loads[keeper] += cost
-            owners[slot], shares[keeper], rest = keeper, cost, rest - cost
+            owners[slot], shares[keeper], rest = keeper, share, rest - share
             del sharing[keeper], self._movable[0]
             shares |= _shares(rest, sharing)
         self._excess = {node_id: loads[node_id] - share for node_id, share in shares.items()}

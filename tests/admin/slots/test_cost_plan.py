@@ -102,6 +102,16 @@ def test_large_slots_leave_each_master_half_of_its_share_of_the_small_ones(
     assert not plan_by_cost(slots_of, costs, by_id, 2, least_share=0.5), "a second run moves slots"
 
 
+@pytest.mark.parametrize("large", [290, 5000])
+def test_the_other_masters_evenly_share_what_a_large_slot_displaces(large: int) -> None:
+    costs = dict.fromkeys(range(600), 1) | {600: large}
+    slots_of = {"a": {*range(200), 600}, "b": set(range(200, 400)), "c": set(range(400, 600))}
+
+    move(slots_of, plan_by_cost(slots_of, costs, dict.fromkeys("abc", 1.0), 2, least_share=0.5))
+
+    assert loads_of(slots_of, costs) == {"a": large + 100, "b": 250, "c": 250}
+
+
 def test_least_share_adds_nothing_to_a_master_that_already_has_only_a_large_slot() -> None:
     costs = dict.fromkeys(range(600), 1) | {600: 5000}
     slots_of = {"a": {600}, "b": set(range(600)), "c": set()}
