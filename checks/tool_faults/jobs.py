@@ -1,7 +1,8 @@
-"""The commands that change data: the servers and data that each needs, its words, and what its success promises."""
+"""The commands under test: the servers and data that each needs, its words, and what its success promises."""
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -16,10 +17,8 @@ from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_see
 from tests.support.restarts import restart_command
 from tests.support.servers import Server
 
-READ_ONLY: Final = frozenset(
-    {"check", "info", "watch", "doctor", "history", "monitor", "hotkeys", "bigkeys", "slowlog", "lost-writes"}
-)
-"""The commands that change nothing. The local commands, which start and break servers for tests, need no job either."""
+READ_ONLY: Final = frozenset({"check", "info", "watch", "doctor", "history", "monitor", "hotkeys", "lost-writes"})
+"""The commands without a job, which change nothing. The local commands for test servers have none either."""
 
 
 @attrs.frozen
@@ -34,6 +33,8 @@ class Task:
     may_stop_nodes: bool = False
     refusal: str = ""
     """A pattern for the cause, if the command must fail also without a fault."""
+    prints: Sequence[str] = ()
+    """The texts that the output must have after exit status 0."""
 
 
 @attrs.frozen
@@ -386,6 +387,26 @@ def _import(site: Site) -> Task:
     return Task(words, is_done, is_kept, refusal="database|DB 1" * site.has_databases)
 
 
+# --- listings ---------------------------------------------------------------------------------------------------------
+
+
+def _slowlog(site: Site) -> Task:
+    contact = _filled(site)
+    for role in CLUSTER:
+        site[role].call("CONFIG", "SET", "slowlog-log-slower-than", 0)
+        site[role].call("ECHO", f"logged-by-{role}")
+        site[role].call("CONFIG", "SET", "slowlog-log-slower-than", -1)
+    return Task(["slowlog", contact, "--count", 1000], list, list, prints=[f"logged-by-{role}" for role in CLUSTER])
+
+
+def _bigkeys(site: Site) -> Task:
+    contact, names = _filled(site), []
+    for role, slots in SLOTS_OF.items():
+        names.append(next(name for number in itertools.count() if key_slot(name := b"big-%d" % number) in slots))
+        site[role].call("SET", names[-1], bytes(1 << 20))
+    return Task(["bigkeys", contact], list, list, prints=[name.decode() for name in names])
+
+
 _WITH_NEW: Final = (*CLUSTER, "new")
 _WITH_SOURCE: Final = (*CLUSTER, "source")
 _KEY_BY_KEY: Final = ("--key-by-key", "--pipeline", 4)
@@ -415,5 +436,7 @@ JOBS: Final = {
     "restore": Job(_restore(replaces=False), 12, _WITH_SOURCE, bystanders=("source",)),
     "restore --replace": Job(_restore(replaces=True), 14, _WITH_SOURCE, bystanders=("source",)),
     "import": Job(_import, 5, _WITH_SOURCE),
+    "slowlog": Job(_slowlog, 3),
+    "bigkeys": Job(_bigkeys, 2),
 }
 """The jobs by their names. The first word of a name is the command."""

@@ -124,6 +124,8 @@ def _attempt(case: Case, steps: int, patience_s: float, real_sleeps: int) -> Out
         problems += ["the command fails without a fault"] * (
             case.fault == NONE and ending.status != 0 and not task.refusal
         )
+        if ending.status == 0:
+            problems += [f"the output lacks {text}" for text in task.prints if text not in ending.out]
         if task.may_stop_nodes:
             _start_again(site)
         problems += _lasting(task.is_done if ending.status == 0 else task.is_kept, patience_s)

@@ -23,8 +23,9 @@ from tools.redis_cluster_cli import main
 _STEP: Final = re.compile(
     rb"\r\n(ADDSLOTS|BGSAVE|DEL|EVAL|EVALSHA|EXEC|FAILOVER|FLUSH|FLUSHALL|FORGET|LOAD|MEET|MIGRATE|MIGRATESLOTS|PAUSE"
     rb"|PSYNC|REPLICATE|RESET|RESTORE|REWRITE|SAVE|SET|SETSLOT|SETUSER|SHUTDOWN|SYNC|UNLINK|UNPAUSE|WAIT)\r\n"
+    rb"|\r\nSLOWLOG\r\n|\*2\r\n\$4\r\nTYPE\r\n"
 )
-"""The words of the requests that change a node, or that copy its data."""
+"""The words of the requests that change a node, that copy its data, or that fill a listing."""
 _SKIP_GROWTH: Final = 1.5
 _SKIPPED_S_MAX: Final = 200_000
 """A tool that still waits then follows a node's own timeout, which does not skip. So the fault ends."""
