@@ -54,7 +54,7 @@ class SnapshotScheduler:
     """Returns the replication histories from which the data comes, or nothing."""
     history_within_a_write: Callable[[], str] = str
     """The same while a write is running that the stream does not have yet."""
-    ledger: Callable[[], Sequence[str]] = tuple
+    ledger: Callable[[], Sequence[str] | None] = lambda: None
     """Returns the entries about atomic slot migrations, which are part of every snapshot."""
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
     """Returns the commands that create the search indexes, which are part of every snapshot."""

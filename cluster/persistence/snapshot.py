@@ -83,8 +83,8 @@ class SnapshotOptions:
     """The position in a durable shard."""
     repl_history: str = ""
     """The replication histories from which the data comes (replication/history.py)."""
-    ledger: Sequence[str] = ()
-    """The atomic slot migrations that the shard knows."""
+    ledger: Sequence[str] | None = None
+    """The atomic slot migrations that the shard knows. An empty ledger still marks the file of a cluster node."""
     indexes: Sequence[Sequence[bytes]] = ()
     """The commands that create the search indexes and their aliases."""
     aof_stamp: str = ""
@@ -161,7 +161,7 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield SAVED_POSITION_FIELD, options.saved_position.encode()
     if options.repl_history and options.include_keys:
         yield HISTORY_FIELD, options.repl_history.encode()
-    if options.ledger and options.include_keys:
+    if options.ledger is not None and options.include_keys:
         yield LEDGER_FIELD, "\n".join(options.ledger).encode()
     if options.indexes and options.include_keys:
         yield INDEXES_FIELD, encode_indexes(options.indexes)

@@ -143,8 +143,7 @@ def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, 
 
 
 @pytest.mark.ci
-@both_moves
-@pytest.mark.parametrize("origin", ["backup", "own snapshot"])
+@pytest.mark.parametrize(("how", "origin"), [("key-by-key", "backup"), ("whole", "backup"), ("whole", "own snapshot")])
 def test_fix_revives_no_deleted_key_after_a_start_from_a_file_older_than_the_move(how: str, origin: str) -> None:
     story = Story("snapshot", how)
     source, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
@@ -162,6 +161,53 @@ def test_fix_revives_no_deleted_key_after_a_start_from_a_file_older_than_the_mov
     assert story.target.command("GET", MOVED_KEY) is None
     story.check_return_of_slot(source)
     assert any(MOVED_KEY in keys_in(source, file) for file in kept_by(source))
+
+
+@pytest.mark.ci
+def test_fix_brings_back_saved_keys_if_both_masters_crash_after_a_key_by_key_migration() -> None:
+    story = Story("snapshot", "key-by-key")
+    story.stop(story.replica)
+    story.move_to(story.target)
+
+    perform(story.world, "kill node0; kill node1; start node0; start node1; wait 3000; tool fix at:node0")
+
+    assert story.target.command("GET", MOVED_KEY) == b"old"
+
+
+@pytest.mark.ci
+@both_moves
+def test_fix_distributes_a_standalone_dump_that_is_copied_into_a_master(how: str) -> None:
+    story = Story("snapshot", how)
+    story.stop(story.replica)
+    story.world.run(GONE_MS)
+    story.move_away_and_delete()
+    standalone = story.world.new_node(cluster_enabled=False)
+    standalone.start()
+    story.world.run(300)
+    standalone.command("MSET", MOVED_KEY, "imported", "{c}other", "imported")
+    standalone.command("SAVE")
+    story.stop(story.master)
+    story.master.disk.write(f"{DIR}/dump.rdb", standalone.disk.read(f"{DIR}/dump.rdb"))
+
+    perform(story.world, "start node0; wait 3000; tool fix at:node0")
+
+    assert story.target.command("GET", MOVED_KEY) == story.target.command("GET", "{c}other") == b"imported"
+
+
+@pytest.mark.ci
+def test_a_master_without_persistence_keeps_the_moved_keys_of_a_backup_in_a_safety_snapshot() -> None:
+    story = Story("snapshot", "key-by-key")
+    backup = story.master.disk.read(f"{DIR}/dump.rdb")
+    story.stop(story.replica)
+    story.move_away_and_delete()
+    story.stop(story.master)
+    story.master.disk.write(f"{DIR}/dump.rdb", backup)
+    story.master.directives["save"] = ""
+
+    story.master.start()
+
+    story.check_set_aside()
+    assert not story.master.settings.save
 
 
 @pytest.mark.ci

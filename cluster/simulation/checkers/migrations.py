@@ -204,7 +204,8 @@ class Migrations(Rule):
             state, ledger = node.server.cluster, node.migrations.engine.ledger
             assert state is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
-            if of_atomic_migrations >> int(found[1]) & 1:
+            files = node.engine.loaded_files
+            if of_atomic_migrations >> int(found[1]) & 1 and (files.is_of_cluster or not files.is_restored):
                 self.world.fail(f"{node} treats the atomic migration of slot {found[1]} as a key-by-key one")
 
 

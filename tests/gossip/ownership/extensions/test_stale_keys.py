@@ -127,19 +127,20 @@ def test_restart_from_an_old_snapshot_deletes_keys_of_a_lost_slot_unless_it_was_
     assert (MOVED in bench.state.importing) is has_returned
 
 
-def test_restart_from_a_restored_backup_deletes_keys_of_a_lost_slot() -> None:
+@pytest.mark.parametrize("is_of_cluster", [True, False])
+def test_restored_file_loses_its_keys_of_a_lost_slot_only_if_a_cluster_node_wrote_it(is_of_cluster: bool) -> None:
     bench = Master()
     bench.hear_new_owner()
     bench.effects.clear()
 
     bench.restart()
-    bench.engine.loaded_files = DataFiles(provenance=Provenance.REPLACED)
+    bench.engine.loaded_files = DataFiles(provenance=Provenance.REPLACED, is_of_cluster=is_of_cluster)
     bench.do(bench.engine.verify_config_with_data(bench.now_ms))
     bench.link_to(bench.find("b"))
     bench.ticks(3 * TIMEOUT_MS, answering=[bench.find("b")])
 
-    assert deleted(bench) == [MOVED]
-    assert not bench.state.importing
+    assert deleted(bench) == ([MOVED] if is_of_cluster else [])
+    assert (MOVED in bench.state.importing) is not is_of_cluster
 
 
 def test_nodes_conf_changes_when_only_the_set_of_slots_with_stale_keys_changes() -> None:
