@@ -96,7 +96,7 @@ def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
         for index, node in enumerate(view.nodes):
             bar.show(index, str(node.address))
             try:
-                reports.append(_diagnostics_of(view, node))
+                reports.append(_diagnostics_of(node))
             except NodeError as error:
                 context.console.left_out("node", str(node.address), str(error))
     with_users = [report for report in reports if report.users is not None]
@@ -107,7 +107,7 @@ def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
     return reports
 
 
-def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
+def _diagnostics_of(node: ClusterNode) -> Diagnostics:
     info = call_text(node.link, "INFO")
     refusals: dict[str, str] = {}
 
@@ -127,7 +127,7 @@ def _diagnostics_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
         indexes, refusals["indexes"] = {}, refusal.reason
     rows = tuple(read_nodes(node.link, ping_due_ms=_ping_due_ms(info, settings)))
     try:
-        moving = slots_in(migrations_of(view, node))
+        moving = slots_in(migrations_of(node))
     except ReplyError as refusal:
         moving = frozenset()
         if node.is_master:  # A replica only repeats those of its master.

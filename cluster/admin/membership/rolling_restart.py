@@ -193,7 +193,7 @@ class RollingRestart:
         """Ask all nodes, and return what is in the way. If nothing is, keep their reports."""
         try:
             view = self._view = self._discover(restarting)
-            reports = {node.node_id: read_report(view, node) for node in (*view.nodes, *view.failed_nodes)}
+            reports = {node.node_id: read_report(node) for node in (*view.nodes, *view.failed_nodes)}
             found = self._processes(reports, restarting) or list(obstacles(list(reports.values())))
             if view.failed_nodes and not found:  # The view is older than the reports, and lacks that node.
                 found = [Blocker(f"{view.failed_nodes[0].address} is marked as failed", is_transient=True)]

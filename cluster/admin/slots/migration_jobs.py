@@ -1,4 +1,4 @@
-"""The reply of CLUSTER GETSLOTMIGRATIONS as values: the atomic slot migrations that a master gives to other shards."""
+"""The reply of CLUSTER GETSLOTMIGRATIONS as values: the atomic slot migrations of a node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _UNKNOWN = -1
 
 @attrs.frozen
 class Job:
-    """An atomic slot migration, as its source lists it. Valkey lists no keys, bytes or time; unknown numbers are -1."""
+    """An atomic slot migration, as one end lists it. Valkey lists no keys, bytes or time; unknown numbers are -1."""
 
     name: str
     source_id: str
@@ -31,6 +31,7 @@ class Job:
     keys_done: int = _UNKNOWN
     bytes_done: int = _UNKNOWN
     remaining_ms: int = _UNKNOWN
+    is_export: bool = attrs.field(default=True, kw_only=True)
 
     @property
     def slots(self) -> set[int]:
@@ -63,13 +64,13 @@ def progress_text(job: Job) -> str:
     return ", ".join(parts)
 
 
-def parse_jobs(reply: Reply) -> list[Job] | None:
+def parse_jobs(reply: Reply, *, with_imports: bool = False) -> list[Job] | None:
     """Return the exports in a reply. Return None for any other reply, such as the error of a node without them."""
     if not isinstance(reply, list):
         return None
     try:
-        listed = [dict(zip(words[::2], words[1::2], strict=True)) for words in reply]
-        return [_parse_job(fields) for fields in listed if fields[b"operation"] == b"EXPORT"]
+        jobs = [_parse_job(dict(zip(words[::2], words[1::2], strict=True))) for words in reply]
+        return [job for job in jobs if job.is_export or with_imports]
     except (ValueError, TypeError, KeyError, AttributeError):
         return None
 
@@ -87,6 +88,7 @@ def _parse_job(fields: dict[bytes, Reply]) -> Job:
         text(b"state"),
         text(b"message").strip(),
         *(int(fields.get(name, _UNKNOWN)) for name in numbers),
+        is_export=fields[b"operation"] == b"EXPORT",
     )
 
 

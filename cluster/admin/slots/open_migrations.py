@@ -5,48 +5,22 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-import attrs
-
 from cluster.admin.connection import ErrorReply, call_optional
 from cluster.admin.errors import ReplyError
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.view import ClusterNode, ClusterView
-from cluster.slots.hashing import SLOT_COUNT
-
-_ENDS = frozenset({"success", "failed", "cancelled"})
-_RANGE = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?")
+from cluster.admin.slots.migration_jobs import Job, parse_jobs
 
 
-@attrs.frozen
-class OpenMigration:
-    """One atomic slot migration, as one of its ends reports it."""
-
-    slots: frozenset[int]
-    is_export: bool
-    source: str
-    target: str
-    state: str
-    message: str
-
-    def __str__(self) -> str:
-        state = f"{self.state}: {self.message}" if self.message else self.state
-        return (
-            f"Slots {slots_text(self.slots)} are being migrated atomically from {self.source} to {self.target} "
-            f"({state})."
-        )
-
-
-def read_open_migrations(
-    view: ClusterView, on_refusal: Callable[[ReplyError], None] | None = None
-) -> list[OpenMigration]:
+def read_open_migrations(view: ClusterView, on_refusal: Callable[[ReplyError], None] | None = None) -> list[Job]:
     """Ask all masters for their open migrations. If both ends report one, only the source's report is listed.
 
     ``on_refusal`` gets the error of each master that does not list them. Without it, a temporary error is raised.
     """
-    moves: list[OpenMigration] = []
+    moves: list[Job] = []
     for node in view.masters:
         try:
-            moves += migrations_of(view, node)
+            moves += migrations_of(node)
         except ReplyError as error:
             if on_refusal is not None:
                 on_refusal(error)
@@ -56,7 +30,7 @@ def read_open_migrations(
     return [move for move in moves if move.is_export or not move.slots <= exported]
 
 
-def slots_in(moves: list[OpenMigration]) -> frozenset[int]:
+def slots_in(moves: list[Job]) -> frozenset[int]:
     """Return the slots of all these migrations."""
     return frozenset(slot for move in moves for slot in move.slots)
 
@@ -66,29 +40,20 @@ def describe_refusal(error: ReplyError) -> str:
     return f"{error.address} does not list its atomic slot migrations ({error.reason.removesuffix('.')})"
 
 
-def migrations_of(view: ClusterView, node: ClusterNode) -> list[OpenMigration]:
+def migrations_of(node: ClusterNode) -> list[Job]:
     """Ask one node for its open migrations. Raises ReplyError if it may have some, but does not list them."""
     reply = call_optional(node.link, "CLUSTER", "GETSLOTMIGRATIONS")
     # Redis 6 also forbids subcommands that it lacks, but its error does not name them.
     if isinstance(reply, ErrorReply) and re.match(r"NOPERM .*'cluster\|", str(reply)):
         raise ReplyError(node.address, str(reply))
-    if not isinstance(reply, list):  # Redis does not know the command.
-        return []
-    moves = []
-    for job in reply:
-        words = [word.decode(errors="replace") if isinstance(word, bytes) else str(word) for word in job]
-        fields = dict(zip(words[::2], words[1::2], strict=False))
-        if (state := fields.get("state", "")) in _ENDS:
-            continue
-        slots = frozenset(
-            slot
-            for first, last in _RANGE.findall(fields.get("slot_ranges", ""))
-            for slot in range(int(first), min(int(last or first) + 1, SLOT_COUNT))
-        )
-        source, target = (_name(view, fields.get(end, "")) for end in ("source_node", "target_node"))
-        is_export = fields.get("operation") == "EXPORT"
-        moves.append(OpenMigration(slots, is_export, source, target, state, fields.get("message", "")))
-    return moves
+    return [job for job in parse_jobs(reply, with_imports=True) or () if job.is_open]
+
+
+def describe_migration(view: ClusterView, job: Job) -> str:
+    """Return a sentence about an open migration and its state."""
+    source, target = _name(view, job.source_id), _name(view, job.target_id)
+    state = f"{job.state}: {job.message}" if job.message else job.state
+    return f"Slots {slots_text(job.slots)} are being migrated atomically from {source} to {target} ({state})."
 
 
 def _name(view: ClusterView, node_id: str) -> str:

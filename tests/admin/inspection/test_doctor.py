@@ -167,7 +167,8 @@ def test_check_and_doctor_name_a_failing_disk_and_advise_no_takeover(
 def test_a_slot_between_the_two_ends_of_an_atomic_migration_does_not_lack_an_owner() -> None:
     cluster = healthy()
     source, target = cluster.nodes[:2]
-    source.owners[7], source.atomic_migrations = target.node_id, [{"slot_ranges": "7-7", "state": "failover-granted"}]
+    source.owners[7] = target.node_id
+    source.atomic_migrations = [{"operation": "EXPORT", "slot_ranges": "7-7", "state": "failover-granted"}]
 
     assert not any("no owner" in text for text in texts(examine(facts_of(cluster))))
 

@@ -139,7 +139,7 @@ def _open_a_slot(nodes: Stoppable) -> None:
     nodes.cluster.nodes[0].migrating[7] = nodes.cluster.nodes[1].node_id
 
 
-MOVE = {"slot_ranges": "7-7", "state": "snapshotting"}
+MOVE = {"operation": "EXPORT", "slot_ranges": "7-7", "state": "snapshotting"}
 OBSTACLES: dict[str, Callable[[Stoppable], object]] = {
     "10.0.0.2:7001 refuses SHUTDOWN: NOPERM": lambda n: n.processes[4].refuses.update(SHUTDOWN="NOPERM"),
     "10.0.0.3:7000 refuses CLIENT PAUSE": lambda n: n.processes[2].refuses.update(CLIENT="NOPERM"),
