@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from cluster.admin.connection import Argument, Link, call, call_int, call_text
 from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
@@ -82,11 +82,11 @@ def sum_over_databases(node: ClusterNode, *command: Argument) -> int:
     return total
 
 
-def require_databases(source: ClusterNode, target: ClusterNode) -> None:
-    """Raise Refused if ``target`` lacks a database in which ``source`` has keys."""
+def require_databases(source: ClusterNode, target: ClusterNode, used: Iterable[int] | None = None) -> None:
+    """Raise Refused if ``target`` lacks a database in which ``source`` has keys, or one of ``used`` if given."""
     if database_count(source) == 1 or 0 < database_count(source) <= database_count(target):
         return
-    highest = used_databases(source)[-1]
+    highest = max(used_databases(source) if used is None else used, default=0)
     try:
         with selected(target, highest):
             pass

@@ -6,8 +6,6 @@ from collections.abc import Collection, Iterable, Sequence
 
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call_text, info_field
-from cluster.admin.errors import ReplyError
-from cluster.admin.nodes.databases import selected
 from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.node_table import NodeRow, ownership
 from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_tables
@@ -19,13 +17,10 @@ def read_evidence(context: Context, view: ClusterView, slots: Collection[int]) -
     """Return the state of every node that any node knows, with the keys of ``slots``."""
     tables = read_tables(context, view.nodes)
     keys = {node: count_keys(node, sorted(slots)) for node in context.console.track("Counting keys", view.masters)}
-    in_use = {index for by_slot in keys.values() for counts in by_slot.values() for index in counts}
     # Nodes that agree share one map of the slots, which takes half a megabyte.
     distinct = {ownership(rows): rows for rows in tables.values()}
     owners = {claims: {slot: row.node_id for row in rows for slot in row.slots} for claims, rows in distinct.items()}
-    nodes = [
-        _answering(node, rows, owners[ownership(rows)], keys.get(node, {}), in_use) for node, rows in tables.items()
-    ]
+    nodes = [_answering(node, rows, owners[ownership(rows)], keys.get(node, {})) for node, rows in tables.items()]
     answering = {node.node_id for node in view.nodes}
     absent = [row for rows in tables.values() for row in rows if row.node_id not in answering]
     newest = {row.node_id: row for row in sorted(absent, key=lambda row: (row.config_epoch, row.is_replica))}
@@ -47,11 +42,7 @@ def has_changed(view: ClusterView, nodes: Iterable[Node], slots: Collection[int]
 
 
 def _answering(
-    node: ClusterNode,
-    rows: Sequence[NodeRow],
-    owners: dict[int, str],
-    keys: dict[int, dict[int, int]],
-    in_use: set[int],
+    node: ClusterNode, rows: Sequence[NodeRow], owners: dict[int, str], keys: dict[int, dict[int, int]]
 ) -> Node:
     myself = ClusterNode.from_row(node.link, next(row for row in rows if row.is_myself))
     info = call_text(node.link, "INFO")
@@ -65,7 +56,6 @@ def _answering(
         migrating=myself.migrating,
         importing=myself.importing,
         keys=keys,
-        databases=frozenset(index for index in in_use if _has_database(node, index)),
         was_replica=bool((info_field(info, "master_replid2") or "").strip("0")),
         rules=rules_of(node),
         has_plain_port=info_field(info, PLAIN_PORT_FIELD) is not None,
@@ -76,11 +66,3 @@ def _absent(row: NodeRow) -> Node:
     address = f"{row.host}:{row.port}" if row.host and row.port else row.node_id
     master_id = row.master_id if row.is_replica else None
     return Node(row.node_id, address, answers=False, master_id=master_id, epoch=row.config_epoch)
-
-
-def _has_database(node: ClusterNode, index: int) -> bool:
-    try:
-        with selected(node, index):
-            return True
-    except ReplyError:
-        return False

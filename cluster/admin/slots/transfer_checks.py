@@ -42,7 +42,7 @@ class Route:
     slots: Sequence[int]
     is_atomic: bool = True
     is_open: bool = False
-    """True for a key-by-key migration that ``fix`` finishes. Its plan has checked the databases of these slots."""
+    """True for a key-by-key migration that ``fix`` finishes. It has checked the databases of these slots."""
 
 
 def require_safe(

@@ -131,11 +131,6 @@ OBSTACLES = {
         "a has not heard that c has replaced it",
         "heard of each other",
     ),
-    "the target lacks a database": (
-        [attrs.evolve(node("a", to="b"), keys={SLOT: {3: 1}}), node("b", of="a")],
-        "a has keys in database 3, which b does not have",
-        "cluster-databases 4",
-    ),
     "a durable source names a replaced target": (
         [node("a", to="b", rules=DURABLE), node("b", master_id="c"), node("c", keys=1)],
         "a has not heard that c is the target",
