@@ -213,6 +213,7 @@ class Export(Job):
             master = ctx.owners.master_of(entry.peer)
             if master is not None and master.is_working and ctx.now_ms >= self._connect_ms:
                 self.link = Link(entry.attempt, entry.slots, master.node_id, master.is_hashslot, heard_ms=ctx.now_ms)
+                self.link.is_resumed = word == wire.RESUME
                 ctx.effects.append(Connect(self.link))
             return b""
         if link.reply == b"+OK":

@@ -61,6 +61,8 @@ class Link:
     peer_id: str
     is_hashslot: bool
     """True if the peer is Hashslot, and False if it is Valkey."""
+    is_resumed: bool = False
+    """True if the source only asks for the outcome of its grant."""
     takes_data: bool = False
     """True from ESTABLISH until PAUSED, while the source sends writes and the target executes them.
 

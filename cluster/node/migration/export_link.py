@@ -138,8 +138,8 @@ class _Connection:
         self.is_closing = False
         self._socket: socket.socket | None = None
         self._address = ("", 0)
-        self._libraries: dict[bytes, bytes] | None = None
-        """The target's libraries, if it has reported them."""
+        self._libraries: dict[bytes, bytes] = {}
+        """The target's libraries, if this node has any."""
         self._lacked_types: frozenset[AddedType] = frozenset()
         self._reader = ReplyReader(reply_bytes_max=LINE_BYTES_MAX)
         self._queued = ByteQueue()
@@ -214,7 +214,7 @@ class _Connection:
         self.wants_snapshot = False
         if self._life.cancel_called:
             return
-        self._ready.add(commands_for(server, link, self._libraries))
+        self._ready.add(commands_for(server, self._libraries))
         if not server.keyspace.size_of(link.slots).keys:
             link.is_snapshot_sent = True
             self._wake()  # The libraries leave with SNAPSHOT_EOF.
@@ -262,6 +262,17 @@ class _Connection:
         finally:
             self._release()
 
+    async def _compare_libraries(self, host: str, port: int) -> None:
+        """End the link unless the target lists its libraries, and they agree. That cancels the next await."""
+        libraries = await ask_for_libraries(self._server, host, port)
+        if isinstance(libraries, str):
+            self.link.reply = f"-{libraries}".encode()  # The engine knows which refusals are temporary.
+            self._end()
+        elif conflict := conflict_with(self._server, libraries):
+            self._end(failure=conflict)
+        else:
+            self._libraries = libraries
+
     async def _connect(self) -> None:
         server, settings = self._server, self._server.settings
         node = None if server.cluster is None else server.cluster.find(self.link.peer_id)
@@ -269,10 +280,8 @@ class _Connection:
             raise ConnectionAbortedError("its address is unknown")
         uses_second_port = settings.tls_replication != settings.tls_cluster and node.second_port
         port = node.second_port if uses_second_port else node.port
-        if server.scripting.functions.sources():
-            self._libraries = await ask_for_libraries(server, node.ip, port)
-            if conflict := conflict_with(server, self._libraries or {}):
-                self._end(failure=conflict)  # This cancels the next await.
+        if server.scripting.functions.sources() and not self.link.is_resumed:
+            await self._compare_libraries(node.ip, port)
         if not self.link.is_hashslot:
             self._lacked_types = await ask_for_lacked_types(server, node.ip, port)
         sock = await open_connection(node.ip, port, settings.bind_source_addr)

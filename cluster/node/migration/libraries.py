@@ -4,8 +4,7 @@ The source fails a migration that begins with different code in a library, becau
 keys. A later change reaches the masters one by one, so the target's library may be the newer one.
 
 Valkey runs FUNCTION LOAD as it comes. So the source first asks for the target's libraries, and sends that command only
-for a missing one. It offers the others with the message LIBRARY, which Valkey does not get. Hashslot treats both forms
-alike.
+for a missing one. It offers later ones with the message LIBRARY, which Valkey does not get.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ def offer(link: Link, code: bytes) -> bytes:
     return encode_command((b"CLUSTER", b"SYNCSLOTS", LIBRARY, code)) if link.is_hashslot else b""
 
 
-async def ask_for_libraries(server: Server, host: str, port: int) -> dict[bytes, bytes] | None:
-    """Return the code of the target's libraries by name, or None if the target does not answer. Raises OSError."""
+async def ask_for_libraries(server: Server, host: str, port: int) -> dict[bytes, bytes] | str:
+    """Return the code of the target's libraries by name, or the text of its refusal. Raises OSError."""
     with await PeerConnection.open(server, host, port, uses_tls=server.settings.tls_replication) as target:
         (reply,) = await target.ask((b"FUNCTION", b"LIST", b"WITHCODE"))
     if not isinstance(reply, list):
-        return None
+        return str(reply)
     return dict(filter(None, (_name_and_code(words) for words in reply if isinstance(words, list))))
 
 
@@ -48,20 +47,10 @@ def _name_and_code(words: Sequence[object]) -> tuple[bytes, bytes] | None:
     return None if name is None or code is None else (name, code)
 
 
-def commands_for(server: Server, link: Link, present: dict[bytes, bytes] | None) -> bytes:
+def commands_for(server: Server, present: dict[bytes, bytes]) -> bytes:
     """Return the commands that bring this node's libraries to a target with those in ``present``."""
-    commands, libraries = [], server.scripting.functions.current.libraries
-    if libraries and present is None:
-        server.log.warning(
-            f"Slot migration {link.name}: the target has not listed its libraries. If it runs Valkey, "
-            "it gets none. Allow FUNCTION LIST for masteruser."
-        )
-    for name, library in libraries.items():
-        if present is None:
-            commands.append(offer(link, library.code))
-        elif name not in present:
-            commands.append(encode_command((b"FUNCTION", b"LOAD", library.code)))
-    return b"".join(commands)
+    missing = (library for name, library in server.scripting.functions.current.libraries.items() if name not in present)
+    return b"".join(encode_command((b"FUNCTION", b"LOAD", library.code)) for library in missing)
 
 
 def conflict_with(server: Server, present: dict[bytes, bytes]) -> str:

@@ -133,14 +133,8 @@ def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> N
     source, codes = target, {name: library(1, name).encode() for name in ("shop", "same", "new")}
     source.client.pipeline(*(("FUNCTION", "LOAD", code) for code in codes.values()))
     present = {b"shop": library(2).encode(), b"same": codes["same"]}
-    offers = {name: encode("CLUSTER", "SYNCSLOTS", "LIBRARY", code) for name, code in codes.items()}
-    load = encode("FUNCTION", "LOAD", codes["new"])
 
-    assert commands_for(source.server, source.link, present) == load
-    assert commands_for(source.server, source.link, None) == b"".join(offers.values())
-    assert "has not listed" in source.warnings[0]
-    source.link.is_hashslot = False
-    assert commands_for(source.server, source.link, present) == load
+    assert commands_for(source.server, present) == encode("FUNCTION", "LOAD", codes["new"])
 
 
 @pytest.mark.slow
