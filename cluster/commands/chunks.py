@@ -3,7 +3,7 @@
 The request passes the checks of a RESTORE of ``key``, and the handler repeats those that depend on the key for the keys
 of the chunk. It neither redirects nor waits for them: after any error, the sender can restore the keys one by one.
 
-Replicas and the append-only file get an ordinary RESTORE for each key, so that any server can read them.
+Replicas and the append-only file get an ordinary command for each key, so that any server can read them.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def restore_chunk(client: Session, argv: list[bytes]) -> bytes:
     _require_access(client, argv, names)
     if not replaces and (len(set(names)) < len(names) or any(client.db.exists(name) for name in names)):
         raise CommandError(errors.BUSYKEY)
-    _store(client, argv[0], keys, names)
+    _store(client, keys, names)
     return OK
 
 
@@ -61,9 +61,8 @@ def _require_access(client: Session, argv: list[bytes], names: list[bytes]) -> N
         raise CommandError(b"CROSSSLOT The chunk has a key in a slot that is not stable on this node")
 
 
-def _store(client: Session, command_name: bytes, keys: list[tuple[bytes, Any, int | None]], names: list[bytes]) -> None:
-    db, settings = client.db, client.server.settings
-    is_replicated, seen = db.keyspace.collects_effects, 0
+def _store(client: Session, keys: list[tuple[bytes, Any, int | None]], names: list[bytes]) -> None:
+    db, is_replicated, seen = client.db, client.db.keyspace.collects_effects, 0
     effects: list[tuple[int, list[bytes]]] = []
     for index, (key, value, expire_ms) in enumerate(keys):
         if index == seen:
@@ -76,8 +75,7 @@ def _store(client: Session, command_name: bytes, keys: list[tuple[bytes, Any, in
                 db.set_expiry(key, at_ms)
             db.notify("g", b"restore", key)
             if is_replicated:
-                words = [command_name, key, b"%d" % at_ms, dump(value, settings), b"REPLACE", b"ABSTTL"]
-                effects.append((db.index, words))
+                effects.append((db.index, _effect(client, key, value, at_ms)))
         elif has_replaced:
             db.changed(key)
             db.notify("g", b"del", key)
@@ -85,3 +83,9 @@ def _store(client: Session, command_name: bytes, keys: list[tuple[bytes, Any, in
     client.propagated_commands = []
     if is_replicated and effects:
         client.server.dispatcher.replicate_apart(client, effects)
+
+
+def _effect(client: Session, key: bytes, value: Any, at_ms: int) -> list[bytes]:
+    if client.imported_slots is not None and type(value) is bytes:  # SET is faster, and hidden keys cause no events.
+        return [b"SET", key, value, b"PXAT", b"%d" % at_ms] if at_ms else [b"SET", key, value]
+    return [b"RESTORE", key, b"%d" % at_ms, dump(value, client.server.settings, compress=False), b"REPLACE", b"ABSTTL"]

@@ -7,7 +7,6 @@
 #define EXPIRY_BYTES 9
 #define ID_BYTES 16
 #define TIME_BYTES 8
-#define SLOTS 16384
 #define CHUNK_TYPE 255 /* These three are as in chunks.py. */
 #define CHUNK_BYTES (32 << 10)
 #define SMALL_KEY_BYTES (16 << 10)

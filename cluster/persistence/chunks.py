@@ -60,12 +60,10 @@ def read_chunk(payload: bytes, settings: Settings, *, has_crc: bool = True) -> l
     cursor, limits = Cursor(payload[:-FOOTER_BYTES], 0, 0, False), packing_limits(settings)
     keys: list[tuple[bytes, Any, int | None]] = []
     try:
-        while True:
+        while cursor.position < len(cursor.data):
             usual, cursor.position = read_keys(cursor.data, cursor.position, CHUNK_BYTES_MAX, limits)
-            keys += usual
-            if cursor.position == len(cursor.data):
-                return keys
-            keys.append(_read_key(cursor, settings))
+            keys += usual or [_read_key(cursor, settings)]
+        return keys
     except (RdbError, ShortRead, EmptyValue) as damage:
         raise RdbError(BAD_DATA_FORMAT) from damage
 

@@ -42,12 +42,12 @@ COMPRESS_MAX_BYTES: Final = 4096
 _VERSION: Final = RDB_VERSION.to_bytes(2, "little")
 
 
-def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None) -> bytes:
+def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None, *, compress: bool = True) -> bytes:
     """Return the payload of ``value`` for DUMP and MIGRATE. ``family`` selects the layout of expiring hash fields."""
-    if type(value) is bytes and len(value) < COMPRESS_MIN_BYTES:
+    if type(value) is bytes and (len(value) < COMPRESS_MIN_BYTES or not compress):
         # Most values are short texts, and resharding sends very many of them.
         return with_checksum(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))
-    compress_up_to = COMPRESS_MAX_BYTES if settings.rdbcompression else 0
+    compress_up_to = COMPRESS_MAX_BYTES if settings.rdbcompression and compress else 0
     if type(value) is PackedValue and len(value) <= COMPRESS_MAX_BYTES:
         ((entry, _count, _key, _value),) = rdb_runs({b"": value}, {}, MOST_BYTES, compress_up_to > 0)
         return with_checksum(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.

@@ -1,10 +1,8 @@
 """Writing keys to a target, and comparing them with what the target has. ``restore`` and ``import`` share this.
 
 A chunk that the target refuses is sent again key by key, so that only single keys need redirections and messages.
-
-Expiry times are absolute. A value that is too large for RESTORE is built under a temporary name in the same slot, so
-that no client sees a part of it. That key has the expiry time ``_UNFINISHED_MS``, which shows that nothing has replaced
-it.
+Expiry times are absolute. A value too large for RESTORE is built under a temporary name in the same slot, so that no
+client sees a part of it. That key has the expiry time ``_UNFINISHED_MS``, which shows that nothing has replaced it.
 """
 
 from __future__ import annotations

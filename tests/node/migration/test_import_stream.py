@@ -175,8 +175,15 @@ def test_a_step_out_of_order_ends_the_move(target: Node, steps: str) -> None:
 @pytest.mark.parametrize("build", [with_kernel, contextlib.nullcontext])
 def test_snapshot_in_chunks_arrives_with_all_values_and_expiry_times(build: Any) -> None:
     settings = {"enable_debug_command": "yes"}
-    with build(), ServerHarness(**settings) as first, ServerHarness(**settings) as second:
-        source, target, snapshot = Node(first), Node(second), list[bytes]()
+    with (
+        build(),
+        ServerHarness(**settings) as first,
+        ServerHarness(**settings) as second,
+        ServerHarness(**settings) as third,
+    ):
+        source, target, replica, snapshot, stream = Node(first), Node(second), Node(third), list[bytes](), list[bytes]()
+        target.server.event_loop.export_writes = lambda writes: stream.extend(encode(*words) for _, words in writes)
+        target.server.conditions.refresh()
         for number in range(40):
             source.client.pipeline(
                 *(("SET", f"{{t}}text{number}", "x" * 500 * number, "EX", 100), ("INCRBY", f"{{t}}{number}", -number)),
@@ -189,6 +196,8 @@ def test_snapshot_in_chunks_arrives_with_all_values_and_expiry_times(build: Any)
         assert b"CHUNK" in b"".join(snapshot) and b"HMSET" not in b"".join(snapshot)
         assert target.take(b"".join(snapshot)) == "" and target.link.keys == 280
         assert target.facts() == source.facts() and target.call("TTL", "{t}text1") == 100
+        assert b"CHUNK" not in b"".join(stream) and replica.take(b"".join(stream)) == ""
+        assert replica.facts() == source.facts() and replica.call("TTL", "{t}text1") == 100
 
 
 def test_chunk_with_a_key_of_another_slot_ends_the_migration(target: Node) -> None:
