@@ -131,7 +131,7 @@ def _shard_of(cluster: ClusterFixture, node: Server) -> list[Server]:
 
 
 def _check(options: argparse.Namespace, fault: str) -> bool:
-    # With everysec, Redis delays its writes to the file during an fsync, so a crash alone would lose some.
+    # With everysec, Redis delays its writes to the file during an fsync, so a crash alone can lose some.
     directives: dict[str, Any] = {"appendonly": "yes", "appendfsync": "no", "auto_aof_rewrite_min_size": "8mb"}
     directives["cluster_node_timeout"] = 15_000
     login = []
