@@ -16,7 +16,7 @@ from cluster.admin.nodes.view import ClusterView, report_absent
 from cluster.admin.passwords import shown_command, without_arguments
 from cluster.admin.printable import printable_name
 from cluster.secret_words import secret_start
-from cluster.shell_commands import Placeholder, cli_command, shell_command
+from cluster.shell_commands import shell_command
 
 _SHORTEST_NODE_TIMEOUT_MS: Final = 100
 
@@ -60,12 +60,15 @@ def set_node_timeout(context: Context, view: ClusterView, timeout_ms: int) -> bo
     console, values = context.console, {"cluster-node-timeout": str(timeout_ms)}
     console.info(">>> Reconfiguring node timeout in every cluster node...")
     report_absent(context, view)
-    links = apply_settings(context, _links(view), values)
-    saved = [link for link in links if save(context, link, values)]
-    for link in saved:
-        console.warn(f"*** New timeout set for {link.address}")
-    console.info(f">>> New node timeout set. {len(saved)} OK, {len(links) - len(saved)} ERR.")
-    return len(saved) == len(links)
+    links, failures = apply_settings(context, _links(view), values), 0
+    for link in links:
+        if save(context, link, values):
+            console.warn(f"*** New timeout set for {link.address}")
+        else:
+            console.error(f"ERR setting node-timeout for {link.address}: it is not saved")
+            failures += 1
+    console.info(f">>> New node timeout set. {len(links) - failures} OK, {failures} ERR.")
+    return failures == 0
 
 
 def require_common(names: Collection[str]) -> None:
@@ -75,8 +78,7 @@ def require_common(names: Collection[str]) -> None:
     if "cluster-token" in names:
         raise Refused("[ERR] Nodes do not reveal their cluster-token. Nothing was changed.", "Set it on each node.")
     if "durable-writes" in names:
-        words = "--only-masters", Placeholder("host:port"), "CONFIG", "SET", "durable-writes", Placeholder("value")
-        raise Refused("[ERR] Only masters take durable-writes. Nothing was changed.", cli_command("call", *words))
+        raise Refused("[ERR] Only masters take durable-writes. Nothing was changed.", "Use call --only-masters.")
 
 
 def apply_settings(context: Context, links: Sequence[Link], values: Mapping[str, str]) -> dict[Link, dict[str, str]]:

@@ -18,17 +18,10 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.errors import Aborted, AdminError, NodeError, Refused, ReplyError, refusing_os_errors
 from cluster.admin.interrupt import StopAtNextStep, interrupted_by_signals
+from cluster.admin.membership import rolling_restart_plan as plan
 from cluster.admin.membership import switchover
 from cluster.admin.membership.data_checks import require_fit
-from cluster.admin.membership.rolling_restart_plan import (
-    Progress,
-    Step,
-    caution,
-    obstacles,
-    plan_steps,
-    unsaved_settings,
-    vote_delay_s,
-)
+from cluster.admin.membership.rolling_restart_plan import Progress, Step
 from cluster.admin.membership.shutdown import read_report, refusal, wait_out
 from cluster.admin.membership.shutdown_plan import Blocker, Report
 from cluster.admin.membership.successors import wait_until_idle
@@ -107,9 +100,9 @@ class RollingRestart:
                     raise Refused(f"[ERR] {master.address} has no replica that can take over. Nothing was changed.")
                 stand_ins[first_id] = replicas[0].node_id
             min_replicas = read_number(master.link, "min-replicas-to-write")
-            if text := caution(self._reports[master.node_id], master.replica_count, min_replicas):
+            if text := plan.caution(self._reports[master.node_id], master.replica_count, min_replicas):
                 console.warn(f"*** WARNING: While one of its nodes restarts, the shard of {master.address} {text}.")
-        steps = plan_steps(pending, stand_ins, displaced)
+        steps = plan.plan_steps(pending, stand_ins, displaced)
         console.info(">>> The plan")
         for step in steps:
             console.line(f"    {step.action} {view.node(step.node_id).address}")
@@ -149,11 +142,10 @@ class RollingRestart:
             require_fit(master, node)
         else:
             timeout_ms = read_number(master.link, "cluster-node-timeout")
-            if delay_s := vote_delay_s(self._reports[master.node_id], list(self._reports.values()), timeout_ms):
+            if delay_s := plan.vote_delay_s(self._reports[master.node_id], list(self._reports.values()), timeout_ms):
                 context.console.line(f"Waiting {delay_s} seconds, until the masters can vote again")
                 context.sleep_s(delay_s)
             switchover.require_successor(context, master, node)
-        switchover.require_in_sync(context, self._view, node, master)
         switchover.promote(context, self._view, node, master)
 
     def _restart(self, node: ClusterNode) -> None:
@@ -181,12 +173,8 @@ class RollingRestart:
 
         Unless ``is_patient``, a node that does not answer or an open slot ends the wait at once.
         """
-
-        def look() -> list[Blocker]:
-            return [attrs.evolve(one, is_transient=one.is_transient or is_patient) for one in self._look(restarting)]
-
-        found = wait_out(self.context, look, self.wait_ms)
-        if found := found or ([] if self.allows_unsaved else list(unsaved_settings(list(self._reports.values())))):
+        found = wait_out(self.context, lambda: self._look(restarting), self.wait_ms, is_patient=is_patient)
+        if found := found or ([] if self.allows_unsaved else list(plan.unsaved_settings(list(self._reports.values())))):
             raise refusal(found, "No further node can restart")
 
     def _look(self, restarting: str) -> list[Blocker]:
@@ -194,7 +182,7 @@ class RollingRestart:
         try:
             view = self._view = self._discover(restarting)
             reports = {node.node_id: read_report(node) for node in (*view.nodes, *view.failed_nodes)}
-            found = self._processes(reports, restarting) or list(obstacles(list(reports.values())))
+            found = self._processes(reports, restarting) or list(plan.obstacles(list(reports.values())))
             if view.failed_nodes and not found:  # The view is older than the reports, and lacks that node.
                 found = [Blocker(f"{view.failed_nodes[0].address} is marked as failed", is_transient=True)]
             behind = {} if found else switchover.wait_for_sync(self.context, dict(replica_pairs(view)))

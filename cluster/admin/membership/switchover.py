@@ -241,18 +241,14 @@ def _execute(context: Context, view: ClusterView, moves: Mapping[ClusterNode, Cl
     context.console.result({"switchovers": done})
     with StopAtNextStep(context.console, "shard") as stop:
         for master, replica in moves.items():
-            require_in_sync(context, view, replica, master)
+            if behind := wait_for_sync(context, {replica: master}):
+                raise _not_in_sync(view, behind)
             if stop.is_requested:
                 raise Aborted("*** Stopped before the next failover. The cluster works.")
             promote(context, view, replica, master)
             done.append({"master": str(replica.address), "former_master": str(master.address)})
             _wait_for_roles(context, view, replica, master)
             context.console.ok(f"[OK] {replica.address} is the master now, and {master.address} its replica.")
-
-
-def require_in_sync(context: Context, view: ClusterView, replica: ClusterNode, master: ClusterNode) -> None:
-    if behind := wait_for_sync(context, {replica: master}):
-        raise _not_in_sync(view, behind)
 
 
 def promote(context: Context, view: ClusterView, replica: ClusterNode, master: ClusterNode) -> None:

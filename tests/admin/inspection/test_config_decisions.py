@@ -122,6 +122,13 @@ SAVED = f"{sent(ORDER, 'SET hz 20')}; {sent(ORDER, 'REWRITE')}"
         sends=f"{sent('DA', 'SET cluster-node-timeout 5000')}; D CONFIG SET cluster-node-timeout 15000",
     ),
     fails(
+        "set-timeout counts a node without a file, as redis-cli does",
+        "set-timeout A 5000",
+        on("B", info={"config_file": ""}),
+        says=["*** New timeout", "B has no configuration file", "ERR setting node-timeout for B", "5 OK, 1 ERR"],
+        sends=ANY,
+    ),
+    fails(
         "copy-config restores too",
         "copy-config A B C --setting hz",
         on("A", settings={"hz": "20"}),
