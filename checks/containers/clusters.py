@@ -245,17 +245,18 @@ def _type_under_writes(cluster: Cluster, name: str, block: str) -> str:
     return f"{name}: no writes for {max(writer.longest_outage_s(began) for writer in writers):.1f} s, 0 lost"
 
 
-def upgrades_and_growth_of_the_guide(space: Workspace) -> Iterator[str]:
+def upgrade_of_the_durable_shard(space: Workspace) -> Iterator[str]:
     with _started(space, DURABLE_SHARD, range(6380, 6383), make_secrets(space)) as cluster:
-        yield _type_under_writes(cluster, "durable", *blocks("Upgrade the shard"))
-    space.clear()
+        yield _type_under_writes(cluster, "upgrade", *blocks("Upgrade the shard"))
+
+
+def growth_and_upgrade_of_six_nodes(space: Workspace) -> Iterator[str]:
     with _started(space, SIX_NODES, range(7000, 7006)) as cluster:
         roles = [cluster.role(number)[0] for number in range(6)]
         (upgrade,), (diff,), (grow,) = blocks("Upgrade them"), blocks("Add a shard", "diff"), blocks("Add a shard")
-        yield _type_under_writes(cluster, "upgrade", upgrade)
         file = space.directory / SIX_NODES
         file.write_text(patched(file.read_text(), space.adapted(diff)))
-        yield _type_under_writes(cluster, "growth", grow + upgrade)
+        yield _type_under_writes(cluster, "growth", f"({grow})\n{upgrade}")
         assert [cluster.role(number)[0] for number in range(6)] == roles
         assert "cluster_size:4" in cluster.cli(7007, "CLUSTER", "INFO").split()
 
