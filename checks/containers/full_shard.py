@@ -116,7 +116,8 @@ def full_shard_through_faults(space: Workspace) -> Iterator[str]:
             count -= eventually(partial(write, node, _BATCH_KEYS))
 
     def peaks(step: str) -> str:
-        return f"{step}: no process has exceeded {max(node.check() for node in nodes)} MB"
+        peak_mib, wait_s = max(node.check() for node in nodes), max(node.longest_wait_s for node in nodes)
+        return f"{step}: so far, no process has exceeded {peak_mib} MB, and no PING {wait_s:.1f} s"
 
     with _repeated(*(node.probe for node in nodes), *(partial(write, node) for node in (first, second, target))):
         burst(first, 2 * _BURST_KEYS)
@@ -132,4 +133,3 @@ def full_shard_through_faults(space: Workspace) -> Iterator[str]:
         voter.container.execute("redis-cluster-cli", "reshard", f"{voter.ip}:6379", *sides, "--slots=8191", "--yes")
         assert target.client.dbsize() > _BURST_KEYS // 2
         yield peaks("half of the slots have migrated")
-    yield f"under --memory={_LIMIT_MIB}m, the slowest PING took {max(node.longest_wait_s for node in nodes):.1f} s"
