@@ -13,6 +13,8 @@ from functools import partial
 from typing import Any, Final
 
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from checks.containers.commands import NODE
 from checks.containers.workspace import Container, Workspace, docker
@@ -40,7 +42,8 @@ class _Node:
         self.container: Container = space.start(NODE, *_DIRECTIVES, options=limits)
         self.container.wait_for_server()
         self.ip, self.id = self.container.ip(), self.container.cli("CLUSTER", "MYID")
-        self.client: Any = redis.Redis(self.ip, socket_timeout=_STALL_S, retry=None, decode_responses=True)
+        once = Retry(NoBackoff(), 0)
+        self.client: Any = redis.Redis(self.ip, socket_timeout=_STALL_S, retry=once, decode_responses=True)
         self.is_expected_to_answer = True
         self.longest_wait_s = 0.0
 
