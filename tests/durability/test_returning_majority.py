@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.failover.extensions.slot_owners import SlotOwners
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import SLOT, TIMEOUT_MS
@@ -13,6 +14,12 @@ from tests.support.simulated import accepts_queries, log_key
 pytestmark = pytest.mark.slow
 
 LATER_KEY = log_key(SLOT) + b":later"
+
+
+@pytest.fixture(autouse=True)
+def _sources_of_release_0_8(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let durable shards give slots to ordinary ones, as they do until their upgrade."""
+    monkeypatch.setattr(SlotOwners, "obstacle", lambda *_ends, **_facts: "")
 
 
 def resharded_after_takeover() -> tuple[Story, Node]:
