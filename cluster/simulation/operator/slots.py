@@ -226,6 +226,8 @@ def leave_strays(world: World, _nodes: list[Node], state: str) -> None:
 
 def _delete_strays(world: World) -> None:
     """Delete the copies that ``fix`` has left, by hand. They would be in the way of a later move."""
+    if any(item.slot in owner_of(world, item.slot).state.migrating for item in world.cli.strays):
+        return  # ``fix`` has refused to finish this migration, and STABLE would break it.
     for item, holder in world.cli.strays.items():
         if not holder.claims(item.slot) and item.value_on(holder) is not None:
             _set_slot(holder, item.slot, "IMPORTING", owner_of(world, item.slot).node_id)
