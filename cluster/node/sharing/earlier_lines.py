@@ -7,44 +7,50 @@ CONFIG REWRITE. Any other line is an edit. Without a record of the latest comman
 from __future__ import annotations
 
 import contextlib
+from collections import defaultdict
 from collections.abc import Mapping
-from hashlib import sha256
 from typing import Final
 
 from cluster.files.atomic_files import Replacement
 from cluster.machine import MACHINE
+from cluster.node.sharing.user_lines import is_same
 from cluster.sharing.records import ADOPTED, SharedRecord, Version
 
-DIGESTS_MAX: Final = 50_000
-"""With so many, a node records no more commands, and its next start begins anew."""
+BYTES_MAX: Final = 8 << 20
+"""With a file so large, a node records no more commands, and its next start begins anew."""
+ENTRIES_MAX: Final = 200
+"""With more for one user, its lines count as outdated, because salts make each comparison slow."""
 
 
 class EarlierLines:
-    """The digests of the commands that one node has seen, of their results, and of its lines at those times."""
+    """For each user, the commands that one node has seen, the definitions, and its lines at the time of a command."""
 
     def __init__(self, path: str) -> None:
-        self._path, self._digests = path, set[bytes]()
+        self._path, self._text, self._seen = path, b"", defaultdict[bytes, set[bytes]](set)
         with contextlib.suppress(OSError), MACHINE.files.open_file(path, "rb") as file:
-            self._digests.update(words if len(words := file.read().split()) < DIGESTS_MAX else ())
+            self._text = text if len(text := file.read(BYTES_MAX)) < BYTES_MAX else b""
+        for name, _, entry in (row.partition(b" ") for row in self._text.split(b"\n") if row):
+            self._seen[name].add(entry)
 
     def note(self, records: Mapping[bytes, SharedRecord], lines: Mapping[bytes, bytes]) -> None:
-        """Record the commands that are new to this node."""
-        count = len(self._digests)
-        for name, (version, value) in records.items():
-            if version.counter > ADOPTED and count < DIGESTS_MAX and _command(name, version) not in self._digests:
-                self._digests |= {_command(name, version), _digest(name, value), _digest(name, lines.get(name))}
-        if len(self._digests) > count:
+        """Record these definitions. They reach the file with the next command that is new to this node."""
+        has_news = False
+        for name, (version, value) in records.items() if len(self._text) < BYTES_MAX else ():
+            seen, entries = self._seen[name], {value or b""}
+            if version.counter > ADOPTED and _command(version) not in seen:
+                entries |= {_command(version), lines.get(name, b"")}
+                has_news = True
+            seen |= entries - {b""}
+        if has_news:
+            self._text = b"".join(b"%b %b\n" % (name, one) for name, seen in self._seen.items() for one in sorted(seen))
             with contextlib.suppress(OSError), Replacement(self._path, f"{self._path}.tmp", has_secrets=True) as file:
-                file.write(b"\n".join(sorted(self._digests)))
+                file.write(self._text)
 
     def is_edit(self, name: bytes, version: Version, line: bytes) -> bool:
         """Return whether a line is newer than the command that has made this version."""
-        return _command(name, version) in self._digests and _digest(name, line) not in self._digests
+        seen = self._seen[name]
+        return _command(version) in seen and len(seen) <= ENTRIES_MAX and not any(is_same(one, line) for one in seen)
 
 
-def _command(name: bytes, version: Version) -> bytes:
-    return _digest(name, version.generation, version.counter, version.origin[:40])  # Marks follow the node's id.
-
-
-def _digest(*parts: object) -> bytes:
-    return sha256(repr(parts).encode()).hexdigest()[:16].encode()
+def _command(version: Version) -> bytes:
+    return f"{version.generation}.{version.counter}.{version.origin[:40]}".encode()  # Marks follow the node's id.

@@ -18,8 +18,10 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from cluster.acl.access import DEFAULT_NAME
+from cluster.acl.passwords import matches
 from cluster.sharing.records import ADOPTED, PROPOSED, SharedRecord, new_record
 
+PASSWORD: Final = re.compile(rb"(?<= #)[0-9a-f]{64}")
 EDITED: Final = b"local:"
 """A report has a name a second time, after this prefix, if its line was edited after a command."""
 _MARK: Final = re.compile(r"=(\d{9}):(\w+)")
@@ -41,6 +43,12 @@ class ConfiguredLines(NamedTuple):
         """Return whether each line for a user equals the record, or None while a node has not reported."""
         known = [report for report in self.reports.values() if report is not None]
         return [report[name] for report in known if name in report] if len(known) == len(self.reports) else None
+
+
+def is_same(value: bytes, line: bytes) -> bool:
+    """Return whether a record's value equals a line, but for salts and the flag that any ``user default`` line adds."""
+    rules = {PASSWORD.sub(b"", text).replace(b" sanitize-payload ", b" ") for text in (value, line)}
+    return len(rules) == 1 and all(map(matches, PASSWORD.findall(value), PASSWORD.findall(line)))
 
 
 def followed(name: bytes, record: SharedRecord, configured: ConfiguredLines) -> SharedRecord | None:

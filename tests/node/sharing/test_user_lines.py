@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from cluster.acl.passwords import SALT_BYTES, hash_password, salted
 from cluster.node.sharing.user_lines import ConfiguredLines, followed, is_unconfigured
 from cluster.sharing.records import ADOPTED, PROPOSED, new_record
 from cluster.simulation.machines.cli import contact
@@ -170,6 +171,24 @@ def test_password_that_is_edited_in_all_files_after_a_command_takes_effect(name:
         assert accepted() == {"four" if last is nodes[-1] else "three"}
     restart(nodes, f"{name} on >one ~* +@all")
     assert accepted() == {"one"}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("rules", ["default on >{} ~* &* +@all -keys", "app on >{} ~* +@all"])
+@pytest.mark.parametrize("is_salted", [False, True])
+def test_line_from_between_two_commands_brings_back_no_revoked_password(rules: str, is_salted: bool) -> None:
+    world = start(replicas=1)
+    nodes, name = world.nodes, rules.split()[0]
+
+    for password in ("two", "three"):
+        word = f"#{salted(hash_password(password.encode()), lambda: bytes(SALT_BYTES)).decode()}"
+        line = rules.replace(">{}", word) if is_salted else rules.format(password)
+        command = ["ACL", "SETUSER", name, "resetpass", *line.split()[1:]]
+        assert ask(nodes[0], ["AUTH", "former", "one"], command) == b"OK"
+        world.run(1100)
+    restart(nodes, rules.format("two"))
+
+    assert [ask(nodes[0], ["AUTH", name, word]) == b"OK" for word in ("two", "three")] == [False, True]
 
 
 @pytest.mark.slow
