@@ -26,12 +26,6 @@ class SnapshotHead:
     is_empty: bool = False
     """True for a file without bytes, and for a snapshot that ends after its auxiliary fields."""
 
-    @property
-    def begun_unix_s(self) -> int | None:
-        """The second in which the save has begun, if the file names it."""
-        text = self.aux.get(b"ctime", b"")
-        return int(text) if text.isdigit() and len(text) < 20 else None
-
 
 def read_head(path: str) -> SnapshotHead:
     """Read the beginning of a file, which may be damaged or not a snapshot. Raises OSError."""

@@ -204,12 +204,6 @@ class RoleChanged(Value):
     __slots__ = ()
 
 
-class SaveReplacedData(Value):
-    """Save the data set in a file of its own, because a master with another history will replace it."""
-
-    __slots__ = ()
-
-
 class UnblockClients(Value):
     """Send -UNBLOCKED to blocked clients, because this server becomes a replica."""
 
@@ -246,7 +240,6 @@ Effect: TypeAlias = (
     | DropMasterLink
     | SendToMaster
     | RoleChanged
-    | SaveReplacedData
     | UnblockClients
     | PauseWrites
     | ResumeWrites

@@ -19,8 +19,6 @@ from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
-REPLACED = f"{DIR}/replaced-dump.rdb"
-
 
 @pytest.mark.ci
 def test_a_replica_that_has_missed_the_refill_saves_its_data_before_it_syncs_from_the_empty_master() -> None:
@@ -31,7 +29,10 @@ def test_a_replica_that_has_missed_the_refill_saves_its_data_before_it_syncs_fro
 
     world.run_until(lambda: not replica.key_count and copies_are_equal(world), 10_000)
 
-    assert is_master(master) and KEY.encode() in (replica.disk.read(REPLACED) or b"")
+    world.run(500)
+    (file,) = replica.server.erase_guard.files.all()
+    assert is_master(master) and file.needs_acknowledgement
+    assert KEY.encode() in (replica.disk.read(f"{DIR}/{file.name}") or b"")
 
 
 @pytest.mark.ci
@@ -45,7 +46,7 @@ def test_a_replica_that_has_forgotten_its_history_saves_no_copy_for_a_master_tha
 
     world.run_until(lambda: copies_are_equal(world), 10_000)
 
-    assert replica.disk.read(REPLACED) is None
+    assert not replica.has_logged("restarted without data")
 
 
 @pytest.mark.parametrize(
@@ -87,20 +88,20 @@ def test_a_replica_that_has_just_started_keeps_its_data_until_sentinels_can_have
 
 
 @pytest.mark.slow
-def test_replaced_dump_restores_the_data_that_a_master_without_a_refill_has_erased() -> None:
+def test_safety_snapshot_restores_the_data_that_a_master_without_a_refill_has_erased() -> None:
     directives = {"save": "", "repl_diskless_sync_delay": 0, "failover_behavior": "redis"}
     with OurNode(**directives) as master, OurNode(**directives) as replica:
         replica.call("SET", "own", "1")
         follow(replica, master)  # The order replaces the data without a file.
         master.call("SET", "key", "value")
         in_sync(master, replica)
-        copy = Path(replica.directory, "replaced-dump.rdb")
-        assert not copy.exists()
+        assert not list(Path(replica.directory).glob("lost-writes-*.rdb"))
 
         master.restart()
         eventually(lambda: replica.call("DBSIZE") == 0)
 
         master.stop()
+        (copy,) = Path(replica.directory).glob("lost-writes-*.rdb")
         os.replace(copy, Path(master.directory, "dump.rdb"))
         master.start()
         assert master.call("GET", "key") == b"value"

@@ -130,10 +130,6 @@ def _kind_of(path: str) -> int:
         return 0
 
 
-def is_regular_file(path: str) -> bool:
-    return _kind_of(path) == stat.S_IFREG
-
-
 def _read(directory: str, name: str) -> SafetySnapshot:
     path = os.path.join(directory, name)
     return attrs.evolve(read_note(path) or SafetySnapshot(name), name=name, size_bytes=size_of(path), is_on_disk=True)
@@ -141,7 +137,7 @@ def _read(directory: str, name: str) -> SafetySnapshot:
 
 def read_note(path: str) -> SafetySnapshot | None:
     """Return what the note of a file says, or None."""
-    if is_regular_file(path + NOTE_SUFFIX):
+    if _kind_of(path + NOTE_SUFFIX) == stat.S_IFREG:
         with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE_SUFFIX, "rb") as note:
             return from_description(note.read(_NOTE_BYTES_MAX).decode("latin-1"))
     return None
