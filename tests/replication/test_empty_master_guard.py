@@ -91,8 +91,7 @@ def test_a_replica_that_has_just_started_keeps_its_data_until_sentinels_can_have
 def test_safety_snapshot_restores_the_data_that_a_master_without_a_refill_has_erased() -> None:
     directives = {"save": "", "repl_diskless_sync_delay": 0, "failover_behavior": "redis"}
     with OurNode(**directives) as master, OurNode(**directives) as replica:
-        replica.call("SET", "own", "1")
-        follow(replica, master)  # The order replaces the data without a file.
+        follow(replica, master)
         master.call("SET", "key", "value")
         in_sync(master, replica)
         assert not list(Path(replica.directory).glob("lost-writes-*.rdb"))

@@ -26,6 +26,8 @@ T = TypeVar("T")
 Settings: TypeAlias = Mapping[str, str]
 _SYNCS: Final = {"no": 0, "everysec": 1, "always": 2}
 _ALL_EVENTS: Final = "g$lshzxetd"
+_IN_INFO: Final = ("appendonly", "appendfsync", "save", "maxmemory", "maxmemory-policy")
+"""Only Hashslot shows ``appendfsync`` and ``save``."""
 _PROTECTIONS: Final = (
     "stop-writes-on-bgsave-error",
     "replica-ignore-maxmemory",
@@ -116,8 +118,6 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
 
 def require_same_persistence(context: Context, master: ClusterNode, successor: ClusterNode) -> None:
     """Raise Refused if a member of the cluster that is to replace ``master`` saves less than that node."""
-    if rules_of(master).is_durable:  # The shard imposes the strongest persistence on all members.
-        return
     before, after = _settings_to_compare(context, master, successor)
     known = [name for name in ("appendonly", "appendfsync", "save") if name in before and name in after]
     if weaker := [name for name in known if _SAFETY[name](after) < _SAFETY[name](before)]:
@@ -130,10 +130,7 @@ def require_same_persistence(context: Context, master: ClusterNode, successor: C
 
 def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
     """Return a description of each directive with which ``new`` loses data or results. Warn of other differences."""
-    try:
-        before, after = _settings_to_compare(context, old, new)
-    except Refused:
-        return {"": f"may have weaker settings than {old.address}, because one of them refuses CONFIG GET"}
+    before, after = _settings_to_compare(context, old, new)
     differing = [
         setting.name
         for setting in SETTINGS
@@ -214,22 +211,24 @@ def _lost_indexes(context: Context, pair: Pair, unproven: list[ClusterNode]) -> 
 
 
 def _settings_to_compare(context: Context, old: ClusterNode, new: ClusterNode) -> tuple[Settings, Settings]:
-    """Return the settings that both nodes have in the shard of ``old``. A durable one imposes its append-only file.
+    """Return the settings that both nodes have in the shard of ``old``. A durable one imposes its append-only file."""
+    before, after = _settings_of(context, old), _settings_of(context, new)
+    imposed = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite") if rules_of(old).is_durable else ()
+    return before, {**after, **{name: before[name] for name in imposed if name in before}}
 
-    Raises Refused if a node refuses CONFIG.
-    """
+
+def _settings_of(context: Context, node: ClusterNode) -> Settings:
+    """Return the node's settings. If it refuses CONFIG, return those that INFO shows."""
     try:
-        before, after = (context.read_with_retries(read_settings, node.link) for node in (old, new))
+        return context.read_with_retries(read_settings, node.link)
     except ReplyError as error:
         if error.is_temporary:
             raise
-        raise Refused(
-            f"[ERR] {new.address} may save less than {old.address}, because {error.address} refuses CONFIG GET: "
-            f"{error.reason}. Nothing was changed.",
-            hint="Log in as a user with +config|get, and remove any rename-command of CONFIG.",
-        ) from None
-    imposed = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite") if rules_of(old).is_durable else ()
-    return before, {**after, **{name: before[name] for name in imposed if name in before}}
+    info = read_info(node.link) | read_info(node.link, "unsaved")
+    info["appendonly"] = "yes" if info.get("aof_enabled") == "1" else "no"
+    shown = {name: info[field] for name in _IN_INFO if (field := name.replace("-", "_")) in info}
+    context.console.line(f"{node.address} refuses CONFIG GET, so only these settings are compared: {', '.join(shown)}.")
+    return shown
 
 
 def _lost_at_restart(old: ClusterNode, new: ClusterNode) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 
 import attrs
@@ -177,12 +178,22 @@ def test_switchover_refuses_a_named_replica_with_weaker_persistence(site: Site) 
     assert site.masters == [0, 1, 2]
 
 
-@pytest.mark.parametrize("refusing", [0, 4])
-def test_switchover_refuses_if_a_node_refuses_config(
-    site: Site, monkeypatch: pytest.MonkeyPatch, refusing: int
+@pytest.mark.parametrize(
+    ("master", "replica", "is_refused"),
+    [
+        ("aof_enabled:1", "aof_enabled:1", False),
+        ("aof_enabled:0", "aof_enabled:0", False),
+        ("aof_enabled:1", "aof_enabled:0", True),
+        ("aof_enabled:1 appendfsync:always", "aof_enabled:1 appendfsync:no", True),
+        ("aof_enabled:0 save:60", "aof_enabled:0 save:", True),
+    ],
+)
+def test_switchover_without_config_compares_the_persistence_in_info(
+    site: Site, monkeypatch: pytest.MonkeyPatch, master: str, replica: str, is_refused: bool
 ) -> None:
-    node = site.cluster.nodes[refusing]
-    monkeypatch.setattr(ModelNode, "do_config", lambda asked, _: ErrorReply("NOPERM") if asked is node else [])
-    with pytest.raises(Refused, match=f"{node.address} refuses CONFIG GET"):
+    monkeypatch.setattr(ModelNode, "do_config", lambda *_: ErrorReply("ERR unknown command 'CONFIG'"))
+    for number, fields in ((0, master), (4, replica)):
+        site.info[number] = "\r\n".join(["master_link_status:up", *fields.split()])
+    with pytest.raises(Refused, match="weaker persistence") if is_refused else contextlib.nullcontext():
         site.switch_over(4)
-    assert site.masters == [0, 1, 2]
+    assert site.masters == ([0, 1, 2] if is_refused else [1, 2, 4])

@@ -96,7 +96,7 @@ def test_a_hand_over_does_not_pass_what_it_may_not_compare() -> None:
     with ClusterFixture(1, appendonly="yes") as cluster, OurNode(cluster=True) as new:
         new.call("ACL", "SETUSER", "default", "-config", "-acl")
         out = io.StringIO()
-        with pytest.raises(Refused, match=r"(?s)may have weaker settings.*may lack users") as refusal:
+        with pytest.raises(Refused, match=r"(?s)appendonly 'no' instead.*may lack users") as refusal:
             tool("hand-over", cluster.nodes[0].address, new.address, "--yes", out=out)
         assert "--acl-user" not in refusal.value.hint
         assert "would undo its changes of users" in str(refusal.value)
