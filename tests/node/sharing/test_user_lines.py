@@ -178,7 +178,7 @@ def test_password_that_is_edited_in_all_files_after_a_command_takes_effect(name:
 @pytest.mark.parametrize("is_salted", [False, True])
 def test_line_from_between_two_commands_brings_back_no_revoked_password(rules: str, is_salted: bool) -> None:
     world = start(replicas=1)
-    nodes, name = world.nodes, rules.split()[0]
+    nodes, name = world.nodes, rules.split(maxsplit=1)[0]
 
     for password in ("two", "three"):
         word = f"#{salted(hash_password(password.encode()), lambda: bytes(SALT_BYTES)).decode()}"
