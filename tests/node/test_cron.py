@@ -256,6 +256,8 @@ def test_a_request_ends_the_rest(bench: ServerHarness) -> None:
         (["HGETALL a"], 0),
         (["SET a 1"], 1),
         (["SET a 1", "GET a"], 1),
+        (["SET a 1", "GET"], 1),
+        (["CLIENT PAUSE 9000", "GET a"], 1),
         (["PFCOUNT a"], 1),
         (["XREAD BLOCK 0 STREAMS a $"], 1),
     ],
