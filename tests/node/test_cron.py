@@ -267,6 +267,17 @@ def test_idle_mode_outlasts_only_a_single_read(bench: ServerHarness, requests: l
     assert _runs(bench, 0.1, lambda: bench.connect().pipeline(*(tuple(each.split()) for each in requests))) == runs
 
 
+def test_idle_mode_ends_when_a_wait_times_out_and_a_write_follows(bench: ServerHarness) -> None:
+    bench.connect().pipeline(("BLPOP", "list", "5"), ("SET", "a", "1", "PX", "30"))
+
+    def time_out() -> None:
+        bench.server.timers.run_due(clock.monotonic_ms() + 6000)
+        bench.server.reactor.output.flush()
+        assert bench.server.keyspace.dirty
+
+    assert _runs(bench, 0.1, time_out) == 1
+
+
 def test_a_signal_ends_the_rest(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(type(bench.server.stopping), "check", lambda _self: None)  # No job follows a finished shutdown.
     assert _runs(bench, 0.15, lambda: bench.server.stopping.signal("SIGTERM")) >= 1
