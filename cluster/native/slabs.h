@@ -9,7 +9,10 @@
 
 #include "kernel.h"
 
-#define SLAB_BYTES 4096
+/* With its header, a slab stays just below 2, 3 or 4 kB. Just above, allocators with size classes (musl, macOS,
+ * jemalloc) would waste up to a quarter. */
+#define SLAB_BYTES 4048
+#define MOST_BLOCKS 63
 #define POSITION_BITS 6
 #define MOST_ADDED 128
 #ifdef __SANITIZE_ADDRESS__
@@ -29,7 +32,7 @@ static size_t slab_counts[SMALL_BYTES / 16 + 1];
 
 static inline unsigned blocks_in_slab(size_t size)
 {
-    return Py_MIN(SLAB_BYTES / (unsigned)size, 1 << POSITION_BITS);
+    return Py_MIN(SLAB_BYTES / (unsigned)size, MOST_BLOCKS);
 }
 
 static inline void open_slab(Slab *slab, size_t size)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import tracemalloc
 from collections import Counter
@@ -179,6 +180,8 @@ def test_the_table_counts_what_it_allocates(compiled: ModuleType, has_slots: boo
         assert 0.98 < table.memory_bytes / allocated() < 1.02
         del table
         assert allocated() < 30_000 + 32 * 4096  # An empty slab of each size stays.
+        sizes = [trace.size for trace in tracemalloc.take_snapshot().traces]
+        assert sum(size for size in sizes if not 2000 < size < 4096) < 30_000  # Without the slabs.
 
 
 def test_large_arrays_stay_out_of_the_allocator_which_would_copy_them(compiled: ModuleType) -> None:
@@ -471,6 +474,17 @@ def test_slabs_of_deleted_keys_are_freed_although_some_keys_survive(compiled: Mo
                 table.remove(b"%d" % number)
 
         assert allocated() < full_bytes / 5
+
+
+@pytest.mark.skipif("libasan" in os.environ.get("LD_PRELOAD", ""), reason="a build for the sanitizer has no slabs")
+def test_slabs_fit_the_size_class_of_4_kb(compiled: ModuleType) -> None:
+    _, table = new(compiled)
+    with traced_memory():
+        for number in range(200):
+            table.put(b"%03d" % number, bytes(210))
+        sizes = {trace.size for trace in tracemalloc.take_snapshot().traces}
+
+    assert 3584 < max(sizes) <= 4076  # musl adds 4 bytes to a block, and has a class of 4,080.
 
 
 @pytest.mark.parametrize("has_slots", [False, True])
