@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import resource
 import tracemalloc
 from collections import Counter
 from collections.abc import Callable
@@ -500,3 +501,29 @@ def test_values_survive_when_their_entries_move_between_slabs(compiled: ModuleTy
             table.put(key, expected[key])
 
     assert {key: table.peek(key) for key in expected} == expected
+
+
+def test_slots_keep_their_keys_in_order_when_others_are_removed(compiled: ModuleType) -> None:
+    (_, table), (_, model) = new(compiled, has_slots=True), new(reference, has_slots=True)
+    rng, slots = random.Random(2), [key_slot(b"%d" % tag) for tag in range(5)]
+    for _ in range(5000):
+        key = b"{%d}%d" % (rng.randrange(5), rng.randrange(8))
+        name, arguments = rng.choice([("put", (key, bytes(rng.randrange(600)))), ("remove", (key,))])
+        assert getattr(table, name)(*arguments) == getattr(model, name)(*arguments)
+        table.look_ahead_slots(slots)
+        assert [table.slot_keys(slot, 9) for slot in slots] == [model.slot_keys(slot, 9) for slot in slots]
+
+
+@pytest.mark.isolated
+def test_an_eviction_after_a_fork_copies_few_pages(compiled: ModuleType) -> None:
+    clock, table = new(compiled, has_slots=True)
+    for number in range(60_000):
+        clock.now_ms += 1
+        table.put(b"%d" % number, bytes(1000))
+    if not (pid := os.fork()):
+        os._exit(0)
+    os.waitpid(pid, 0)  # The first write to each page still causes a fault.
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+    for _ in range(1000):
+        table.remove(table.victim(False, 5)[1])
+    assert resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before < 2500
