@@ -22,6 +22,7 @@ from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.payloads import Entry, EntryParser, has_expired
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.node_config import read_number, read_setting
+from cluster.clock import unix_ms
 from cluster.errors import RdbError
 from cluster.machine import MACHINE
 from cluster.slots.hashing import key_slot
@@ -50,7 +51,7 @@ def read_snapshot(
             sync.confirm_start()
             file.writelines(sync.chunks())
         is_own = [owner == address for owner in source.owners]  # A slot migration can leave other keys behind.
-        now_ms = int(info.get("server_time_usec", 0)) // 1000
+        now_ms = int(info.get("server_time_usec", 0)) // 1000 or unix_ms()  # Redis before 6.2 tells no time.
         sum(map(len, _portions(file, is_own, routes, now_ms)))  # This checks the whole file.
     except (NodeError, OSError, RdbError) as error:
         source.context.console.verbose(f"Scanning {address}, because its snapshot cannot be used: {error}")

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from cluster.admin.connection import info_fields
 from cluster.admin.errors import Refused
 from cluster.admin.loading import source_snapshot
 from cluster.persistence import rdb_entries
@@ -114,6 +115,21 @@ def test_import_names_the_key_of_a_chunk_that_the_target_has_otherwise(source: S
     cluster.nodes[0].call("SET", key, "own")
     with pytest.raises(Refused, match=f"different value for the key '{key.decode()}'"):
         tool("import", cluster.nodes[0].address, "--from", source.address)
+    assert cluster.nodes[0].call("GET", key) == b"own"
+
+
+@pytest.mark.parametrize("tells_time", [True, False])
+def test_import_from_a_snapshot_deletes_no_key_that_has_expired_at_the_source(
+    cluster: ClusterFixture, monkeypatch: pytest.MonkeyPatch, tells_time: bool
+) -> None:
+    if not tells_time:
+        monkeypatch.setattr(source_snapshot, "info_fields", lambda text: info_fields(text.replace("server_time", "x")))
+    key = next(key for key in KEYS if key_slot(key) < 8000)
+    cluster.nodes[0].call("SET", key, "own")
+    with OurNode() as source:
+        run(source, [("DEBUG", "SET-ACTIVE-EXPIRE", 0), ("DEBUG", "POPULATE", 200, "other"), ("SET", key, 1, "PX", 1)])
+        assert "Imported 200 keys" in tool("import", cluster.nodes[0].address, "--from", source.address, "--replace")
+        assert calls(source, "dump") == 0
     assert cluster.nodes[0].call("GET", key) == b"own"
 
 
