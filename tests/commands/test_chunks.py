@@ -102,3 +102,8 @@ def test_chunk_causes_the_events_and_invalidations_of_restore(bench: ServerHarne
     assert (events.count(b":new\r\n"), events.count(b":restore\r\n")) == (3, 3)
     assert b"invalidate" in tracker.read() and blocked.read().endswith(b"x\r\n")
     assert watcher.pipeline(("MULTI",), ("EXEC",)) == OK + b"*-1\r\n"
+
+
+def test_chunk_is_refused_on_a_node_with_a_search_index(client: HarnessClient) -> None:
+    assert client.ask("FT.CREATE", "index", "SCHEMA", "f", "TAG") == OK
+    assert b"takes no chunk" in client.ask(*chunk(entry(b"a")))
