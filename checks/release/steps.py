@@ -90,12 +90,14 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
     without_groups = " ".join(f"--ignore=tests/{group}" for group in _TEST_GROUPS)
     other_tests = f"(command -v node || .ci/install-packages nodejs) && {_ON_WHEEL} {without_groups}"
     fuzz = f"PYTHONPATH=build/wheel:. {_PYTHON} -P -m tests.fuzz --minutes {minutes:g}"
+    # Only with the C extension does the CLI send chunks.
+    cli_faults = f"HASHSLOT_PACKAGE=build/wheel PYTHONPATH=build/wheel:. {_PYTHON} -P -m checks.tool_faults"
     return [
         Step("wheel", f"{_WITH_WHEEL}{more_wheels}{check_distributions}", ("README.md",)),
         _check("routines", f"routines --minutes {2 * minutes:g} --seed {seed}"),  # Routines mostly wait.
         _check("chaos", f"chaos --minutes {minutes:g} --seed {seed} --only {_CHAOS_SETUPS}"),
         _check("backups", "backups"),
-        _check("cli-faults", f"tool_faults --seed {seed}"),
+        Step("cli-faults", f"{_WITH_WHEEL}{cli_faults} --seed {seed}", ("checks/tool_faults",)),
         _check("rolling-restart", f"rolling_restart --seed {seed}"),
         _check("bootstrap", f"forming --seed {seed}"),
         Step(

@@ -371,6 +371,7 @@ def _import(site: Site) -> Task:
     contact = _filled(site)
     site.has_databases = site.rng.random() < 0.2  # A single server's database 1 is not imported, which is an error.
     data = _fill_source(site)
+    site["source"].call("CONFIG", "SET", "repl-diskless-sync", site.rng.choice(("yes", "no")))  # A snapshot, or SCAN.
 
     def source_problems() -> list[str]:
         return differences("the source", data.keys, _keys(site, "source", data.keys))

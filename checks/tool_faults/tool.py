@@ -18,6 +18,7 @@ import attrs
 
 from checks.tool_faults.faults import Fault, Heal, Trouble
 from cluster.admin.cli_context import Context
+from cluster.admin.loading import source_snapshot
 from tools.redis_cluster_cli import main
 
 _STEP: Final = re.compile(
@@ -176,8 +177,9 @@ class _WatchedSocket(socket.socket):
             raise ConnectionResetError(104, "Connection reset by peer")
 
 
+@mock.patch.object(source_snapshot, "KEYS_PER_S", 1)
 def run_cli(words: Sequence[str]) -> Ending:
-    """Run the tool without a terminal."""
+    """Run the tool without a terminal. ``import`` takes any source for a large one."""
     out, err = io.StringIO(), io.StringIO()
     status: int | None = None
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err), mock.patch("sys.stdin", io.StringIO()):
