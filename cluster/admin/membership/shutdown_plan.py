@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -18,8 +19,11 @@ from cluster.shell_commands import cli_command
 
 _CHOOSE_FILES: Final = frozenset({"appendonly", "dir", "dbfilename"})
 """The directives that decide which files a start loads, and that CONFIG SET can change."""
-_KEEP_DATA: Final = frozenset({"appendfsync", "save", "maxmemory", "maxmemory-policy"})
-"""The further directives whose former values can cost keys after a start."""
+_PROTECTIONS: Final = re.compile(
+    "appendfsync|no-appendfsync-on-rewrite|save.*|stop-writes-on-bgsave-error|maxmemory(-policy)?|durable-writes|"
+    "min-replicas-.*|master(auth|user)|notify-keyspace-events|bind|port|.*protected-mode|cluster-token|tls-.*"
+)
+"""The further directives whose former values can cost keys or events after a start, or let strangers in."""
 _BUSY: Final = (
     ("loading", "1", "is loading its data"),
     ("async_loading", "1", "is loading its data"),
@@ -45,6 +49,10 @@ class Report:
     def unsaved(self) -> frozenset[str]:
         """The directives that a start sets back. Only Hashslot tells them."""
         return (unsaved_in(self.fields) or frozenset()) - {"users"}
+
+    @property
+    def unsaved_with_risk(self) -> frozenset[str]:
+        return frozenset(name for name in self.unsaved if name in _CHOOSE_FILES or _PROTECTIONS.fullmatch(name))
 
     @property
     def myself(self) -> NodeRow:
@@ -88,10 +96,10 @@ def unsaved_changes(reports: Sequence[Report]) -> Iterator[Blocker]:
     """Find the nodes whose start would load other files or other users than the present ones."""
     rewrite = cli_command("call", reports[0].address, "CONFIG", "REWRITE")
     for report in reports:
-        if names := sorted(report.unsaved & (_CHOOSE_FILES | _KEEP_DATA)):
+        if names := sorted(report.unsaved_with_risk):
             yield Blocker(
                 f"a restart of {report.address} would use a different value of {' and '.join(names)}, and could "
-                + ("load old data" if _CHOOSE_FILES.intersection(names) else "lose keys"),
+                + ("load old data" if _CHOOSE_FILES.intersection(names) else "lose or expose data"),
                 "Give such directives their configured values with CONFIG SET. Or save the current values, unless the "
                 "command line sets them:\n"
                 f"  {rewrite}\nOr change the configuration yourself, and add --allow-unsaved.",
@@ -120,7 +128,7 @@ def cautions(reports: Sequence[Report]) -> Iterator[str]:
         if report.migrations_error is not None:
             text = "does not let this user list atomic slot migrations, so the stop may interrupt one"
             texts.setdefault(text, []).append(report)
-        if names := sorted(report.unsaved - _CHOOSE_FILES - _KEEP_DATA):
+        if names := sorted(report.unsaved - report.unsaved_with_risk):
             texts.setdefault(f"will lose the change of {', '.join(names)}", []).append(report)
     for text, concerned in texts.items():
         if concerned:

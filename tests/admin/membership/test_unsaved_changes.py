@@ -10,7 +10,7 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.errors import Refused
-from cluster.admin.membership.shutdown_plan import Report, cautions
+from cluster.admin.membership.shutdown_plan import Report, cautions, unsaved_changes
 from tests.support.clusters import ClusterFixture
 from tests.support.loading import tool
 from tests.support.servers import OurNode
@@ -126,4 +126,17 @@ def test_a_hand_over_is_refused_until_its_advice_has_made_the_nodes_equal() -> N
 @pytest.mark.parametrize(("fields", "is_lost"), [({"durable_writes": "yes"}, False), ({}, True)])
 def test_shutdown_knows_that_nodes_conf_keeps_durable_writes(fields: dict[str, str], is_lost: bool) -> None:
     report = Report(Address("h", 7000), (), {"unsaved_directives": "durable-writes", **fields})
-    assert list(cautions([report])) == ["h:7000 will lose the change of durable-writes."] * is_lost
+    assert len(list(unsaved_changes([report]))) == is_lost
+
+
+@pytest.mark.parametrize(
+    ("name", "is_refused"),
+    [
+        *((name, True) for name in ("protected-mode", "cluster-token", "tls-auth-clients", "masterauth", "save")),
+        *((name, False) for name in ("hz", "loglevel", "maxmemory-samples", "metrics-port")),
+    ],
+)
+def test_shutdown_refuses_an_unsaved_protection_and_only_warns_of_tuning(name: str, is_refused: bool) -> None:
+    report = Report(Address("h", 7000), (), {"unsaved_directives": name})
+    assert len(list(unsaved_changes([report]))) == is_refused
+    assert list(cautions([report])) == [f"h:7000 will lose the change of {name}."] * (not is_refused)
