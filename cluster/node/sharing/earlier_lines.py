@@ -11,15 +11,16 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final
 
+from cluster.acl.passwords import is_salted
 from cluster.files.atomic_files import Replacement
 from cluster.machine import MACHINE
-from cluster.node.sharing.user_lines import is_same
+from cluster.node.sharing.user_lines import PASSWORD, is_same
 from cluster.sharing.records import ADOPTED, SharedRecord, Version
 
 BYTES_MAX: Final = 8 << 20
 """With a file so large, a node records no more commands, and its next start begins anew."""
-ENTRIES_MAX: Final = 200
-"""With more for one user, its lines count as outdated, because salts make each comparison slow."""
+SALTED_MAX: Final = 200
+"""With more salted passwords in a user's past, its lines count as outdated, because each comparison is slow."""
 
 
 class EarlierLines:
@@ -49,7 +50,8 @@ class EarlierLines:
     def is_edit(self, name: bytes, version: Version, line: bytes) -> bool:
         """Return whether a line is newer than the command that has made this version."""
         seen = self._seen[name]
-        return _command(version) in seen and len(seen) <= ENTRIES_MAX and not any(is_same(one, line) for one in seen)
+        salted = sum(map(is_salted, set(PASSWORD.findall(b" ".join(seen)))))
+        return _command(version) in seen and salted <= SALTED_MAX and not any(is_same(one, line) for one in seen)
 
 
 def _command(version: Version) -> bytes:

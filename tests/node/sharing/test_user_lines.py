@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from cluster.acl.passwords import SALT_BYTES, hash_password, salted
+from cluster.node.sharing.earlier_lines import EarlierLines
 from cluster.node.sharing.user_lines import ConfiguredLines, followed, is_unconfigured
-from cluster.sharing.records import ADOPTED, PROPOSED, new_record
+from cluster.sharing.records import ADOPTED, PROPOSED, SharedRecord, Version, new_record
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import CONFIG_PATH, Node
 from tests.node.sharing.test_sharing import FORMER, ask, do, start, until_equal, until_started
@@ -207,3 +210,16 @@ def test_the_log_and_doctor_name_a_changed_user_whose_line_is_gone_until_a_comma
     world.run(1100)
     world.cli.call("doctor", contact(world.nodes[0]))
     assert not world.cli.has_printed("former")
+
+
+def test_edited_line_counts_after_hundreds_of_commands(tmp_path: Path) -> None:
+    def rules(number: int) -> bytes:
+        return b"on #%b ~* +@all" % hash_password(b"%d" % number)
+
+    versions = [Version(0, ADOPTED + 1 + number, "a" * 40, "") for number in range(300)]
+    earlier = EarlierLines(str(tmp_path / "earlier"))
+    with mock.patch("cluster.node.sharing.earlier_lines.Replacement"):  # 300 fsyncs take long.
+        for number, version in enumerate(versions):
+            earlier.note({b"app": SharedRecord(version, rules(number))}, {b"app": rules(-1)})
+
+    assert [earlier.is_edit(b"app", versions[-1], rules(number)) for number in (-1, 7, 300)] == [False, False, True]
