@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from unittest import mock
 
@@ -13,6 +13,8 @@ from cluster.errors import CommandError
 from cluster.node.durable import disk_monitor
 from cluster.persistence import aof_rewrite
 from cluster.persistence.aof_adapter import AofState
+from cluster.persistence.aof_directory import AofDirectory
+from cluster.simulation.checkers.syncs import has_hole
 from cluster.simulation.machines.node import Node
 from cluster.simulation.system.files import SimulatedFiles
 from tests.durability.harness import ShardHarness, adapter_of, force_copies
@@ -197,3 +199,27 @@ def test_no_rewrite_begins_while_no_file_takes_the_waiting_writes() -> None:
         shard.write(master, 1)
         with pytest.raises(CommandError):
             master.command("BGREWRITEAOF")
+
+
+@pytest.mark.ci
+def test_a_member_whose_fsync_fails_during_its_start_repairs_the_file_and_loses_nothing() -> None:
+    shard = ShardHarness(3, **LONG)
+    master, member, other = shard.nodes
+    reply = shard.write(master, 1)
+    shard.until(lambda: reply.has_left and 1 in shard.values(member))
+    member.kill()
+    shard.world.settings["key_load_delay"] = 100_000
+
+    def fail(directory: AofDirectory, name: str) -> Iterator[int]:
+        member.fail_call("sync", "error")
+        return write_again(directory, name)
+
+    write_again = AofDirectory.write_again
+    with mock.patch.object(AofDirectory, "write_again", fail):
+        member.start()
+        shard.until(lambda: member.has_logged("Fail to fsync the AOF file"))
+    shard.cut(other)
+    reply = shard.write(master, 2)
+
+    shard.until(lambda: reply.has_left, 60_000)
+    assert shard.values(member) == [1, 2] and not has_hole(member)
