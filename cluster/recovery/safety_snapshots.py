@@ -58,7 +58,7 @@ _REASONS: Final = {
     Reason.YIELDED: "as loaded at startup, before newer data replaced them",
     Reason.BACKUP: "as loaded at startup, before another node's data replaced them",
     Reason.DELETED: "in place of its deleted files, before a replica refilled it",
-    Reason.REPAIRED: "as loaded at startup, with corrupt values or Redis's search indexes",
+    Reason.REPAIRED: "as loaded at startup, with corrupt values or skipped search indexes",
     Reason.UNKNOWN: "before the node erased them",
 }
 

@@ -80,3 +80,20 @@ def test_a_child_that_hangs_or_is_killed_does_not_rule_numpy_out(tmp_path: Path)
         for source, reason in sources.items():
             (tmp_path / "modules" / "numpy.py").write_text(source)
             assert reason in str(client.ask("FT.CREATE", "vectors", "SCHEMA", *VECTOR))
+
+
+@pytest.mark.ci
+def test_a_start_that_skips_a_vector_index_keeps_the_snapshot(tmp_path: Path) -> None:
+    with MuslNode(tmp_path / "modules") as node:
+        node.call("FT.CREATE", "vectors", "SCHEMA", *VECTOR)
+        node.call("SAVE")
+        node.restart()
+        assert not list(node.directory.glob("lost-writes-*"))
+
+        (tmp_path / "modules" / "numpy.py").write_text(CRASH)
+        node.restart()
+        node.call("SAVE")
+
+        assert node.call("FT._LIST") == []
+        (kept,) = node.directory.glob("lost-writes-*.rdb")
+        assert b"vectors" in kept.read_bytes()
