@@ -42,7 +42,7 @@ def guarded(fixture: str, ports: Collection[int]) -> Iterator[None]:
                 if not names or not _HARMLESS.issuperset(map(bytes.upper, names)):
                     pytest.fail(
                         f"The fixture {fixture} uses the real server at port {port}, but its test is simulated. "
-                        "Give the fixture the parameter `world`, or override it for the simulated tests."
+                        "Give the fixture the parameter `world`, or move these commands into the test."
                     )
             return send(sock, data, *arguments)
 

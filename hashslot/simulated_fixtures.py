@@ -24,9 +24,13 @@ _WORLDS: Final[list[object]] = []
 
 
 def options_of(item: Any) -> Any:
-    """Return the arguments of ``simulate`` if a pytest item is a simulated test."""
-    is_function = isinstance(item, pytest.Function) and not issubclass(item.cls or object, unittest.TestCase)
-    return getattr(item.obj, "__dict__", {}).get("_hashslot_options") if is_function else None
+    """Return the arguments of ``simulate`` if a pytest item is a simulated test outside a ``unittest.TestCase``."""
+    options = _any_options_of(item)
+    return None if not options or issubclass(item.cls or object, unittest.TestCase) else options
+
+
+def _any_options_of(item: Any) -> Any:
+    return getattr(item.obj, "__dict__", {}).get("_hashslot_options") if isinstance(item, pytest.Function) else None
 
 
 def current_world() -> object:
@@ -61,22 +65,32 @@ def defer(item: Any) -> None:
 
 @contextlib.contextmanager
 def without_real_redis(item: Any, fixture: Any, test_servers: Iterable[Any]) -> Iterator[None]:
-    """Guard the setup and the teardown of a fixture that a simulated test needs, unless it is inside a run.
-
-    The fixture may use the test's services, and the disposable servers of the plugin and of ``redis-cluster-cli run``.
-    """
-    if _WORLDS or not (options := options_of(item)) or fixture.func.__module__ == "hashslot.pytest_plugin":
+    """Guard the setup and the teardown of a fixture that a simulated test needs, unless it is inside a run."""
+    if _WORLDS or not (options := _any_options_of(item)) or fixture.func.__module__ == "hashslot.pytest_plugin":
         yield
         return
-    variables = [text for servers in test_servers for text in servers.environment.values()]
-    own = redis_addresses(" ".join([f"redis://run:{os.environ.get('HASHSLOT_PORT') or 0}", *variables]))
-    allowed = {*options.application.services, *(port for _, port in own)}
-    ports = {6379, 26379, *(port for _, port in configured_addresses(options.application.urls))} - allowed
+    ports = _guarded_ports(options, test_servers)
     teardown = contextlib.ExitStack()
     fixture.addfinalizer(teardown.close)  # Finalizers run in reverse order.
     with guarded(fixture.argname, ports):
         yield
     fixture.addfinalizer(lambda: teardown.enter_context(guarded(fixture.argname, ports)))
+
+
+def guard_test_case(item: Any, test_servers: Iterable[Any]) -> None:
+    """Guard ``setUp`` and ``tearDown`` if a simulated test is in a ``unittest.TestCase``."""
+    if (options := _any_options_of(item)) and not options_of(item):
+        case, ports = item.obj.__self__, _guarded_ports(options, test_servers)
+        for name in ("setUp", "tearDown"):
+            setattr(case, name, guarded(name, ports)(getattr(case, name)))
+
+
+def _guarded_ports(options: Any, test_servers: Iterable[Any]) -> set[int]:
+    """Return the simulated ports, but not those of services, or of the disposable servers of the plugin and ``run``."""
+    variables = [text for servers in test_servers for text in servers.environment.values()]
+    own = redis_addresses(" ".join([f"redis://run:{os.environ.get('HASHSLOT_PORT') or 0}", *variables]))
+    allowed = {*options.application.services, *(port for _, port in own)}
+    return {6379, 26379, *(port for _, port in configured_addresses(options.application.urls))} - allowed
 
 
 def use_transactional_db(item: Any) -> None:

@@ -11,6 +11,7 @@ from tests.support.servers import OurNode
 
 TESTS = """
 import asyncio
+import unittest
 
 import pytest
 import redis
@@ -61,6 +62,31 @@ def test_harmless(world, ping, flush_inside): pass
 @simulate
 def test_async(world, flush_async): pass
 
+class TestSetUp(unittest.TestCase):
+    def setUp(self): pooled.flushdb()
+
+    @simulate
+    def test_it(self, world): pass
+
+class TestTearDown(unittest.TestCase):
+    def tearDown(self): pooled.flushdb()
+
+    @simulate
+    def test_it(self, world): pass
+
+class TestClass(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls): pooled.flushdb()
+
+    @simulate
+    def test_it(self, world): pass
+
+class TestHarmless(unittest.TestCase):
+    def setUp(self): assert pooled.ping()
+
+    @simulate
+    def test_it(self, world): redis.from_url(URL).flushdb()
+
 def test_ordinary_after(ordinary): pass
 """
 
@@ -73,5 +99,6 @@ def test_fixture_of_a_simulated_test_does_not_flush_a_real_server(tmp_path: Path
         output = run_pytest(tmp_path)
 
         assert real.call("GET", "ordinary") == b"2", output
-    assert "4 passed, 3 errors" in output
+    assert "2 failed, 5 passed" in output and "4 errors" in output
     assert all(f"fixture flush_{name} uses the real server" in output for name in ("first", "last", "async"))
+    assert all(f"fixture {name} uses the real server" in output for name in ("setUp", "tearDown"))
