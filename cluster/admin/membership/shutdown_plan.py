@@ -17,13 +17,12 @@ from cluster.admin.nodes.versions import release
 from cluster.admin.slots.open_migrations import describe_refusal
 from cluster.shell_commands import cli_command
 
-_CHOOSE_FILES: Final = frozenset({"appendonly", "dir", "dbfilename"})
-"""The directives that decide which files a start loads, and that CONFIG SET can change."""
-_PROTECTIONS: Final = re.compile(
-    "appendfsync|no-appendfsync-on-rewrite|save.*|stop-writes-on-bgsave-error|maxmemory(-policy)?|durable-writes|"
-    "min-replicas-.*|master(auth|user)|notify-keyspace-events|bind|port|.*protected-mode|cluster-token|tls-.*"
+_MUST_BE_SAVED: Final = re.compile(
+    "appendonly|dir|dbfilename|appendfsync|no-appendfsync-on-rewrite|save.*|stop-writes-on-bgsave-error|"
+    "maxmemory(-policy)?|durable-writes|min-replicas-.*|notify-keyspace-events|"
+    "users|master(auth|user)|bind|port|.*protected-mode|cluster-token|tls-.*"
 )
-"""The further directives whose former values can cost keys or events after a start, or let strangers in."""
+"""The settings whose former values can make a start load old data, lose keys or events, or let strangers in."""
 _BUSY: Final = (
     ("loading", "1", "is loading its data"),
     ("async_loading", "1", "is loading its data"),
@@ -47,12 +46,8 @@ class Report:
 
     @property
     def unsaved(self) -> frozenset[str]:
-        """The directives that a start sets back. Only Hashslot tells them."""
-        return (unsaved_in(self.fields) or frozenset()) - {"users"}
-
-    @property
-    def unsaved_with_risk(self) -> frozenset[str]:
-        return frozenset(name for name in self.unsaved if name in _CHOOSE_FILES or _PROTECTIONS.fullmatch(name))
+        """The directives that a start sets back, and perhaps "users". Only Hashslot tells them."""
+        return unsaved_in(self.fields) or frozenset()
 
     @property
     def myself(self) -> NodeRow:
@@ -93,21 +88,15 @@ def unrest(reports: Sequence[Report]) -> list[Blocker]:
 
 
 def unsaved_changes(reports: Sequence[Report]) -> Iterator[Blocker]:
-    """Find the nodes whose start would load other files or other users than the present ones."""
+    """Find the nodes whose start would undo a change that protects data."""
     rewrite = cli_command("call", reports[0].address, "CONFIG", "REWRITE")
     for report in reports:
-        if names := sorted(report.unsaved_with_risk):
+        if names := sorted(filter(_MUST_BE_SAVED.fullmatch, report.unsaved)):
             yield Blocker(
-                f"a restart of {report.address} would use a different value of {' and '.join(names)}, and could "
-                + ("load old data" if _CHOOSE_FILES.intersection(names) else "lose or expose data"),
-                "Give such directives their configured values with CONFIG SET. Or save the current values, unless the "
-                "command line sets them:\n"
-                f"  {rewrite}\nOr change the configuration yourself, and add --allow-unsaved.",
-            )
-        if report.fields.get("unsaved_users") == "1":
-            yield Blocker(
-                f"a restart of {report.address} would undo changes to its users",
-                f"Save the users, with ACL SAVE if they have an aclfile, or add --allow-unsaved:\n  {rewrite}",
+                f"a restart of {report.address} would change its {' and '.join(names)}, and could lose or expose data",
+                "Set the configured values again, or save the current ones unless the command line sets them. Users "
+                f"in an aclfile need ACL SAVE:\n  {rewrite}\n"
+                "Or change the configuration yourself, and add --allow-unsaved.",
             )
 
 
@@ -128,7 +117,7 @@ def cautions(reports: Sequence[Report]) -> Iterator[str]:
         if report.migrations_error is not None:
             text = "does not let this user list atomic slot migrations, so the stop may interrupt one"
             texts.setdefault(text, []).append(report)
-        if names := sorted(report.unsaved - report.unsaved_with_risk):
+        if names := sorted(name for name in report.unsaved if not _MUST_BE_SAVED.fullmatch(name)):
             texts.setdefault(f"will lose the change of {', '.join(names)}", []).append(report)
     for text, concerned in texts.items():
         if concerned:
