@@ -171,7 +171,7 @@ def write_commands(
     """Write the data set as commands, with an annotation of the time at the beginning if one is given."""
     if timestamp_unix_s is not None:
         write(b"#TS:%d\r\n" % timestamp_unix_s)
-    for line in options.ledger or ():
+    for line in options.ledger:
         write(_encode(tuple(line_command(line))))
     for words in options.indexes:  # Before the keys, so that SKIPINITIALSCAN skips none.
         write(_encode(tuple(words)))

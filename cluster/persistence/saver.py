@@ -54,7 +54,8 @@ class SnapshotScheduler:
     """Returns the replication histories from which the data comes, or nothing."""
     history_within_a_write: Callable[[], str] = str
     """The same while a write is running that the stream does not have yet."""
-    ledger: Callable[[], Sequence[str] | None] = lambda: None
+    shard_id: Callable[[], str] = str
+    ledger: Callable[[], Sequence[str]] = tuple
     """Returns the entries about atomic slot migrations, which are part of every snapshot."""
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
     """Returns the commands that create the search indexes, which are part of every snapshot."""
@@ -116,6 +117,7 @@ class SnapshotScheduler:
                 save_info=save_info,
                 saved_position=self.saved_position(),
                 repl_history=self.repl_history(),
+                shard_id=self.shard_id(),
                 ledger=self.ledger(),
                 indexes=self.indexes(),
                 functions=self.functions(),

@@ -60,6 +60,7 @@ FAILED_COMMAND_FIELD: Final = b"hashslot-failed-command"
 """The command of its master that has failed on the replica that saves the snapshot."""
 MISSED_DATA_FIELD: Final = b"hashslot-missed-data"
 LEDGER_FIELD: Final = b"hashslot-moves"
+SHARD_FIELD: Final = b"hashslot-shard"
 SAVE_FIELD: Final = b"hashslot-save"
 AOF_FIELD: Final = b"hashslot-aof"
 
@@ -83,8 +84,9 @@ class SnapshotOptions:
     """The position in a durable shard."""
     repl_history: str = ""
     """The replication histories from which the data comes (replication/history.py)."""
-    ledger: Sequence[str] | None = None
-    """The atomic slot migrations that the shard knows. An empty ledger still marks the file of a cluster node."""
+    shard_id: str = ""
+    ledger: Sequence[str] = ()
+    """The atomic slot migrations that the shard knows."""
     indexes: Sequence[Sequence[bytes]] = ()
     """The commands that create the search indexes and their aliases."""
     aof_stamp: str = ""
@@ -144,6 +146,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
     yield b"used-mem", b"%d" % options.used_memory_bytes
     if options.save_id:
         yield SAVE_FIELD, options.save_id.encode()
+    if options.shard_id and options.include_keys:
+        yield SHARD_FIELD, options.shard_id.encode()
     if options.aof_stamp:
         yield AOF_FIELD, options.aof_stamp.encode()
     save_info = options.save_info
@@ -161,7 +165,7 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield SAVED_POSITION_FIELD, options.saved_position.encode()
     if options.repl_history and options.include_keys:
         yield HISTORY_FIELD, options.repl_history.encode()
-    if options.ledger is not None and options.include_keys:
+    if options.ledger and options.include_keys:
         yield LEDGER_FIELD, "\n".join(options.ledger).encode()
     if options.indexes and options.include_keys:
         yield INDEXES_FIELD, encode_indexes(options.indexes)

@@ -176,18 +176,24 @@ def test_fix_brings_back_saved_keys_if_both_masters_crash_after_a_key_by_key_mig
 
 @pytest.mark.ci
 @both_moves
-def test_fix_distributes_a_standalone_dump_that_is_copied_into_a_master(how: str) -> None:
+@pytest.mark.parametrize("is_cluster", [False, True])
+def test_fix_distributes_the_dump_of_a_standalone_server_or_of_another_cluster(how: str, is_cluster: bool) -> None:
     story = Story("snapshot", how)
     story.stop(story.replica)
     story.world.run(GONE_MS)
     story.move_away_and_delete()
-    standalone = story.world.new_node(cluster_enabled=False)
-    standalone.start()
+    other = story.world.new_node(cluster_enabled=is_cluster)
+    other.start()
     story.world.run(300)
-    standalone.command("MSET", MOVED_KEY, "imported", "{c}other", "imported")
-    standalone.command("SAVE")
+    if is_cluster:
+        other.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        story.world.run_until(lambda: other.serves(MOVED_SLOT))
+    for key in (MOVED_KEY, "{c}other"):
+        other.command("SET", key, "imported")
+    other.command("SAVE")
+    story.stop(other)
     story.stop(story.master)
-    story.master.disk.write(f"{DIR}/dump.rdb", standalone.disk.read(f"{DIR}/dump.rdb"))
+    story.master.disk.write(f"{DIR}/dump.rdb", other.disk.read(f"{DIR}/dump.rdb"))
 
     perform(story.world, "start node0; wait 3000; tool fix at:node0")
 

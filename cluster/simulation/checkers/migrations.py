@@ -205,7 +205,9 @@ class Migrations(Rule):
             assert state is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
             files = node.engine.loaded_files
-            if of_atomic_migrations >> int(found[1]) & 1 and (files.is_of_cluster or not files.is_restored):
+            if of_atomic_migrations >> int(found[1]) & 1 and (
+                files.shard_id == state.myself.shard_id or not files.is_restored
+            ):
                 self.world.fail(f"{node} treats the atomic migration of slot {found[1]} as a key-by-key one")
 
 
