@@ -74,6 +74,23 @@ def test_key_deleted_after_a_migrate_timeout_does_not_return_from_the_target(scr
     assert value_after_fix(world, target) is None
 
 
+def test_key_deleted_after_a_migrate_timeout_does_not_return_if_the_migration_is_abandoned() -> None:
+    """These are the steps of redis-cli --cluster fix."""
+    world, source, target = open_slot()
+    time_out(world, source, target)
+    payload = source.command("DUMP", KEY)
+    source.command("DEL", KEY)
+    source.command("CLUSTER", "SETSLOT", SLOT, "STABLE", wait_ms=100)
+
+    with pytest.raises(CommandError, match="BUSYKEY"):
+        target.command("MIGRATE", source.ip, PORT, KEY, 0, 100, wait_ms=500)
+
+    world.cli.start("fix", contact(source), "--yes")
+    assert world.cli.wait(20_000) == 1, world.cli.lines
+    assert source.command("GET", KEY) is None
+    assert source.command("RESTORE", KEY, 0, payload) == b"OK"
+
+
 def test_key_that_gets_an_expiry_after_a_migrate_timeout_does_not_return_from_the_target() -> None:
     world, source, target = open_slot()
     time_out(world, source, target)
