@@ -48,5 +48,3 @@ class StaleKeys:
     """On a replica: an offset of its master, and the slots that the master has claimed at that offset or later."""
     has_foreign_master: bool = False
     """On a replica: True if its master, like Redis, does not announce its imports. It is saved."""
-    restored: int = 0
-    """On a former master that has started with a backup: the slots with keys that had left the shard earlier."""
