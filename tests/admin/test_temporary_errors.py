@@ -24,8 +24,7 @@ from cluster.admin.nodes.node_config import save_changes
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
 from cluster.admin.slots import migration_checks
 from cluster.admin.slots.key_migration import MigrationOptions
-from cluster.admin.slots.migration_jobs import jobs_of
-from cluster.admin.slots.open_migrations import read_open_migrations
+from cluster.admin.slots.migration_jobs import jobs_of, read_open_migrations
 from cluster.admin.slots.transfers import Transfers
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at

@@ -23,9 +23,9 @@ from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
 from cluster.admin.passwords import without_logins
 from cluster.admin.slots.key_migration import MigrationOptions
-from cluster.admin.slots.migration_jobs import jobs_of
+from cluster.admin.slots.migration_jobs import describe_job, jobs_of
 from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots, share_out
-from cluster.admin.slots.transfers import Transfers, describe_job
+from cluster.admin.slots.transfers import Transfers
 from cluster.shell_commands import cli_command
 
 

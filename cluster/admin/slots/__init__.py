@@ -2,6 +2,6 @@
 
 - Planning: ``reshard``, ``rebalance``, and for ``--by``, ``slot_costs`` and ``cost_plan``.
 - Execution: ``transfers`` runs ``migration_checks``, and then ``atomic_migration`` or ``key_migration``.
-- Status: ``migration_jobs``, ``open_migrations``, ``new_owners``.
+- Status: ``migration_jobs``, ``new_owners``.
 - Repair: ``fix``, ``fix_evidence``, ``fix_plan``, ``fix_ranges``.
 """

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Callable, Iterable
 
 import attrs
 
 from cluster.admin.amounts import short_bytes, short_count
-from cluster.admin.connection import Link, Reply, call_optional
-from cluster.admin.nodes.view import ClusterNode
+from cluster.admin.connection import ErrorReply, Link, Reply, call_optional
+from cluster.admin.errors import ReplyError
+from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.slots.ranges import parse_range
 
 _ENDS = ("success", "failed", "cancelled")
@@ -103,3 +105,50 @@ def read_jobs(link: Link) -> list[Job] | None:
 def jobs_of(masters: Iterable[ClusterNode]) -> list[Job]:
     """Return the exports of these masters, each with its master as the source. Raises a temporary ReplyError."""
     return [attrs.evolve(job, source_id=node.node_id) for node in masters for job in read_jobs(node.link) or ()]
+
+
+def read_open_migrations(view: ClusterView, on_refusal: Callable[[ReplyError], None] | None = None) -> list[Job]:
+    """Ask all masters for their open migrations. If both ends report one, only the source's report is listed.
+
+    ``on_refusal`` gets the error of each master that does not list them. Without it, a temporary error is raised.
+    """
+    moves: list[Job] = []
+    for node in view.masters:
+        try:
+            moves += migrations_of(node)
+        except ReplyError as error:
+            if on_refusal is not None:
+                on_refusal(error)
+            elif error.is_temporary:
+                raise
+    exported = slots_in([move for move in moves if move.is_export])
+    return [move for move in moves if move.is_export or not move.slots <= exported]
+
+
+def slots_in(moves: list[Job]) -> frozenset[int]:
+    """Return the slots of all these migrations."""
+    return frozenset(slot for move in moves for slot in move.slots)
+
+
+def describe_refusal(error: ReplyError) -> str:
+    """Return a sentence, without its period, about an error of :func:`migrations_of`."""
+    return f"{error.address} does not list its atomic slot migrations ({error.reason.removesuffix('.')})"
+
+
+def migrations_of(node: ClusterNode) -> list[Job]:
+    """Ask one node for its open migrations. Raises ReplyError if it may have some, but does not list them."""
+    reply = call_optional(node.link, "CLUSTER", "GETSLOTMIGRATIONS")
+    # Redis 6 also forbids subcommands that it lacks, but its error does not name them.
+    if isinstance(reply, ErrorReply) and re.match(r"NOPERM .*'cluster\|", str(reply)):
+        raise ReplyError(node.address, str(reply))
+    return [job for job in parse_jobs(reply, with_imports=True) or () if job.is_open]
+
+
+def describe_ends(view: ClusterView, job: Job) -> str:
+    nodes = (node.address if (node := view.by_id(one)) else one for one in (job.source_id, job.target_id))
+    return "from " + " to ".join(str(node or "an unknown node") for node in nodes)
+
+
+def describe_job(view: ClusterView, job: Job) -> str:
+    """Return the beginning of a sentence about an open job."""
+    return f"A migration of {len(job.slots)} slots {describe_ends(view, job)} is under way"

@@ -20,10 +20,10 @@ from cluster.admin.nodes.view import ClusterView, load_view, report_absent
 from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
 from cluster.admin.slots.key_migration import MigrationOptions
-from cluster.admin.slots.migration_jobs import jobs_of
+from cluster.admin.slots.migration_jobs import describe_job, jobs_of
 from cluster.admin.slots.reshard import AGAIN, Work
 from cluster.admin.slots.slot_costs import MEASURES
-from cluster.admin.slots.transfers import Transfers, describe_job
+from cluster.admin.slots.transfers import Transfers
 from cluster.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import compress

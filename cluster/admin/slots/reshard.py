@@ -26,10 +26,10 @@ from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
 from cluster.admin.passwords import without_logins
 from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown, PlanOutdated
 from cluster.admin.slots.key_migration import MigrationOptions
-from cluster.admin.slots.migration_jobs import Job, jobs_of
+from cluster.admin.slots.migration_jobs import Job, describe_job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
 from cluster.admin.slots.transfer_checks import Route
-from cluster.admin.slots.transfers import Transfers, describe_job
+from cluster.admin.slots.transfers import Transfers
 from cluster.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRangeError, compress, expand, parse_range
