@@ -325,7 +325,15 @@ def test_aof_that_a_cache_has_turned_on_and_off_brings_no_stale_keys_back() -> N
     story = Story(appendonly=False, save="")
     story.send("SET stale 1", "CONFIG SET appendonly yes", "CONFIG SET appendonly no", "DEL stale")
     story.restart("kill")
-    assert story.data() == []
+    assert (story.data(), story.kept()) == ([], [])
+
+
+@pytest.mark.slow
+def test_configured_aof_that_is_turned_off_without_a_snapshot_is_kept() -> None:
+    story = Story(save="")
+    story.send("SET only-copy 1", "CONFIG SET appendonly no")
+    story.restart("kill", appendonly=False)
+    assert (story.data(), story.kept(b"only-copy")) == ([], ["aof"])
 
 
 @pytest.mark.ci
