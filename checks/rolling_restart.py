@@ -1,11 +1,11 @@
 """``rolling-restart`` of three shards, each of which gets writes as fast as it takes them.
 
     python -m checks.rolling_restart                                 Hashslot, without and with each fault
-    python -m checks.rolling_restart --server real --fault none      Redis 7.0
+    python -m checks.rolling_restart --server real --aof             Redis 7.0, which needs an AOF for a crash
     python -m checks.rolling_restart --durable --secure              durable shards, with a password and TLS
 
 After a fault, the check continues with the ``--resume`` that the CLI has printed. In the end, every node must have
-restarted and have its first role, and no acknowledged write may be lost.
+restarted and have its first role and settings, and no acknowledged write may be lost.
 """
 
 from __future__ import annotations
@@ -126,14 +126,18 @@ def _is_master(node: Server) -> bool:
     return node.info("replication")["role"] == "master"
 
 
+def _persistence(cluster: ClusterFixture) -> list[object]:
+    return [node.call("CONFIG", "GET", name) for node in cluster.nodes for name in ("appendonly", "appendfsync")]
+
+
 def _shard_of(cluster: ClusterFixture, node: Server) -> list[Server]:
     return cluster.nodes[cluster.nodes.index(node) % len(_KEYS) :: len(_KEYS)]
 
 
 def _check(options: argparse.Namespace, fault: str) -> bool:
-    # With everysec, Redis delays its writes to the file during an fsync, so a crash alone can lose some.
-    directives: dict[str, Any] = {"appendonly": "yes", "appendfsync": "no", "auto_aof_rewrite_min_size": "8mb"}
-    directives["cluster_node_timeout"] = 15_000
+    directives: dict[str, Any] = {"save": "3600 1 300 100 60 10000", "cluster_node_timeout": 15_000}  # The defaults.
+    if options.aof:
+        directives |= {"appendonly": "yes", "auto_aof_rewrite_min_size": "8mb"}
     login = []
     if options.secure:
         directives |= {"tls": shared_certificates(), "password": _PASSWORD}
@@ -144,9 +148,11 @@ def _check(options: argparse.Namespace, fault: str) -> bool:
             eventually(lambda one=master: one.call("CONFIG", "SET", "durable-writes", "yes"), ignore=NOT_YET)  # type: ignore[misc]
         counters = [Counter(key, _shard_of(cluster, master)) for key, master in zip(_KEYS, masters, strict=True)]
         trial, started = Trial(cluster, fault, random.Random(f"{options.seed} {fault}"), login), time.monotonic()
+        settings = _persistence(cluster)
         for counter in counters:
             counter.start()
         is_done = trial.run() and set(trial.restarted) == set(cluster.nodes) and all(map(_is_master, masters))
+        is_done &= options.durable or _persistence(cluster) == settings
         for counter in counters:
             counter.is_stopped = True
             counter.join()
@@ -165,6 +171,7 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m checks.rolling_restart", description="Rolling restarts.")
     parser.add_argument("--server", choices=("ours", "real", "valkey-9.1"), default="ours", help="real is Redis 7.0")
     parser.add_argument("--fault", action="append", choices=FAULTS, help="repeatable (default: all)")
+    parser.add_argument("--aof", action="store_true", help="appendonly yes (default: snapshots)")
     parser.add_argument("--durable", action="store_true", help="durable shards of three members")
     parser.add_argument("--secure", action="store_true", help="a password and TLS")
     parser.add_argument("--seed", type=int, default=0, help="chooses the moments of the faults (default: 0)")

@@ -130,7 +130,8 @@ def _attempt(case: Case, steps: int, patience_s: float, real_sleeps: int) -> Out
             _start_again(site)
         problems += _lasting(task.is_done if ending.status == 0 else task.is_kept, patience_s)
         if not problems and ending.status != 0 and job.is_repeatable and case.fault not in _FINAL and not task.refusal:
-            problems += _repeat(site, task, words, patience_s)
+            resume = re.findall(r"command with: (--resume) (\S+)$", ending.err + ending.out, re.MULTILINE)
+            problems += _repeat(site, task, [*words, *(resume[0] if resume else ())], patience_s)
         story = f"{role} is {kind}" if is_other else f"{role}, {moment}"
         return Outcome(story, ending, problems, director.has_skipped)
 

@@ -459,9 +459,9 @@ def run_rolling_restart(context: Context, arguments: argparse.Namespace) -> bool
 
     if not arguments.shell_command.strip():
         raise UsageError("[ERR] Give the shell command that restarts one node with --command.")
-    progress = None if arguments.resume is None else Progress.parse(arguments.resume)
-    restart = RollingRestart(context, arguments.shell_command, _wait_ms(arguments), arguments.allow_unsaved)
-    return restart.run(_contact(arguments), progress, arguments.yes)
+    progress = Progress(()) if arguments.resume is None else Progress.parse(arguments.resume)
+    restart = RollingRestart(context, arguments.shell_command, _wait_ms(arguments), arguments.allow_unsaved, progress)
+    return restart.run(_contact(arguments), arguments.yes)
 
 
 @_runs("lost-writes")

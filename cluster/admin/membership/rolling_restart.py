@@ -1,7 +1,8 @@
 """``rolling-restart``: runs the operator's command for one node at a time, and ends with the roles that it found.
 
 Only a node without slots is restarted, and only while all others are in sync. The cluster is discovered anew for each
-step, because a node can return at another address.
+step, because a node can return at another address. A master whose only replica restarts syncs each write to an
+append-only file meanwhile, so that its crash loses none.
 """
 
 from __future__ import annotations
@@ -16,17 +17,26 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
+from cluster.admin.connection import call
 from cluster.admin.errors import Aborted, AdminError, NodeError, Refused, ReplyError, refusing_os_errors
 from cluster.admin.interrupt import StopAtNextStep, interrupted_by_signals
 from cluster.admin.membership import rolling_restart_plan as plan
 from cluster.admin.membership import switchover
 from cluster.admin.membership.data_checks import require_fit
-from cluster.admin.membership.rolling_restart_plan import Progress, Step
+from cluster.admin.membership.rolling_restart_plan import SAFE_SETTINGS, Progress, Step
 from cluster.admin.membership.shutdown import read_report, refusal, wait_out
 from cluster.admin.membership.shutdown_plan import Blocker, Report
 from cluster.admin.membership.successors import wait_until_idle
-from cluster.admin.nodes.node_config import OF_ONE_NODE, read_number, read_settings, read_users, unsaved_in
+from cluster.admin.nodes.node_config import (
+    OF_ONE_NODE,
+    read_matching,
+    read_number,
+    read_settings,
+    read_users,
+    unsaved_in,
+)
 from cluster.admin.nodes.replica_links import replica_pairs
+from cluster.admin.nodes.versions import hashslot_release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
 from cluster.shell_commands import cli_command
 
@@ -41,17 +51,17 @@ class RollingRestart:
     command: str
     wait_ms: int  # The limit for each wait.
     allows_unsaved: bool
+    _progress: Progress
     _view: ClusterView = attrs.field(init=False)
     _reports: dict[str, Report] = attrs.field(factory=dict)  # By id, from the last time that the cluster was ready.
-    _progress: Progress = attrs.field(init=False)
 
-    def run(self, contact: Address, progress: Progress | None, accept: bool) -> bool:
-        """Restart all nodes or, with ``progress``, those that an earlier run has left."""
+    def run(self, contact: Address, accept: bool) -> bool:
+        """Restart all nodes, or those that an earlier run has left."""
         console = self.context.console
         self._view = load_view(self.context, contact)
         console.info(">>> Checking the cluster")
-        self._wait_until_ready(is_patient=progress is not None)
-        self._progress = progress or Progress(tuple(self._masters()))
+        self._wait_until_ready(is_patient=bool(self._progress.masters))
+        self._progress = self._progress._replace(masters=self._progress.masters or tuple(self._masters()))
         homes = self._homes()
         steps = self._plan(homes)
         if steps and not accept and not console.confirm("Can I restart these nodes?"):
@@ -60,6 +70,9 @@ class RollingRestart:
             with interrupted_by_signals():
                 self._execute(steps, set(homes.values()))
         except AdminError as error:
+            with contextlib.suppress(AdminError):
+                if self._progress.undo and not self._look(""):
+                    self._restore_settings()
             error.hint = f"{error.hint}\n{self._resume_hint()}".lstrip()
             raise
         except KeyboardInterrupt:
@@ -74,7 +87,7 @@ class RollingRestart:
 
     def _resume_hint(self) -> str:
         self.context.console.result({"resume": str(self._progress)})
-        return f"To continue, and end with the first roles, repeat the command with: --resume {self._progress}"
+        return f"To continue, and restore roles and settings, repeat the command with: --resume {self._progress}"
 
     def _masters(self) -> list[str]:
         return [node_id for node_id, report in self._reports.items() if report.myself.slot_ranges]
@@ -99,6 +112,8 @@ class RollingRestart:
                 if not (replicas := switchover.eligible_replicas(self.context, view, master)):
                     raise Refused(f"[ERR] {master.address} has no replica that can take over. Nothing was changed.")
                 stand_ins[first_id] = replicas[0].node_id
+            if self._weaker_settings(master):
+                console.line(f"The shard of {master.address} syncs each write to disk while it has no replica.")
             min_replicas = read_number(master.link, "min-replicas-to-write")
             if text := plan.caution(self._reports[master.node_id], master.replica_count, min_replicas):
                 console.warn(f"*** WARNING: While one of its nodes restarts, the shard of {master.address} {text}.")
@@ -119,14 +134,20 @@ class RollingRestart:
                 if stop.is_requested and masters == first_masters:
                     raise Aborted("*** Stopped between two nodes. The cluster works.")
                 node = self._view.node(step.node_id)
+                master = self._view.node(node.master_id or node.node_id)
+                if step.action == "restart" and (values := self._weaker_settings(master)):
+                    run_id = self._reports[master.node_id].fields["run_id"]
+                    self._progress = self._progress._replace(undo=(run_id[:8], *values))
                 console.info(f">>> Step {number} of {len(steps)}: {step.action} {node.address}")
                 console.line(f"If this run is killed, continue with: --resume {self._progress}")
                 console.flush()
                 if step.action == "restart":
+                    if self._progress.undo:
+                        self._protect(master)
                     self._restart(node)
                     self._progress = self._progress._replace(last_id=node.node_id)
                 else:
-                    self._promote(node, is_return=node.node_id in first_masters)
+                    self._promote(node, master, is_return=node.node_id in first_masters)
                     masters = masters - {node.master_id} | {node.node_id}
             self._require_masters(masters)
 
@@ -136,8 +157,37 @@ class RollingRestart:
         if others := [str(self._reports[node_id].address) for node_id in self._masters() if node_id not in expected]:
             raise Refused(f"[ERR] {', '.join(others)} has become a master in the meantime.")
 
-    def _promote(self, node: ClusterNode, *, is_return: bool) -> None:
-        context, master = self.context, self._view.node(node.master_id or node.node_id)
+    def _weaker_settings(self, master: ClusterNode) -> list[str]:
+        """Return the master's own values if it needs SAFE_SETTINGS while a replica restarts, or else nothing."""
+        if master.replica_count != 1 or not master.slots or self._reports[master.node_id].fields.get("durable_members"):
+            return []
+        values = read_matching(master.link, SAFE_SETTINGS)
+        return [] if values == SAFE_SETTINGS else [values[name] for name in SAFE_SETTINGS]
+
+    def _protect(self, master: ClusterNode) -> None:
+        """Give a master SAFE_SETTINGS. They are not saved, because CONFIG REWRITE would undo the operator's edits."""
+        fields = self._reports[master.node_id].fields
+        if fields.get("aof_enabled") == "0" and hashslot_release(fields) < (0, 9):  # It would not load that file.
+            self.context.console.line(f"If {master.address} crashes in this step, start it with --appendonly yes.")
+        call(master.link, "CONFIG", "SET", "appendonly", "yes")
+        info = wait_until_idle(self.context, master)
+        if "err" in (info.get("aof_last_bgrewrite_status"), info.get("aof_last_write_status")):
+            self._restore_settings()
+            raise Refused(f"[ERR] {master.address} cannot write an append-only file.", hint="Its log says why.")
+        call(master.link, "CONFIG", "SET", "appendfsync", "always")
+
+    def _restore_settings(self) -> None:
+        """Undo ``_protect``, also for an earlier run, unless a restart has done so."""
+        run_id, *values = self._progress.undo
+        for node in self._view.nodes:
+            if self._reports[node.node_id].fields["run_id"].startswith(run_id):
+                for name, value in zip(SAFE_SETTINGS, values, strict=True):
+                    call(node.link, "CONFIG", "SET", name, value)
+                self._reports[node.node_id] = read_report(node)
+        self._progress = self._progress._replace(undo=())
+
+    def _promote(self, node: ClusterNode, master: ClusterNode, *, is_return: bool) -> None:
+        context = self.context
         if is_return:  # It may save less than its replica, as it did before.
             require_fit(master, node)
         else:
@@ -157,6 +207,7 @@ class RollingRestart:
         row = next(row for row in peer.rows if row.node_id == node.node_id)
         host, port = row.address
         variables = {"HOST": host, "PORT": str(port), "NODE_ID": row.node_id, "NODE_HOSTNAME": row.announced_hostname}
+        self.context.console.flush()
         if problem := run_in_shell(self.context, self.command, variables, self.wait_ms):
             raise Refused(f"[ERR] The command for {node.address} {problem}.", hint="Make sure that this node runs.")
         self._wait_until_ready(restarting=node.node_id)
@@ -174,6 +225,8 @@ class RollingRestart:
         Unless ``is_patient``, a node that does not answer or an open slot ends the wait at once.
         """
         found = wait_out(self.context, lambda: self._look(restarting), self.wait_ms, is_patient=is_patient)
+        if not found and self._progress.undo:
+            self._restore_settings()
         if found := found or ([] if self.allows_unsaved else list(plan.unsaved_settings(list(self._reports.values())))):
             raise refusal(found, "No further node can restart")
 

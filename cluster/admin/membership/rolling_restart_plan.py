@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from cluster.admin.errors import UsageError
 from cluster.admin.membership.shutdown_plan import Blocker, Report, unrest
 from cluster.admin.nodes.node_config import unsaved_in
 from cluster.shell_commands import Placeholder, cli_command
+
+SAFE_SETTINGS: Final = {"appendonly": "yes", "appendfsync": "always"}
+"""For a master whose only replica restarts. With everysec, even a crash of the process can lose writes."""
+_PROGRESS: Final = re.compile(r"(\w{8}(?:,\w{8})*)(?::(\w{40}))?(?:\+(\w{8})\+(yes|no)\+(always|everysec|no))?")
 
 
 class Step(NamedTuple):
@@ -26,15 +30,17 @@ class Progress(NamedTuple):
 
     masters: tuple[str, ...]  # Their ids, or the beginnings of these.
     last_id: str = ""
+    undo: tuple[str, ...] = ()  # While a master has SAFE_SETTINGS: the beginning of its run id, and its own values.
 
     @classmethod
     def parse(cls, text: str) -> Progress:
-        if not (found := re.fullmatch(r"([0-9a-f]{8}(?:,[0-9a-f]{8})*)(?::([0-9a-f]{40}))?", text)):
+        if not (found := _PROGRESS.fullmatch(text)):
             raise UsageError("[ERR] --resume takes the value that an earlier run has printed.")
-        return cls(tuple(found[1].split(",")), found[2] or "")
+        return cls(tuple(found[1].split(",")), found[2] or "", tuple(filter(None, found.groups()[2:])))
 
     def __str__(self) -> str:
-        return f"{','.join(node_id[:8] for node_id in self.masters)}:{self.last_id}".removesuffix(":")
+        ids = f"{','.join(node_id[:8] for node_id in self.masters)}:{self.last_id}".removesuffix(":")
+        return "+".join([ids, *self.undo])
 
     def pending(self, node_ids: Iterable[str]) -> list[str]:
         """Return the nodes that have yet to restart, in their order."""
@@ -91,8 +97,6 @@ def caution(master: Report, replica_count: int, min_replicas: int) -> str:
         return "refuses writes, because of min-replicas-to-write"
     if replica_count == 1 and master.fields.get("durable_members"):
         return "has no majority, and stops serving"
-    if replica_count == 1 and master.fields.get("aof_enabled") == "0":
-        return "has neither a replica nor an append-only file, so a crash would lose writes"
     return ""
 
 

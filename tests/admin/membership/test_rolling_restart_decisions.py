@@ -51,6 +51,22 @@ REPLICAS = "D RESTART; E RESTART; F RESTART"
 TURN_OF = {one: f"{other} FAILOVER; {one} RESTART; {one} FAILOVER" for one, other in ("AD", "BE", "CF")}
 MASTERS = "; ".join(TURN_OF.values())
 ALL = f"{REPLICAS}; {MASTERS}"
+SNAPSHOTS = on("AD", info={"aof_enabled": 0}, settings={"appendonly": "no", "appendfsync": "everysec"})
+UNDO = "+aaaa0000+no+everysec"
+
+
+def sets(name: str, appendonly: str = "yes", appendfsync: str = "always") -> str:
+    return f"{name} CONFIG SET appendonly {appendonly}; {name} CONFIG SET appendfsync {appendfsync}"
+
+
+def protected(master: str, replica: str, appendonly: str = "no") -> str:
+    return f"{sets(master)}; {replica} RESTART; {sets(master, appendonly, 'everysec')}"
+
+
+def all_protected(appendonly: str = "no") -> str:
+    return ALL.replace("D RESTART", protected("A", "D", appendonly)).replace(
+        "A RESTART", protected("D", "A", appendonly)
+    )
 
 
 def redis(world: World) -> None:
@@ -95,7 +111,12 @@ def ends(command: str) -> State:
         on("E", settings={"appendonly": "no"}),
         says=["E would replace B, but has weaker persistence", "B has no replica"],
     ),
-    succeeds("a master saves less than its replica", RUN, on("B", settings={"appendonly": "no"}), sends=ALL),
+    succeeds(
+        "a master saves less than its replica",
+        RUN,
+        on("B", settings={"appendonly": "no"}),
+        sends=ALL.replace("E RESTART", f"{sets('B')}; E RESTART; {sets('B', 'no')}"),
+    ),
     fails("a setting is unsaved", RUN, on("E", info={"unsaved_directives": "hz"}), says="E would undo changes to hz"),
     fails("a user is unsaved", RUN, on("E", info={"unsaved_users": 1}), says="E would undo changes to users"),
     succeeds("unsaved is allowed", f"{RUN} --allow-unsaved", on("E", info={"unsaved_directives": "hz"}), sends=ALL),
@@ -124,7 +145,43 @@ def ends(command: str) -> State:
         waits_s=21,
         sends=ALL,
     ),
-    succeeds("no append-only file", RUN, on("B", info={"aof_enabled": 0}), says="B has neither a replica", sends=ALL),
+    succeeds(
+        "a master without its replica syncs each write",
+        RUN,
+        SNAPSHOTS,
+        on("AD", info={"hashslot_version": "0.9.0"}),
+        says=["The shard of A syncs each write", "plan", UNDO, "[OK]"],
+        never_says="--appendonly",
+        sends=all_protected(),
+    ),
+    succeeds("everysec is not enough", RUN, on("AD", settings={"appendfsync": "everysec"}), sends=all_protected("yes")),
+    succeeds("Redis needs help to load the file", RUN, SNAPSHOTS, redis, says="start it with --appendonly", sends=ANY),
+    fails(
+        "the append-only file cannot be written",
+        RUN,
+        SNAPSHOTS,
+        after("A CONFIG SET", on("A", info={"aof_last_bgrewrite_status": "err"})),
+        says=["A cannot write an append-only file", f"{HINT}\n"],
+        sends=f"A CONFIG SET appendonly yes; {sets('A', 'no', 'everysec')}",
+    ),
+    fails(
+        "a failed command restores the settings",
+        RUN,
+        SNAPSHOTS,
+        ends("has failed"),
+        says=["command for D has failed", f"{HINT}\n"],
+        sends=protected("A", "D"),
+    ),
+    fails(
+        "a master keeps syncing while its replica stays away",
+        RUN,
+        SNAPSHOTS,
+        after("D RESTART", down("D")),
+        says=["restart: D does not answer", HINT + UNDO],
+        sends=f"{sets('A')}; D RESTART",
+    ),
+    succeeds("resume restores the settings", f"{RESUME}:#C{UNDO}", sends=sets("A", "no", "everysec")),
+    succeeds("resume leaves a new process alone", f"{RESUME}:#C{UNDO}", on("A", info={"run_id": "new"})),
     succeeds("min-replicas", RUN, on("B", settings={"min-replicas-to-write": "1"}), says="B refuses wri", sends=ALL),
     succeeds("a durable shard of two", RUN, durable("BE"), says="B has no majority", sends=ALL),
     fails(
@@ -210,15 +267,16 @@ def test_rolling_restart_decides(row: Row, monkeypatch: pytest.MonkeyPatch) -> N
             node = world.cluster.by_id(variables["NODE_ID"])
             assert (variables["HOST"], int(variables["PORT"])) == node.address and not node.slots
             if not hasattr(world, "result"):
-                node.info = node.info | {"run_id": "new", "uptime_in_seconds": 0}
+                node.info = node.info | {"run_id": node.node_id[:4] + "1111", "uptime_in_seconds": 0}
             world.cluster.trace.append((str(node.address), [b"RESTART"]))
             world.cluster.after(node, [b"RESTART"])
             return getattr(world, "result", "")
 
         monkeypatch.setattr(rolling_restart, "run_in_shell", run_in_shell)
-        info = HASHSLOT | {"run_id": "old", "uptime_in_seconds": 900, "aof_enabled": 1, "unsaved_directives": ""}
-        settings = {"appendonly": "yes", "save": "", "cluster-node-timeout": "15000"}
+        info = HASHSLOT | {"uptime_in_seconds": 900, "aof_enabled": 1, "unsaved_directives": ""}
+        settings = {"appendonly": "yes", "appendfsync": "always", "save": "", "cluster-node-timeout": "15000"}
         world.apply([follows("E", "B"), follows("F", "C"), on(MEMBERS, info=info, settings=settings)])
+        world.apply(on(name, info={"run_id": name.lower() * 4 + "0000"}) for name in MEMBERS)
 
     attrs.evolve(row, states=[prepare, *row.states]).verify()
 
