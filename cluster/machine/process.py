@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import faulthandler
 import gc
 import mmap
@@ -24,6 +25,7 @@ Handler: TypeAlias = Callable[[int, FrameType | None], object] | signal.Handlers
 
 RESERVE_BYTES: Final = 4 << 20
 FAULT_SIGNALS: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE)
+_HIGHEST_OOM_SCORE: Final = 1000
 _BLOCKED_DURING_FORK: Final = frozenset({signal.SIGINT, signal.SIGTERM, signal.SIGUSR1, signal.SIGCHLD})
 # Ctrl-C in a terminal and SIGTERM from a service manager reach parent and child. The parent decides what to do.
 _IGNORED_IN_CHILD: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -155,6 +157,8 @@ class Process:
                 _live_as_child(run, keep, title)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
+        with contextlib.suppress(OSError):  # At a memory limit, Linux would otherwise kill the node, which is larger.
+            system.write_oom_score(pid, _HIGHEST_OOM_SCORE)
         return pid
 
     def wait(self, pid: int, *, blocks: bool) -> int | None:

@@ -52,6 +52,15 @@ def test_a_child_runs_where_it_shall_and_is_killed_before_its_parent(command: st
             assert eventually(lambda: os.sched_getaffinity(node.pid) == {min(cpus)})
 
 
+@pytest.mark.linux
+def test_a_child_is_killed_before_its_parent_without_oom_score_adj() -> None:
+    with OurNode(rdb_key_save_delay=60_000_000) as node:
+        node.call("MSET", "a", "1", "b", "2")
+        node.call("BGSAVE")
+        child = int(eventually(lambda: node.log_text().partition("saving started by pid ")[2]).split()[0])
+        assert (_score(child), _score(node.pid)) == (1000, _score(os.getpid()))
+
+
 @pytest.mark.parametrize(
     ("silent_bytes", "silent_cpu_s", "is_interrupted"),
     [(2 << 20, 3600.0, False), (1024, 3600.0, True), (2 << 20, 0.0, True)],
