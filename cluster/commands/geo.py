@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from cluster import errors
@@ -15,6 +16,7 @@ from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, UNITS_M, Shape
 from cluster.keyspace.strings import INT64_MIN
 from cluster.native.partial_sort import FIRST_OF, sorted_positions
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
+from cluster.resp.long_replies import BATCH, batches, merged
 from cluster.sessions.arguments import parse_double, parse_int32, parse_integer
 from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
@@ -298,20 +300,21 @@ def _points(source: SortedSet, shape: Shape, limit: int) -> list[Point]:
     found: list[Point] = []
     for low, high in geohash.scores_to_search(shape):
         start, stop = source.below_score(low, False), source.below_score(high, False)
-        if start == stop:
-            continue
-        members, scores = source.window(start, stop)
-        for index, score in enumerate(scores):
-            longitude, latitude = geohash.place_of(score)
-            distance_m = shape.distance_m(longitude, latitude)
-            if distance_m is not None:
-                found.append(Point(members[index], score, distance_m))
-                if len(found) == limit:
-                    return found
+        for first in range(start, stop, BATCH):
+            members, scores = source.window(first, min(first + BATCH, stop))
+            for index, score in enumerate(scores):
+                longitude, latitude = geohash.place_of(score)
+                distance_m = shape.distance_m(longitude, latitude)
+                if distance_m is not None:
+                    found.append(Point(members[index], score, distance_m))
+                    if len(found) == limit:
+                        return found
     return found
 
 
-def _reply(search: Search, points: list[Point], unit_m: float) -> bytes:
+def _reply(search: Search, unit_m: float, points: list[Point]) -> bytes:
+    if len(points) > BATCH:
+        return merged(map(partial(_reply, search, unit_m), batches(points)))
     if not (search.with_distance or search.with_hash or search.with_place):
         return bulk_array([point.member for point in points])
     return array([_details(search, point, unit_m) for point in points])
@@ -343,7 +346,7 @@ def _run(search: Search, argv: list[bytes], first_option: int) -> bytes:
     shape = search.shape()
     points = search.find(shape)
     if search.store_key is None:
-        return _reply(search, points, shape.unit_m)
+        return _reply(search, shape.unit_m, points)
     if search.stores_distance:
         scores = {point.member: point.distance_m / shape.unit_m for point in points}
     else:

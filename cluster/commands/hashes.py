@@ -11,6 +11,7 @@ from cluster.commands.strings import texts_reply
 from cluster.errors import CommandError
 from cluster.keyspace import long_double
 from cluster.keyspace.access.hashes import Hash
+from cluster.keyspace.members import drawn_batches, sample_positions
 from cluster.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
 from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, integer
 from cluster.resp.long_replies import ARRAY, BATCH, MAP, batches, bulk_reply, merged
@@ -22,9 +23,7 @@ from cluster.sessions.scanning import (
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
-    scan_reply,
-    scan_step,
-    split_draws,
+    scan_members,
 )
 from cluster.sessions.session import Session
 
@@ -162,8 +161,7 @@ def hscan(client: Session, argv: list[bytes]) -> bytes:
     fields = client.db.hash_to_read(argv[1])
     if not fields.size():
         return EMPTY_SCAN
-    cursor, texts = scan_step(fields, cursor, parse_scan_options(client, b"HSCAN", argv[3:]), has_values=True)
-    return scan_reply(cursor, texts)
+    return scan_members(fields, cursor, parse_scan_options(client, b"HSCAN", argv[3:]), has_values=True)
 
 
 # Random fields --------------------------------------------------------------------------------------------------
@@ -178,24 +176,19 @@ def hrandfield(client: Session, argv: list[bytes]) -> bytes:
     if with_values and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:
         raise CommandError(b"ERR value is out of range")
     fields = client.db.hash_to_read(argv[1])
-    if not fields.live_size() or count == 0:
+    size, rng = fields.live_size(), client.server.rng
+    if not size or count == 0:
         return client.encoder.null if len(argv) == 2 else EMPTY_ARRAY
     check_repeated_draws(client, count)
     if len(argv) == 2:
-        return bulk(fields.sample(count, client.server.rng, False)[0])
-    if count >= fields.size() > BATCH:
-        if with_values and client.encoder.version == 3:
-            return merged(map(_pairs_reply, batches(fields.entries())))
-        return bulk_reply(fields.entries() if with_values else fields.names())
-    if count < -BATCH:
-        return merged(map(partial(_drawn_reply, client, fields, with_values), split_draws(count)))
-    return _drawn_reply(client, fields, with_values, count)
+        return bulk(fields.at_positions(sample_positions(size, count, rng), False)[0])
+    if abs(min(count, size)) <= BATCH:
+        return _drawn_reply(client, fields, with_values, sample_positions(size, count, rng))
+    return merged(map(partial(_drawn_reply, client, fields, with_values), drawn_batches(size, count, rng)))
 
 
-def _drawn_reply(client: Session, fields: Hash, with_values: bool, count: int) -> bytes:
-    texts = fields.sample(count, client.server.rng, with_values)
-    return _pairs_reply(texts) if with_values and client.encoder.version == 3 else bulk_reply(texts)
-
-
-def _pairs_reply(texts: list[bytes]) -> bytes:
-    return array([bulk_array(texts[index : index + 2]) for index in range(0, len(texts), 2)])
+def _drawn_reply(client: Session, fields: Hash, with_values: bool, positions: list[int]) -> bytes:
+    texts = fields.at_positions(positions, with_values)
+    if with_values and client.encoder.version == 3:
+        return array([bulk_array(texts[index : index + 2]) for index in range(0, len(texts), 2)])
+    return bulk_array(texts)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import islice, repeat
+from itertools import islice
 
 from cluster import errors
 from cluster.errors import CommandError
+from cluster.keyspace.members import drawn_batches
 from cluster.keyspace.sets import Distinct, difference, intersection, stored_set, union
 from cluster.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer
 from cluster.resp.long_replies import ARRAY, BATCH, SET, bulk_reply, merged
@@ -18,9 +19,7 @@ from cluster.sessions.scanning import (
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
-    scan_reply,
-    scan_step,
-    split_draws,
+    scan_members,
 )
 from cluster.sessions.session import Session
 
@@ -122,9 +121,9 @@ def srandmember(client: Session, argv: list[bytes]) -> bytes:
     if not members.size():
         return EMPTY_ARRAY
     check_repeated_draws(client, count)
-    if count < -BATCH:
-        return merged(map(bulk_array, map(members.sample, split_draws(count), repeat(client.server.rng))))
-    return bulk_reply(members.iterate() if count >= members.size() else members.sample(count, client.server.rng))
+    if abs(min(count, members.size())) <= BATCH:
+        return bulk_array(members.sample(count, client.server.rng))
+    return merged(map(bulk_array, map(members.at_positions, drawn_batches(members.size(), count, client.server.rng))))
 
 
 @command("sscan")
@@ -133,8 +132,7 @@ def sscan(client: Session, argv: list[bytes]) -> bytes:
     members = client.db.set_to_read(argv[1])
     if not members.size():
         return EMPTY_SCAN
-    cursor, found = scan_step(members, cursor, parse_scan_options(client, b"SSCAN", argv[3:]), has_values=False)
-    return scan_reply(cursor, found)
+    return scan_members(members, cursor, parse_scan_options(client, b"SSCAN", argv[3:]), has_values=False)
 
 
 # Intersection, union, difference --------------------------------------------------------------------------------

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import math
 from functools import partial
+from itertools import starmap
 from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.access.sorted_sets import SortedSet, Window
-from cluster.keyspace.members import sample_positions
+from cluster.keyspace.members import drawn_batches, sample_positions
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.listpack_entries import compact_score_text
@@ -28,9 +29,7 @@ from cluster.sessions.scanning import (
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
-    scan_reply,
-    scan_step,
-    split_draws,
+    scan_members,
 )
 from cluster.sessions.session import Session
 
@@ -200,14 +199,10 @@ def zscan(client: Session, argv: list[bytes]) -> bytes:
     if not members.exists():
         return EMPTY_SCAN
     options = parse_scan_options(client, b"ZSCAN", argv[3:])
-    cursor, found = scan_step(members, cursor, options, has_values=True)
-    if not options.names_only:
-        # As in Redis, the text depends on how scores are stored: as text in a listpack, else as a double.
-        in_listpack = short_double if client.server.settings.compat_mode.has_short_doubles else _listpack_score
-        to_text = in_listpack if members.is_compact() else format_double
-        for index in range(1, len(found), 2):
-            found[index] = to_text(found[index])
-    return scan_reply(cursor, found)
+    # As in Redis, the text depends on how scores are stored: as text in a listpack, else as a double.
+    in_listpack = short_double if client.server.settings.compat_mode.has_short_doubles else _listpack_score
+    options.score_text = in_listpack if members.is_compact() else format_double
+    return scan_members(members, cursor, options, has_values=True)
 
 
 def _listpack_score(score: float) -> bytes:
@@ -232,13 +227,12 @@ def zrandmember(client: Session, argv: list[bytes]) -> bytes:
         return bulk(members.at_positions(sample_positions(size, count, rng))[0][0])
     if count >= size:
         return span_reply(client, members, 0, size, True, with_scores)  # In the same order as Redis.
-    if count < -BATCH:
-        return merged(map(partial(_drawn_reply, client, members, with_scores), split_draws(count)))
-    return _drawn_reply(client, members, with_scores, count)
+    if abs(count) <= BATCH:
+        return _drawn_reply(client, members, with_scores, sample_positions(size, count, rng))
+    return merged(map(partial(_drawn_reply, client, members, with_scores), drawn_batches(size, count, rng)))
 
 
-def _drawn_reply(client: Session, members: SortedSet, with_scores: bool, count: int) -> bytes:
-    positions = sample_positions(members.size(), count, client.server.rng)
+def _drawn_reply(client: Session, members: SortedSet, with_scores: bool, positions: list[int]) -> bytes:
     return window_reply(client, with_scores, members.at_positions(positions))
 
 
@@ -254,14 +248,23 @@ def _pop(client: Session, argv: list[bytes], *, greatest: bool) -> bytes:
     source = client.db.sorted_set_to_change(argv[1])
     if not source.exists():
         return EMPTY_ARRAY
-    if count > BATCH:
-        size = source.size()
-        start, stop = (max(size - count, 0), size) if greatest else (0, min(count, size))
-        reply = span_reply(client, source, start, stop, greatest, with_scores=True)
-        source.remove_span(start, stop, b"zpopmax" if greatest else b"zpopmin")
-        return reply
-    members, scores = source.pop(count, greatest)
-    return _pair(client, members[0], scores[0]) if len(argv) == 2 else scored_reply(client, members, scores)
+    if len(argv) == 3:
+        return _pop_many(client, source, count, greatest, is_paired=False)
+    members, scores = source.pop(1, greatest)
+    return _pair(client, members[0], scores[0])
+
+
+def _pop_many(client: Session, source: SortedSet, count: int, greatest: bool, is_paired: bool) -> bytes:
+    """Pop and encode up to ``count`` members. ``is_paired``: as pairs even in RESP2."""
+    encode = _pairs if is_paired else scored_reply
+    if count <= BATCH:
+        members, scores = source.pop(count, greatest)
+        return encode(client, members, scores)
+    size = source.size()
+    start, stop = (max(size - count, 0), size) if greatest else (0, min(count, size))
+    reply = merged(starmap(partial(encode, client), source.windows(start, stop, greatest)))
+    source.remove_span(start, stop, b"zpopmax" if greatest else b"zpopmin")
+    return reply
 
 
 @command("zpopmin")
@@ -283,14 +286,15 @@ class SortedSetPop(Pop):
         self._count = count
 
     def take(self, client: Session, key: bytes) -> tuple[bytes, list[bytes]] | None:
-        members, scores = client.db.sorted_set_to_change(key).pop(self._count or 1, self._greatest)
-        if not members:
+        source = client.db.sorted_set_to_change(key)
+        if not source.exists():
             return None
         effect = [b"ZPOPMAX" if self._greatest else b"ZPOPMIN", key]
         if self._count is None:
+            members, scores = source.pop(1, self._greatest)
             return array([bulk(key), bulk(members[0]), client.encoder.double(scores[0])]), effect
-        effect.append(b"%d" % len(members))
-        return array([bulk(key), _pairs(client, members, scores)]), effect
+        effect.append(b"%d" % min(self._count, source.size()))
+        return array([bulk(key), _pop_many(client, source, self._count, self._greatest, is_paired=True)]), effect
 
 
 def parse_multiple_pop(words: list[bytes]) -> SortedSetPop:

@@ -11,17 +11,16 @@ from typing import Any, Final
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
-from cluster.keyspace.streams import Span, StreamValue, Trim
+from cluster.keyspace.streams import StreamValue, Trim
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.kernel import id_text, simple_id
-from cluster.resp.encode import array, bulk
-from cluster.resp.long_replies import merged
+from cluster.resp.encode import bulk
+from cluster.resp.long_replies import Elements
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
 from cluster.sessions.session import Session
 
 _INVALID_ID: Final = b"ERR Invalid stream ID specified as stream command argument"
-_FEW_NODES: Final = 16
 _ID_TEXT_BYTES_MAX: Final = 127
 _SPACES: Final = b" \t\n\v\f\r"
 
@@ -313,28 +312,12 @@ def id_reply(entry_id: StreamId) -> bytes:
 
 def encode_range(
     stream: StreamValue, start: StreamId, end: StreamId = MAX_ID, most: int = 0, *, backwards: bool = False
-) -> list[bytes]:
-    """Encode the entries from ``start`` to ``end``, at most ``most`` of them (0: all)."""
-    return _encode_spans(stream.spans(start, end, most, backwards))
-
-
-def _span_reply(span: Span) -> bytes:
-    return array(span[0].encode(span[1]))
-
-
-def _encode_spans(spans: list[Span]) -> list[bytes]:
-    encoded: list[bytes] = []
-    for node, positions in spans:
-        encoded += node.encode(positions)
-    return encoded
-
-
-def range_reply(stream: StreamValue, start: StreamId, end: StreamId, most: int, *, backwards: bool = False) -> bytes:
-    """Encode the entries of :func:`encode_range` as an array."""
-    spans = stream.spans(start, end, most, backwards)
-    if len(spans) > _FEW_NODES:
-        return merged(map(_span_reply, spans))
-    return array(_encode_spans(spans))
+) -> bytes:
+    """Encode the entries from ``start`` to ``end`` as an array, at most ``most`` of them (0: all)."""
+    encoded = Elements()
+    for node, positions in stream.spans(start, end, most, backwards):
+        encoded.add(node.encode(positions))
+    return encoded.reply()
 
 
 def encode_entry(stream: StreamValue, entry_id: StreamId) -> bytes | None:

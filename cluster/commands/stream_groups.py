@@ -27,6 +27,7 @@ from cluster.keyspace.strings import as_int64
 from cluster.native.kernel import id_text
 from cluster.native.stream_nodes import StreamNode
 from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, integer
+from cluster.resp.long_replies import Elements
 from cluster.sessions.arguments import parse_bounded, parse_integer
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Positions, command
@@ -236,16 +237,16 @@ def xpending(client: Session, argv: list[bytes]) -> bytes:
     if owner is None or count <= 0:
         return EMPTY_ARRAY
     now_ms = client.db.keyspace.now_ms
-    found: list[bytes] = []
+    found = Elements()
     for pending in owner.pending.ascending(start, end):
         idle_ms = as_int64(now_ms - pending.delivered_ms)
         is_released = pending.is_released()
         if not least_idle_ms or idle_ms >= least_idle_ms or is_released:
             numbers = integer(-1 if is_released else max(idle_ms, 0)) + integer(pending.delivery_count)
-            found.append(b"".join([b"*4\r\n", id_reply(pending.entry_id), owner_reply(pending), numbers]))
-            if len(found) == count:
+            found.add([b"".join([b"*4\r\n", id_reply(pending.entry_id), owner_reply(pending), numbers])])
+            if found.count == count:
                 break
-    return array(found)
+    return found.reply()
 
 
 def owner_reply(pending: Pending) -> bytes:

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from cluster import errors
-from cluster.commands.stream_arguments import encode_range, id_reply, range_reply
+from cluster.commands.stream_arguments import encode_range, id_reply
 from cluster.commands.stream_groups import no_such_group, owner_reply, syntax_error
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, RELEASED, Consumer, Group, Pending
@@ -70,16 +70,16 @@ def xinfo_stream(client: Session, argv: list[bytes]) -> bytes:
         b"recorded-first-entry-id": id_reply(stream.first_id),
     }
     if len(argv) == 3:
-        first = encode_range(stream, 0, MAX_ID, 1)
-        last = encode_range(stream, 0, MAX_ID, 1, backwards=True)
+        first = encode_range(stream, 0, MAX_ID, 1).partition(b"\n")[2]  # Without the array's header.
+        last = encode_range(stream, 0, MAX_ID, 1, backwards=True).partition(b"\n")[2]
         fields |= {
             b"groups": integer(len(stream.groups) - (PRODUCERS_GROUP in stream.groups and stream.can_hold_records())),
-            b"first-entry": first[0] if first else client.encoder.null,
-            b"last-entry": last[0] if last else client.encoder.null,
+            b"first-entry": first or client.encoder.null,
+            b"last-entry": last or client.encoder.null,
         }
         return _map(client, fields)
     count = _parse_full(argv)
-    fields[b"entries"] = range_reply(stream, 0, MAX_ID, count)
+    fields[b"entries"] = encode_range(stream, 0, MAX_ID, count)
     groups = _groups(stream)
     fields[b"groups"] = array([_full_group(client, stream, name, group, count) for name, group in groups])
     return _map(client, fields)

@@ -17,7 +17,6 @@ from cluster.commands.stream_arguments import (
     encode_range,
     id_reply,
     parse_id,
-    range_reply,
 )
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending, valid_entries_read
@@ -28,7 +27,8 @@ from cluster.keyspace.stream_ids import MAX_ID, StreamId
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import INT64_MAX, as_int64
 from cluster.native.kernel import id_text
-from cluster.resp.encode import array, bulk, integer
+from cluster.resp.encode import bulk, integer
+from cluster.resp.long_replies import Elements
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.blocking import KeyWaiter, may_block, parse_timeout_ms
 from cluster.sessions.registry import Positions, command
@@ -161,7 +161,7 @@ def _read(db: Database, request: ReadRequest) -> list[bytes]:
         last_id = request.after[place]
         stream = db.stream_to_read(key)
         if stream is not None and stream.length and stream.greatest_id() > last_id:
-            found += [bulk(key), range_reply(stream, last_id + 1, MAX_ID, request.count)]
+            found += [bulk(key), encode_range(stream, last_id + 1, MAX_ID, request.count)]
     return found
 
 
@@ -205,8 +205,8 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
         group = stream.groups[request.group]
         if request.least_idle_ms != _NO_CLAIM and last_id == _NEW:
             entries = _claim_and_deliver(client, key, request, stream, group)
-            if entries:
-                found += [bulk(key), array(entries)]
+            if entries.count:
+                found += [bulk(key), entries.reply()]
                 db.count_changes()
             continue
         if last_id == _NEW and not _has_new_entries(stream, group):
@@ -215,10 +215,10 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
             continue
         consumer = _consumer(db, key, request, group, delivers=last_id == _NEW)
         if last_id == _NEW:
-            entries = _deliver(client, key, request, stream, group, consumer, request.count)
+            entries = _deliver(client, key, request, stream, group, consumer, request.count, Elements())
         else:
             entries = _history(client, key, request, stream, consumer, last_id + 1)
-        found += [bulk(key), array(entries)]
+        found += [bulk(key), entries.reply()]
         if last_id == _NEW or client.server.settings.compat_mode.counts_history_as_change:
             db.count_changes()
     return found
@@ -292,27 +292,26 @@ def notify_of_group(db: Database, event: bytes, key: bytes, group_name: bytes, g
 
 def _claim_and_deliver(
     client: Session, key: bytes, request: ReadRequest, stream: StreamValue, group: Group
-) -> list[bytes]:
+) -> Elements:
     """Deliver idle entries, then new ones. Encode each with its idle time and the number of its earlier deliveries."""
     keyspace = client.db.keyspace
     now_ms = keyspace.now_ms
     consumer = _consumer(client.db, key, request, group)
-    encoded: list[bytes] = []
+    encoded = Elements()
     latest_ms = now_ms - request.least_idle_ms if request.least_idle_ms else INT64_MAX
     for pending in group.pending.oldest(stream.contains, latest_ms, request.count):
         entry = encode_entry(stream, pending.entry_id)
         assert entry is not None
         idle_ms = now_ms if pending.is_released() else max(as_int64(now_ms - pending.delivered_ms), 0)
-        encoded.append(_with_numbers(entry, idle_ms, pending.delivery_count))
+        encoded.add([_with_numbers(entry, idle_ms, pending.delivery_count)])
         group.hand_over(pending, consumer)
         group.set_time(pending, now_ms)
         group.count_delivery(pending)
         consumer.active_ms = now_ms
         if keyspace.collects_effects:
             request.effects.append(claim_effect(key, request.group, group, id_text(pending.entry_id), pending))
-    if not request.count or len(encoded) < request.count:
-        most = max(request.count - len(encoded), 0)
-        encoded += [_with_numbers(each, 0, 0) for each in _deliver(client, key, request, stream, group, consumer, most)]
+    if not request.count or encoded.count < request.count:
+        _deliver(client, key, request, stream, group, consumer, max(request.count - encoded.count, 0), encoded)
     return encoded
 
 
@@ -328,11 +327,12 @@ def _deliver(
     group: Group,
     consumer: Consumer,
     most: int,
-) -> list[bytes]:
-    """Deliver entries that no consumer of the group has read yet to this consumer, and encode them."""
+    encoded: Elements,
+) -> Elements:
+    """Deliver entries that no consumer of the group has read yet to this consumer, and add them to ``encoded``."""
     now_ms = client.db.keyspace.now_ms
     is_propagated = client.db.keyspace.collects_effects
-    encoded: list[bytes] = []
+    before = encoded.count
     for node, positions in stream.spans(group.last_id + 1, MAX_ID, most):
         for position in positions:
             entry_id = node.id_at(position)
@@ -342,11 +342,12 @@ def _deliver(
                 pending = group.deliver(entry_id, consumer, now_ms)
                 if is_propagated:
                     request.effects.append(claim_effect(key, request.group, group, id_text(entry_id), pending))
-        encoded += node.encode(positions)
+        entries = node.encode(positions)
+        encoded.add(entries if request.least_idle_ms == _NO_CLAIM else [_with_numbers(each, 0, 0) for each in entries])
     group.entries_read = valid_entries_read(group.entries_read)
-    if encoded and not request.no_ack:
+    if encoded.count > before and not request.no_ack:
         consumer.active_ms = now_ms
-    if encoded and is_propagated:  # XCLAIM does not carry the group's counter of read entries.
+    if encoded.count > before and is_propagated:  # XCLAIM does not carry the group's counter of read entries.
         request.effects.append(position_effect(key, request.group, group))
     return encoded
 
@@ -367,14 +368,14 @@ def position_effect(key: bytes, group_name: bytes, group: Group) -> list[bytes]:
 
 def _history(
     client: Session, key: bytes, request: ReadRequest, stream: StreamValue, consumer: Consumer, start: StreamId
-) -> list[bytes]:
+) -> Elements:
     """Encode the entries that the consumer has not acknowledged, from ``start`` on.
 
     For entries that no longer exist only the id is returned. The others count as delivered again, which Redis 7.0 does
     not tell its replicas.
     """
     keyspace, group = client.db.keyspace, stream.groups[request.group]
-    encoded: list[bytes] = []
+    encoded = Elements()
     for pending in consumer.pending.ascending(start):
         entry = encode_entry(stream, pending.entry_id)
         if entry is None:
@@ -384,8 +385,8 @@ def _history(
             group.count_delivery(pending)
             if keyspace.collects_effects:
                 request.effects.append(claim_effect(key, request.group, group, id_text(pending.entry_id), pending))
-        encoded.append(entry)
-        if len(encoded) == request.count:
+        encoded.add([entry])
+        if encoded.count == request.count:
             break
     return encoded
 
@@ -491,6 +492,6 @@ class _BlockedReader:
             entries = encode_range(stream, after + 1, MAX_ID, most)
         else:
             consumer = _consumer(db, key, request, group, delivers=_has_new_entries(stream, group))
-            entries = _deliver(client, key, request, stream, group, consumer, most)
+            entries = _deliver(client, key, request, stream, group, consumer, most, Elements()).reply()
             _propagate_at_once(db, request)
-        return _reply(client, [bulk(key), array(entries)])
+        return _reply(client, [bulk(key), entries])

@@ -14,13 +14,13 @@ from typing import Final
 from cluster import errors
 from cluster.commands.stream_arguments import (
     TrimOptions,
+    encode_range,
     exact_trim,
     parse_counter,
     parse_end,
     parse_id,
     parse_start,
     parse_trim_options,
-    range_reply,
 )
 from cluster.commands.stream_producers import add_record, find_record, message_of, record_effect
 from cluster.commands.stream_references import trim_by_policy
@@ -221,7 +221,7 @@ def _range(client: Session, argv: list[bytes], start_text: bytes, end_text: byte
         return EMPTY_ARRAY
     if most == 0:
         return client.encoder.null_array
-    return range_reply(stream, start, end, most or 0, backwards=backwards)
+    return encode_range(stream, start, end, most or 0, backwards=backwards)
 
 
 # Deleting -------------------------------------------------------------------------------------------------------

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Iterable, Mapping
+from array import array
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, TypeVar
 
 from cluster.native.members import MEMBER_TABLE, MemberTable
+from cluster.resp.long_replies import BATCH, batches
 
 V = TypeVar("V")
 
@@ -21,6 +23,8 @@ VALUE_BYTES: Final = 64
 """The memory of a collection's own object."""
 OBJECT_BYTES: Final = 40
 """The memory of a bytes object or a score besides the content, on average."""
+_SPARSE: Final = 32
+"""A drawn position takes about as much memory as this many in an array."""
 
 
 def members_bytes(members: Members[Any]) -> int:
@@ -68,10 +72,29 @@ def sample_positions(size: int, count: int, rng: random.Random) -> list[int]:
     return positions
 
 
+def drawn_batches(size: int, count: int, rng: random.Random) -> Iterator[list[int]]:
+    """Yield numbers like those of :func:`sample_positions` in batches. Many different ones are shuffled in an array."""
+    if count < 0:
+        for rest in range(count, 0, BATCH):
+            yield sample_positions(size, max(rest, -BATCH), rng)
+    elif count >= size or count < size // _SPARSE:
+        yield from batches(range(size) if count >= size else sample_positions(size, count, rng))
+    else:
+        positions = array("I", range(size))
+        for index in range(count):
+            other = index + int(rng.random() * (size - index))
+            positions[index], positions[other] = positions[other], positions[index]
+        yield from batches(memoryview(positions)[:count])
+
+
+def members_at(members: AnyMembers[V], positions: list[int]) -> list[bytes]:
+    """Return the members at these positions, for random sampling."""
+    if isinstance(members, MEMBER_TABLE) and len(positions) < len(members):
+        return [members.member_at(position) for position in positions]
+    names = list(members)
+    return [names[position] for position in positions]
+
+
 def sample(members: AnyMembers[V], count: int, rng: random.Random) -> list[bytes]:
     """Return random members, as :func:`sample_positions` chooses them."""
-    size = len(members)
-    if isinstance(members, MEMBER_TABLE) and -size < count < size:
-        return [members.member_at(position) for position in sample_positions(size, count, rng)]
-    names = list(members)
-    return names if count >= size else [names[position] for position in sample_positions(size, count, rng)]
+    return members_at(members, sample_positions(len(members), count, rng))

@@ -27,9 +27,9 @@ from cluster.keyspace.members import (
     SMALL_MEMBERS,
     VALUE_BYTES,
     Members,
+    members_at,
     members_bytes,
     sample,
-    sample_positions,
     scan,
     table_of,
 )
@@ -227,12 +227,12 @@ class SetValue:
         del members[member]
         return member
 
-    def sample(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return ``count`` different random members, or all if there are fewer. A negative count lets them repeat."""
+    def at_positions(self, positions: list[int]) -> list[bytes]:
+        """Return the members at these positions, for random sampling."""
         integers = self.integers
         if integers is None:
-            return sample(self.members, count, rng)
-        return [b"%d" % integers[position] for position in sample_positions(len(integers), count, rng)]
+            return members_at(self.members, positions)
+        return [b"%d" % integers[position] for position in positions]
 
     # As any value: see CollectionValue ----------------------------------------------------------------------
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from io import BytesIO
 from itertools import chain, islice
-from typing import Final, TypeVar
+from typing import Final, TypeVar, final
 
-from cluster.resp.encode import bulk_array, bulk_strings
+from cluster.resp.encode import array, bulk_array, bulk_strings
 
 _T = TypeVar("_T")
 
@@ -46,17 +46,51 @@ def bulk_reply(texts: Iterable[bytes], kind: bytes = ARRAY) -> bytes:
 
 def merged(arrays: Iterable[bytes], kind: bytes = ARRAY) -> bytes:
     """Encode one reply with the elements of all these encoded arrays."""
-    buffer, count = BytesIO(), 0
+    elements = Elements()
     for part in arrays:
-        start = part.index(b"\n") + 1
-        count += int(part[1:start])
-        buffer.write(memoryview(part)[start:])
-    header = _header(kind, count)
-    buffer.write(header)
-    with buffer.getbuffer() as view:  # Moves the elements behind the header, without a second buffer.
-        view[len(header) :] = view[: -len(header)]
-        view[: len(header)] = header
-    return buffer.getvalue()
+        elements.add_array(part)
+    return elements.reply(kind)
+
+
+@final
+class Elements:
+    """The encoded elements of a reply. All but the last batch are in one buffer."""
+
+    def __init__(self) -> None:
+        self._batch: list[bytes] = []
+        self._buffer: BytesIO | None = None
+        self.count = 0
+
+    def add(self, elements: list[bytes]) -> None:
+        """Add encoded elements."""
+        self._batch += elements
+        self.count += len(elements)
+        if len(self._batch) >= BATCH:
+            self._flush()
+
+    def add_array(self, encoded: bytes) -> None:
+        """Add the elements of an encoded array."""
+        start = encoded.index(b"\n") + 1
+        self.count += int(encoded[1:start])
+        self._flush().write(memoryview(encoded)[start:])
+
+    def _flush(self) -> BytesIO:
+        if self._buffer is None:
+            self._buffer = BytesIO()
+        self._buffer.writelines(self._batch)
+        self._batch.clear()
+        return self._buffer
+
+    def reply(self, kind: bytes = ARRAY) -> bytes:
+        """Return the whole reply. Call it once."""
+        if self._buffer is None and kind == ARRAY:
+            return array(self._batch)
+        buffer, header = self._flush(), _header(kind, self.count)
+        buffer.write(header)
+        with buffer.getbuffer() as view:  # Moves the elements behind the header, without a second buffer.
+            view[len(header) :] = view[: -len(header)]
+            view[: len(header)] = header
+        return buffer.getvalue()
 
 
 def _header(kind: bytes, count: int) -> bytes:

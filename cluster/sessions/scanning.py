@@ -6,7 +6,8 @@ SRANDMEMBER and ZRANDMEMBER.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 from zlib import crc32
 
@@ -19,7 +20,7 @@ from cluster.keyspace.strings import INT64_MIN, parse_int64
 from cluster.native.scan_order import POSITIONS, position_of
 from cluster.persistence.added_types import ADDED_TYPES
 from cluster.resp.encode import EMPTY_ARRAY, EMPTY_BULK, array, bulk, bulk_array
-from cluster.resp.long_replies import BATCH
+from cluster.resp.long_replies import Elements
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
 
@@ -35,6 +36,8 @@ _CHECKSUMS: Final = 1 << 22
 _CHECKSUM_STEP: Final = POSITIONS // _CHECKSUMS
 _MOST_PAGED: Final = 4096
 """A compact collection with more members is returned at once, because each page costs as much as all members."""
+STEP_MAX: Final = _MOST_PAGED
+"""A larger COUNT is split into steps of this size, which never split a compact collection."""
 _RANGE: Final = b"ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807"
 _NAMES_ONLY: Final = {b"NOVALUES": b"HSCAN"}
 _NAMES_ONLY_IN_VALKEY: Final = {**_NAMES_ONLY, b"NOSCORES": b"ZSCAN"}
@@ -55,6 +58,7 @@ class ScanOptions:
         self.wanted_type: bytes | None = None
         self.is_paged = False
         self.names_only = False
+        self.score_text: Callable[[float], bytes] | None = None
 
 
 def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> ScanOptions:
@@ -92,13 +96,37 @@ def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> Scan
     return options
 
 
-def scan_step(value: Collection, cursor: int, options: ScanOptions, has_values: bool) -> tuple[int, list[Any]]:
+def scan_members(value: Collection, cursor: int, options: ScanOptions, has_values: bool) -> bytes:
+    """Return the reply of HSCAN, SSCAN or ZSCAN."""
+    if options.count > STEP_MAX:
+        return long_scan_reply(partial(_step, value, options, has_values), cursor, options.count)
+    cursor, texts = _step(value, options, has_values, cursor, options.count)
+    return scan_reply(cursor, texts)
+
+
+def scan_reply(cursor: int, texts: list[bytes]) -> bytes:
+    """Encode the next cursor and a flat array of texts, in both protocols."""
+    return b"*2\r\n%b%b" % (bulk(b"%d" % cursor), bulk_array(texts))
+
+
+def long_scan_reply(step: Callable[[int, int], tuple[int, list[bytes]]], cursor: int, count: int) -> bytes:
+    """Scan in several steps, and encode one reply. ``step`` takes a cursor and a count."""
+    found = Elements()
+    for rest in range(count, 0, -STEP_MAX):
+        cursor, texts = step(cursor, min(rest, STEP_MAX))
+        found.add_array(bulk_array(texts))
+        if not cursor:
+            break
+    return b"".join([b"*2\r\n", bulk(b"%d" % cursor), found.reply()])
+
+
+def _step(value: Collection, options: ScanOptions, has_values: bool, cursor: int, count: int) -> tuple[int, list[Any]]:
     """Return the next cursor and some matching members. Their values follow them, unless the options leave them out."""
     checksum, position = _split_cursor(cursor) if cursor else (0, 0)
-    following, found = value.scan(position, options.count)
+    following, found = value.scan(position, count)
     names: list[bytes] = found[::2] if has_values else found
     is_paged = checksum > 0 or (options.is_paged and not cursor)
-    cursor, names = _page(names, checksum, position, following, options.count if is_paged else _MOST_PAGED)
+    cursor, names = _page(names, checksum, position, following, count if is_paged else _MOST_PAGED)
     if options.matches is not None:
         names = list(filter(options.matches, names))
     if not has_values or options.names_only:
@@ -106,6 +134,9 @@ def scan_step(value: Collection, cursor: int, options: ScanOptions, has_values: 
     if 2 * len(names) < len(found):
         kept = set(names)
         found = [entry for at in range(0, len(found), 2) if found[at] in kept for entry in found[at : at + 2]]
+    if (score_text := options.score_text) is not None:
+        for index in range(1, len(found), 2):
+            found[index] = score_text(found[index])
     return cursor, found
 
 
@@ -165,22 +196,12 @@ def matching_keys(db: Database, pattern: bytes) -> Iterator[list[bytes]]:
             yield db.keyspace.hidden.visible(live)
 
 
-def scan_reply(cursor: int, texts: Iterable[bytes]) -> bytes:
-    """Encode the next cursor and a flat array of texts, in both protocols."""
-    return b"*2\r\n%b%b" % (bulk(b"%d" % cursor), bulk_array(texts))
-
-
 def parse_draw_count(text: bytes) -> int:
     """Parse the count of random members; it is negative if members may repeat. Raises CommandError."""
     count = parse_integer(text)
     if count == INT64_MIN:
         raise CommandError(_RANGE)
     return count
-
-
-def split_draws(count: int) -> list[int]:
-    """Split a negative count of random members into batches."""
-    return [max(rest, -BATCH) for rest in range(count, 0, BATCH)]
 
 
 def check_repeated_draws(client: Session, count: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Any
 
 import pytest
 
@@ -10,6 +11,7 @@ from cluster.commands import sort, sorted_runs, sorted_set_ranges
 from cluster.keyspace import sets
 from cluster.resp.long_replies import BATCH
 from cluster.resp.replies import ReplyReader
+from cluster.sessions import scanning
 from tests.support.costs import allocated_bytes
 from tests.support.sessions import HarnessClient, ServerHarness
 
@@ -49,6 +51,9 @@ def fill(client: HarnessClient, request: str, numbers: range) -> None:
         run(client, b"MSET", *doubled(numbers))
     for text in texts(numbers) if "stream" in words else []:
         run(client, b"XADD", b"stream", text + b"-1", b"f", text)
+    if "group" in words:
+        run(client, b"XGROUP", b"CREATE", b"stream", b"group", b"0")
+        run(client, *b"XREADGROUP GROUP group reader STREAMS stream >".split())
 
 
 @pytest.fixture(autouse=True)
@@ -57,6 +62,7 @@ def short_lists(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sort, "RUN", BATCH)
     monkeypatch.setattr(sorted_set_ranges, "_DICT_MEMBERS_MAX", BATCH)
     monkeypatch.setattr(sorted_runs, "_BLOCK", 16)
+    monkeypatch.setattr(scanning, "STEP_MAX", BATCH)
     monkeypatch.setattr(sets, "_LISTED_MAX", BATCH)
 
 
@@ -69,6 +75,8 @@ ORDERED = {
     "SORT list ALPHA": sorted(texts(UP)),
     "SORT zset BY nothing DESC GET # GET #": doubled(DOWN),
     "SORT list BY * DESC": texts(DOWN),
+    "SORT list BY * ALPHA DESC": sorted(texts(UP), reverse=True),
+    "SORT list BY missing* ALPHA DESC": texts(UP),
     "ZRANGE zset 0 -1 WITHSCORES": doubled(UP),
     "ZREVRANGEBYSCORE zset +inf -inf LIMIT 5 700": texts(DOWN[5:705]),
     "ZPOPMAX zset 1000": doubled(DOWN[:1000]),
@@ -77,6 +85,7 @@ ORDERED = {
 }
 UNORDERED = {
     "HGETALL hash": doubled(UP),
+    "GEOSEARCH zset FROMMEMBER 0 BYRADIUS 9 km": texts(UP),
     "HKEYS hash": texts(UP),
     "HVALS hash": texts(UP),
     "HRANDFIELD hash 99999": texts(UP),
@@ -89,7 +98,7 @@ UNORDERED = {
 }
 
 
-def parsed(reply: bytes) -> list[bytes]:
+def parsed(reply: bytes) -> list[Any]:
     reader = ReplyReader()
     reader.feed(reply)
     return reader.gets()
@@ -115,6 +124,30 @@ def test_many_repeated_draws_have_the_requested_count(client: HarnessClient, req
     assert parsed(run(client, *request_.encode().split(), b"-%d" % FEW)) == [b"0"] * FEW
 
 
+@pytest.mark.parametrize("request_", ["HRANDFIELD hash", "SRANDMEMBER set", "ZRANDMEMBER zset"])
+@pytest.mark.parametrize("size", [FEW, 40 * BATCH])
+def test_many_different_draws_repeat_no_member(client: HarnessClient, request_: str, size: int) -> None:
+    fill(client, request_, range(size))
+    first, second = (set(parsed(run(client, *request_.encode().split(), b"600"))) for _ in range(2))
+    assert len(first) == 600 and first < set(texts(range(size))) and first != second
+
+
+@pytest.mark.parametrize(
+    ("request_", "copies"), [("SCAN 0 MATCH *", 1), ("SSCAN set 0", 1), ("HSCAN hash 0", 2), ("ZSCAN zset 0", 2)]
+)
+def test_scan_with_a_huge_count_returns_each_element_once(client: HarnessClient, request_: str, copies: int) -> None:
+    fill(client, request_, range(MANY))
+    cursor, found = parsed(run(client, *request_.encode().split(), b"COUNT", b"%d" % (2**63 - 1)))
+    assert cursor == b"0" and sorted(found) == sorted(copies * texts(range(MANY)))
+
+
+def test_zmpop_of_many_members_returns_pairs_and_keeps_the_rest(client: HarnessClient) -> None:
+    fill(client, "zset", UP)
+    popped = parsed(run(client, *b"ZMPOP 1 zset MAX COUNT 1000".split()))
+    assert popped == [b"zset", [[text, text] for text in texts(DOWN[:1000])]]
+    assert parsed(run(client, *b"ZRANGE zset 0 -1".split())) == texts(UP[:-1000])
+
+
 @pytest.mark.parametrize(
     "request_",
     [
@@ -125,6 +158,11 @@ def test_many_repeated_draws_have_the_requested_count(client: HarnessClient, req
         "LRANGE list 0 -1",
         "ZRANGEBYSCORE zset -inf +inf WITHSCORES",
         "XRANGE stream - +",
+        "XREADGROUP GROUP group reader STREAMS stream 0",
+        "XPENDING stream group - + 99999",
+        "HSCAN hash 0 COUNT 99999",
+        "SRANDMEMBER set 9999",
+        "SORT list BY missing* ALPHA",
     ],
 )
 @pytest.mark.usefixtures("without_replay")

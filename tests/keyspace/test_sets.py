@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.keyspace.digest import EMPTY_DIGEST
+from cluster.keyspace.members import sample_positions
 from cluster.keyspace.sets import Distinct, SetValue, difference, intersection, union
 from cluster.keyspace.strings import parse_int64
 from cluster.native.members import MEMBER_TABLE
@@ -58,8 +59,8 @@ def test_behaves_like_a_set_and_changes_its_encoding_once(steps: list[tuple[bool
         rng = random.Random(1)
         emptied = value.copy()
         assert {emptied.pop_random(rng) for _ in range(len(model))} == model and not emptied
-        assert set(value.sample(-10, rng)) <= model
-        sampled = value.sample(len(model) - 1, rng)
+        assert set(value.at_positions(sample_positions(len(value), -10, rng))) <= model
+        sampled = value.at_positions(sample_positions(len(value), len(model) - 1, rng))
         assert set(sampled) < model and len(set(sampled)) == len(sampled) == len(model) - 1
         value.remove(next(iter(model)))
     assert members_of(copied) == model

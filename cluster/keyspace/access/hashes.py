@@ -5,7 +5,6 @@ A packed collection is a small one that the compiled build stores serialized, li
 
 from __future__ import annotations
 
-import random
 from collections.abc import Iterable
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final, cast, final
@@ -16,7 +15,7 @@ from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.field_expiry import delete_expired, is_expired, live_entries, read_fields, without_expired
 from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.members import sample, sample_positions
+from cluster.keyspace.members import members_at
 from cluster.native.table import HASH
 
 if TYPE_CHECKING:
@@ -106,13 +105,13 @@ class Hash(Collection):
             self._value = without_expired(self.db, self.key, value)
         return self.size()
 
-    def sample(self, count: int, rng: random.Random, with_texts: bool) -> list[bytes]:
-        """Return random fields as ``sample_positions`` chooses them. Call :meth:`live_size` first: it must not be 0."""
+    def at_positions(self, positions: list[int], with_texts: bool) -> list[bytes]:
+        """Return the fields at these positions, for random sampling. Positions are below :meth:`live_size`."""
         value = self._value
         if value is None:
-            texts: list[bytes] = self._packed_at(_KIND, 2, sample_positions(self.size(), count, rng))
+            texts: list[bytes] = self._packed_at(_KIND, 2, positions)
             return texts if with_texts else texts[::2]
-        fields = sample(value.fields, count, rng)
+        fields = members_at(value.fields, positions)
         return [text for field in fields for text in (field, value.fields[field])] if with_texts else fields
 
     # Changing -----------------------------------------------------------------------------------------------

@@ -78,9 +78,12 @@ class Set(Collection):
 
     def sample(self, count: int, rng: random.Random) -> list[bytes]:
         """Return random members as ``sample_positions`` chooses them, or none if there is no key."""
-        if self._is_packed:
-            return self._packed_at(_KIND, 1, sample_positions(self.size(), count, rng))
-        return [] if self._value is None else self._value.sample(count, rng)
+        size = self.size()
+        return self.at_positions(sample_positions(size, count, rng)) if size else []
+
+    def at_positions(self, positions: list[int]) -> list[bytes]:
+        """Return the members at these positions, which are below :meth:`size`."""
+        return self._packed_at(_KIND, 1, positions) if self._value is None else self._value.at_positions(positions)
 
     # Changing. Each method signals its change. --------------------------------------------------------------
 
@@ -155,7 +158,7 @@ class Set(Collection):
         if remaining <= 0:
             self._value = SetValue()
         else:
-            kept = value.sample(remaining, rng)
+            kept = self.sample(remaining, rng)
             for member in kept:
                 value.remove(member)
             self._store(SetValue.of(kept, self.db.keyspace.settings.set_max_intset_entries))
