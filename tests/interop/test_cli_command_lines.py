@@ -77,6 +77,7 @@ def given_cluster(name: str, password: str, port: int) -> ModelCluster:
         nodes[0].migrating[0], nodes[1].importing[0] = IDS[1], IDS[0]
     for node in [*nodes, *(cluster.add("127.0.0.1", port + index, IDS[index]) for index in (4, 5))]:
         node.password = password
+        node.settings["cluster-node-timeout"] = "15000"
     return cluster
 
 
