@@ -78,6 +78,7 @@ def given_cluster(name: str, password: str, port: int) -> ModelCluster:
     for node in [*nodes, *(cluster.add("127.0.0.1", port + index, IDS[index]) for index in (4, 5))]:
         node.password = password
         node.settings["cluster-node-timeout"] = "15000"
+        node.info["config_file"] = "/etc/redis.conf"
     return cluster
 
 
