@@ -220,12 +220,11 @@ def write_table(
         if chunk:
             write(chunk)
         if other_key is not None:
-            write_key(other_key, other_value, expires.get(other_key), write)
+            _write_key(other_key, other_value, expires.get(other_key), write)
         yield count + (other_key is not None)
 
 
-def write_key(key: bytes, value: Any, expire_ms: int | None, write: Callable[[bytes], object]) -> None:
-    """Write the commands for one key."""
+def _write_key(key: bytes, value: Any, expire_ms: int | None, write: Callable[[bytes], object]) -> None:
     pieces: list[bytes] = []
     size = 0
     for words in commands_of(key, value, expire_ms):

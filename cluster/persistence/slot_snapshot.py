@@ -8,7 +8,8 @@ deletions follow as writes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any
+from itertools import islice
+from typing import Any, Final
 
 import attrs
 import hiredis
@@ -17,12 +18,14 @@ from cluster.errors import HashslotError
 from cluster.keyspace.keyspace import Keyspace
 from cluster.native.snapshots import rdb_runs
 from cluster.persistence.added_types import AddedType, added_type_of
-from cluster.persistence.aof_base_writer import write_key, write_table
+from cluster.persistence.aof_base_writer import write_table
 from cluster.persistence.chunks import CHUNK_BYTES, SMALL_KEY_BYTES, chunk_command, encode_entry
 from cluster.persistence.slot_parts import parts_of_slots
 from cluster.slots.ranges import bits_to_slots
 
 _encode: Callable[[tuple[bytes, ...]], bytes] = hiredis.pack_command  # type: ignore[assignment]
+_SAMPLE_KEYS: Final = 32
+_LONG_STRING_BYTES: Final = 400
 
 
 class UnfitValue(HashslotError):
@@ -58,21 +61,31 @@ def write_slots(keyspace: Keyspace, order: SlotSnapshotRequest, write: Callable[
                 write(_encode((b"SELECT", b"%d" % index)))
             if order.lacked_types:
                 _check_types(values, order.lacked_types)
-            if order.in_chunks:
-                _write_chunks(values, expiries, write)
-                yield len(values)
+            if order.in_chunks and not _has_long_strings(values):
+                others = _write_chunks(values, expiries, write)
+                yield len(values) - len(others)
             else:
-                yield from write_table(values, expiries, write, one_by_one=bool(order.key_save_delay_us))
+                others = values
+            yield from write_table(others, expiries, write, one_by_one=bool(order.key_save_delay_us))
     if selected:
         write(_encode((b"SELECT", b"0")))
 
 
-def _write_chunks(values: dict[bytes, Any], expiries: dict[bytes, int], write: Callable[[bytes], object]) -> None:
-    routing_key, entries = min(values, key=len), b""
+def _has_long_strings(values: dict[bytes, Any]) -> bool:
+    """Return whether a sample suggests that commands are faster, because they copy each byte less often."""
+    sample = list(islice(values.values(), _SAMPLE_KEYS))
+    return sum(len(value) for value in sample if type(value) is bytes) > _LONG_STRING_BYTES * len(sample)
+
+
+def _write_chunks(
+    values: dict[bytes, Any], expiries: dict[bytes, int], write: Callable[[bytes], object]
+) -> dict[bytes, Any]:
+    """Write the keys that suit a chunk, and return the others."""
+    routing_key, entries, others = min(values, key=len), b"", {}
     for run, _count, key, value in rdb_runs(values, expiries, SMALL_KEY_BYTES, False):
         other = b"" if key is None else encode_entry(key, value, expiries.get(key))
         if key is not None and not other:
-            write_key(key, value, expiries.get(key), write)
+            others[key] = value
         for part in (run, other):
             if entries and len(entries) + len(part) > CHUNK_BYTES:
                 write(_encode((*chunk_command(routing_key, entries, has_crc=False), b"REPLACE")))
@@ -80,6 +93,7 @@ def _write_chunks(values: dict[bytes, Any], expiries: dict[bytes, int], write: C
             entries += part
     if entries:
         write(_encode((*chunk_command(routing_key, entries, has_crc=False), b"REPLACE")))
+    return others
 
 
 def _check_types(values: dict[bytes, Any], lacked_types: frozenset[AddedType]) -> None:

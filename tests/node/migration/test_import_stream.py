@@ -186,18 +186,29 @@ def test_snapshot_in_chunks_arrives_with_all_values_and_expiry_times(build: Any)
         target.server.conditions.refresh()
         for number in range(40):
             source.client.pipeline(
-                *(("SET", f"{{t}}text{number}", "x" * 500 * number, "EX", 100), ("INCRBY", f"{{t}}{number}", -number)),
-                *(("HSET", f"{{t}}hash{number}", "f", number), ("XADD", f"{{t}}stream{number}", "*", "f", "v")),
+                *(("SET", f"{{t}}text{number}", "x" * 20 * number, "EX", 100), ("INCRBY", f"{{t}}{number}", -number)),
+                *(
+                    ("HSET", f"{{t}}hash{number}", *range(2 + 4 * number)),
+                    ("XADD", f"{{t}}stream{number}", "*", "f", "v"),
+                ),
                 *((name, f"{{t}}{name}{number}", *range(2 + 150 * number)) for name in ("SADD", "ZADD", "RPUSH")),
             )
         request = SlotSnapshotRequest(SLOT, in_chunks=True)
         assert sum(write_slots(source.server.keyspace, request, snapshot.append)) == 280
 
-        assert b"CHUNK" in b"".join(snapshot) and b"HMSET" not in b"".join(snapshot)
+        assert b"CHUNK" in b"".join(snapshot) and b"\r\nSET\r\n" not in b"".join(snapshot)
         assert target.take(b"".join(snapshot)) == "" and target.link.keys == 280
         assert target.facts() == source.facts() and target.call("TTL", "{t}text1") == 100
         assert b"CHUNK" not in b"".join(stream) and replica.take(b"".join(stream)) == ""
         assert replica.facts() == source.facts() and replica.call("TTL", "{t}text1") == 100
+
+
+@pytest.mark.parametrize(("size", "is_chunk"), [(100, True), (1000, False)])
+def test_snapshot_has_long_strings_as_commands(target: Node, size: int, is_chunk: bool) -> None:
+    target.client.pipeline(*(("SET", f"{{t}}{number}", "x" * size) for number in range(50)))
+    snapshot: list[bytes] = []
+    assert sum(write_slots(target.server.keyspace, SlotSnapshotRequest(SLOT, in_chunks=True), snapshot.append)) == 50
+    assert (b"CHUNK" in b"".join(snapshot)) is is_chunk
 
 
 def test_chunk_with_a_key_of_another_slot_ends_the_migration(target: Node) -> None:
