@@ -55,8 +55,8 @@ def require_safe(
     arrivals: dict[Shard, list[Route]] = defaultdict(list)
     for route in context.console.track("Checking the plan", routes):
         source, target = route.source.master, route.target.master
-        if not route.is_open:
-            require_databases(source, target)
+        for member in () if route.is_open else route.target.members:  # A Redis replica would use database 0 instead.
+            require_databases(source, member)
         require_readable(source, target, set(route.slots), is_key_by_key=not route.is_atomic)
         _require_durability(source, target)
         _require_persistence(route)

@@ -154,6 +154,13 @@ PLAIN = {"hashslot_plain_port": 6379}
         says="A has keys in database 1, which B",
     ),
     fails(
+        "keys in a database that the target's replica lacks",
+        "reshard A --from B --to A --slots 2",
+        on("A", settings={"cluster-databases": "2"}),
+        on("B", settings={"cluster-databases": "2"}, other_databases={1: {K0: b"v"}}),
+        says="B has keys in database 1, which D",
+    ),
+    fails(
         "second source cannot move",
         f"{RANGES} 0,16383",
         ATOMIC,
