@@ -129,6 +129,15 @@ def test_an_aof_that_never_had_anything_counts_as_missing(preamble: bool) -> Non
 
 
 @pytest.mark.ci
+def test_an_aof_of_a_cluster_node_that_never_had_anything_counts_as_missing() -> None:
+    snapshot, world = foreign_snapshot(), World(1, appendonly=True)
+    perform(world, "cluster 1; wait 1000; kill node0")
+    world.nodes[0].disk.write(DUMP, snapshot)
+    perform(world, "start node0; wait 1000")
+    assert world.nodes[0].command("KEYS", "*") == [b"only-copy"]
+
+
+@pytest.mark.ci
 @pytest.mark.parametrize(("was_on", "rewrite"), [(True, "BGREWRITEAOF"), (False, "CONFIG SET appendonly yes")])
 def test_an_aof_of_an_emptied_data_set_brings_no_old_snapshot_back(was_on: bool, rewrite: str) -> None:
     story = Story(appendonly=was_on)
