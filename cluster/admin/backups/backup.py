@@ -32,13 +32,14 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call, call_optional, call_text, info_field
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import interrupted_by_signals
-from cluster.admin.nodes.node_config import read_users
+from cluster.admin.nodes.node_config import read_libraries, read_users
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.published_ports import may_be_published
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import read_nodes
+from cluster.admin.printable import printable_name
 from cluster.clock import stand_still
 from cluster.machine import MACHINE
 from cluster.shell_commands import as_argument, cli_command
@@ -163,8 +164,7 @@ def _describe(plan: ShardPlan, file: File) -> ShardFile:
 def _save_functions(context: Context, links: Sequence[Link], directory: NewDirectory) -> File | None:
     """Save the libraries of the master that has the most. Each RDB file has those of its own master too."""
     try:
-        # A library is a list of names and values, with its code last. The order of libraries differs between nodes.
-        codes = [sorted(library[-1] for library in call(link, "FUNCTION", "LIST", "WITHCODE")) for link in links]
+        codes = [read_libraries(link) for link in links]
         chosen = max(codes, key=len)
         link = links[codes.index(chosen)]
         payload = call(link, "FUNCTION", "DUMP") if chosen else None
@@ -197,13 +197,13 @@ def _users_of_masters(context: Context, links: Sequence[Link]) -> dict[str, str]
         users = table | users
     for link, table in zip(links, tables, strict=True):
         if names := sorted(users.keys() - table.keys()):
-            _warn(context, f"{link.address} lacks users of {USERS_NAME}: {', '.join(map(_shown, names))}")
+            _warn(context, f"{link.address} lacks users of {USERS_NAME}: {', '.join(map(printable_name, names))}")
         for name in differing_users(link, table, links[0], users):
             context.console.left_out(
-                "user", _shown(name), f"{link.address} has different rules for it than {USERS_NAME}"
+                "user", printable_name(name), f"{link.address} has different rules for it than {USERS_NAME}"
             )
     for name, reason in inexact.items():
-        context.console.left_out("user", _shown(name), reason)
+        context.console.left_out("user", printable_name(name), reason)
         del users[name]
     return users
 
@@ -224,11 +224,7 @@ def _name_users_of_other_nodes(context: Context, moment: PointInTime, saved: Map
             for name in call(context.connect(address, row.node_id), "ACL", "USERS", timeout_s=2):
                 if name.decode("utf-8", "surrogateescape") not in saved:
                     reason = f"{address} has it, but no master that serves slots does"
-                    context.console.left_out("user", name.decode("utf-8", "replace"), reason)
-
-
-def _shown(name: str) -> str:
-    return name.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
+                    context.console.left_out("user", printable_name(name), reason)
 
 
 def _warn(context: Context, text: str) -> None:
