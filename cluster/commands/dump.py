@@ -116,7 +116,7 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
     keyspace = db.keyspace
     options = _restore_options(argv[4:]) if len(argv) > 4 else _NO_OPTIONS
     doubts = client.server.keys_in_doubt
-    if not options.replace and (db.exists(key) or (doubts.by_slot and doubts.rejects_copy(db.index, key, argv[0]))):
+    if (not options.replace and db.exists(key)) or (doubts.by_slot and doubts.rejects_copy(db, key, argv[0])):
         raise CommandError(errors.BUSYKEY)
     ttl_ms = 0 if argv[2] == b"0" else parse_integer(argv[2])
     if ttl_ms < 0:

@@ -82,8 +82,9 @@ def test_key_deleted_after_a_migrate_timeout_does_not_return_if_the_migration_is
     source.command("DEL", KEY)
     source.command("CLUSTER", "SETSLOT", SLOT, "STABLE", wait_ms=100)
 
-    with pytest.raises(CommandError, match="BUSYKEY"):
-        target.command("MIGRATE", source.ip, PORT, KEY, 0, 100, wait_ms=500)
+    for options in ((), ("REPLACE",)):
+        with pytest.raises(CommandError, match="BUSYKEY"):
+            target.command("MIGRATE", source.ip, PORT, KEY, 0, 100, *options, wait_ms=500)
 
     world.cli.start("fix", contact(source), "--yes")
     assert world.cli.wait(20_000) == 1, world.cli.lines

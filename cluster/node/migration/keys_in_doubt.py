@@ -39,15 +39,17 @@ class KeysInDoubt:
         state = self._server.cluster
         return self.by_slot.get(slot, ()) if state is not None and slot in state.migrating else ()
 
-    def rejects_copy(self, index: int, key: bytes, command: bytes) -> bool:
+    def rejects_copy(self, database: Database, key: bytes, command: bytes) -> bool:
         """Return whether the command is a MIGRATE's, and may bring the copy of a key that was deleted here.
 
-        redis-cli's fix abandons a migration, and moves the target's keys back to the owner.
+        redis-cli's fix abandons a migration, and moves the target's keys back to the owner, with REPLACE if need be.
         """
         state, slot = self._server.cluster, key_slot(key)
         is_mine = state is not None and state.owners[slot] is state.myself
         is_migrated = command.lower() == b"restore-asking" and not self._server.loader.is_loading
-        return is_mine and is_migrated and (index, key) in self.by_slot.get(slot, ())
+        return (
+            is_mine and is_migrated and (database.index, key) in self.by_slot.get(slot, ()) and not database.exists(key)
+        )
 
     def watch_open_slots(self) -> None:
         """Note that the target may have copies of keys in the slots that are migrating now."""
