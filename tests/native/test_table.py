@@ -515,6 +515,8 @@ def test_slots_keep_their_keys_in_order_when_others_are_removed(compiled: Module
 
 
 @pytest.mark.isolated
+@pytest.mark.linux
+@pytest.mark.skipif("libasan" in os.environ.get("LD_PRELOAD", ""), reason="the sanitizer writes to pages of its own")
 def test_an_eviction_after_a_fork_copies_few_pages(compiled: ModuleType) -> None:
     clock, table = new(compiled, has_slots=True)
     for number in range(60_000):
