@@ -23,6 +23,7 @@ _CLI: Final = str(Path(sys.executable).with_name("redis-cluster-cli"))
 _KEYS: Final = ("b", "c", "a")
 """One for each of three shards. The faults hit the master of the first."""
 _REPLICATION_LAG_S: Final = 1.0
+_EARLY_FAILOVER_S: Final = 10
 _WRITES_BETWEEN_FAULTS: Final = 100
 _COMPOSE_AS_DOCKER: Final = f'#!/bin/sh\nshift\n[ "$1" = build ] || exec {COMPOSE_PROGRAM} "$@"\n'
 """Stands in for ``docker compose``. It builds nothing, because the image under test exists."""
@@ -95,6 +96,10 @@ class Cluster:
         if self.is_durable:
             return replicas == 2
         return replicas == 3 and all("fail" not in self.cli(port, "CLUSTER", "NODES") for port in self.ports)
+
+    def proofs(self) -> int:
+        """Return how often a replica has had the proof that crash detection needs."""
+        return sum(container.log().count("It is whole: True") for container in self.space.containers())
 
     def numbers_in(self, key: str) -> set[int]:
         return set(map(int, self.cli(self.ports[0], "-c", "LRANGE", key, "0", "-1").split()))
@@ -181,7 +186,7 @@ def _count_writes_through_faults(cluster: Cluster) -> Iterator[str]:
             stack.enter_context(writer.running_on(cluster.host))
         _wait_for_writes(writers, _WRITES_BETWEEN_FAULTS)
         for fault in FAULTS:
-            master, began = cluster.master(), time.monotonic()
+            proofs, master, began = cluster.proofs(), cluster.master(), time.monotonic()
             with fault.inject(cluster, master):
                 injected = time.monotonic()
                 _wait_for_writes(writers, 2)
@@ -199,6 +204,9 @@ def _count_writes_through_faults(cluster: Cluster) -> Iterator[str]:
             lost_before = set(lost)
             outage_s = max(writer.longest_outage_s(began) for writer in writers)
             yield f"{fault.name}: no writes for {outage_s:.1f} s, {len(times)} lost"
+            if fault.inject is _kill and not cluster.is_durable and outage_s > _EARLY_FAILOVER_S:
+                assert cluster.proofs() == proofs, "crash detection has failed, although the replica had its proof"
+                yield "the replica had no proof, so the node timeout applied"
     yield f"{sum(len(writer.acknowledged) for writer in writers):,} acknowledged writes, {len(lost_before)} lost"
 
 

@@ -27,9 +27,9 @@ _DIRECTIVES: Final = (
     *("--protected-mode", "no", "--cluster-node-timeout", "5000", "--cluster-allow-replica-migration", "no"),
 )
 _VALUE: Final = random.Random(0).randbytes(1000)
-_STEADY_KEYS: Final = 10
+_STEADY_KEYS: Final = 100
 _STEADY_PAUSE_S: Final = 0.1
-"""This gives 100 writes a second. Each one that evicts during a full sync copies about five pages, so bursts pause."""
+"""This gives up to 1,000 writes a second. Bursts pause during a full sync, where each eviction copies pages."""
 _BATCH_KEYS: Final = 100
 _BURST_KEYS: Final = 100_000
 _STALL_S: Final = 5
