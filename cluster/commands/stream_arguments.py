@@ -14,7 +14,7 @@ from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 from cluster.keyspace.streams import StreamValue, Trim
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.kernel import id_text, simple_id
-from cluster.resp.encode import bulk
+from cluster.resp.encode import array, bulk
 from cluster.resp.long_replies import Elements
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
@@ -314,8 +314,11 @@ def encode_range(
     stream: StreamValue, start: StreamId, end: StreamId = MAX_ID, most: int = 0, *, backwards: bool = False
 ) -> bytes:
     """Encode the entries from ``start`` to ``end`` as an array, at most ``most`` of them (0: all)."""
+    spans = stream.spans(start, end, most, backwards)
+    if len(spans) == 1:
+        return array(spans[0][0].encode(spans[0][1]))
     encoded = Elements()
-    for node, positions in stream.spans(start, end, most, backwards):
+    for node, positions in spans:
         encoded.add(node.encode(positions))
     return encoded.reply()
 
