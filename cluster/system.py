@@ -132,6 +132,14 @@ def local_port_count() -> int:
     return 16384  # The dynamic ports of RFC 6335, as on macOS.
 
 
+def has_local_locks(device: int) -> bool:
+    """Return whether a network file system is mounted so that other machines do not see its locks."""
+    for line in (read_setting("/proc/self/mountinfo") or "").split("\n"):
+        if line.split()[2:3] == [f"{os.major(device)}:{os.minor(device)}"]:
+            return not {"local_lock=all", "local_lock=flock", "nobrl"}.isdisjoint(line.split()[-1].split(","))
+    return False
+
+
 @functools.cache
 def _c_function(name: str) -> Any:
     """Return a function of the C library, or None if the library lacks it."""

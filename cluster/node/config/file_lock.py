@@ -17,7 +17,7 @@ import os
 from collections.abc import Iterator
 from typing import Final
 
-from cluster import clock
+from cluster import clock, system
 from cluster.machine import MACHINE
 
 _ATTEMPTS: Final = 100
@@ -100,10 +100,11 @@ def _open(path: str) -> int:
 
 
 def _is_locked(path: str) -> bool:
-    """Return whether a server that starts now would be refused its shared lock."""
+    """Return whether a server that starts now, on any machine, would be refused its shared lock."""
     descriptor = _open(path)
     try:
-        return not _lock(descriptor, is_shared=True)
+        is_local = system.has_local_locks(MACHINE.files.fstat(descriptor).st_dev)
+        return not is_local and not _lock(descriptor, is_shared=True)
     finally:
         MACHINE.files.close(descriptor)
 

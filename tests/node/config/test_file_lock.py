@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster import system
 from cluster.errors import CommandError
 from cluster.machine import MACHINE
 from cluster.node.config.command_line import LaunchOptions, parse_command_line
@@ -136,6 +137,24 @@ def test_a_mounted_file_is_not_overwritten_without_working_locks(start, file, mo
     with pytest.raises(CommandError, match="no working locks"):
         start().rewrite()
     assert file.read_text() == before
+
+
+@pytest.mark.usefixtures("mounted")
+@pytest.mark.parametrize("options", ["nolock,local_lock=all", "local_lock=flock", "nobrl", "local_lock=none"])
+def test_a_mounted_file_is_not_overwritten_if_other_machines_miss_its_lock(start, file, monkeypatch, options) -> None:
+    device = f"{os.major(file.stat().st_dev)}:{os.minor(file.stat().st_dev)}"
+    mounts = (
+        "35 1 0:999999 / /other rw - nfs server:/other rw,local_lock=all\n"
+        f"36 1 {device} /sentinel.conf /etc/sentinel.conf rw - nfs server:/export rw,vers=3,{options},addr=192.0.2.1"
+    )
+    monkeypatch.setattr(system, "read_setting", {"/proc/self/mountinfo": mounts}.get)
+    before, config = file.read_text(), start()
+    if options == "local_lock=none":
+        config.rewrite()
+    else:
+        with pytest.raises(CommandError, match="no working locks"):
+            config.rewrite()
+    assert (file.read_text() != before) is (options == "local_lock=none")
 
 
 def test_a_sentinel_without_working_locks_replaces_its_file_and_keeps_its_id(start: Start, monkeypatch) -> None:
