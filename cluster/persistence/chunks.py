@@ -32,8 +32,6 @@ SMALL_KEY_BYTES: Final = 16 << 10
 CHUNK_BYTES: Final = 32 << 10
 """The largest key that the C extension puts into a chunk, and the size at which a chunk ends, without compression."""
 CHUNK_BYTES_MAX: Final = 64 << 10
-_MANY_ELEMENTS: Final = 32
-"""A command is faster for a smaller collection that is not packed."""
 _VERSION: Final = (11).to_bytes(2, "little")
 _NO_CRC: Final = _VERSION + bytes(8)
 _TYPES: Final = DECODERS.keys() & {*range(RdbType.STREAM_LISTPACKS_3 + 1)} - {RdbType.MODULE, RdbType.MODULE_2}
@@ -46,10 +44,7 @@ def chunk_command(key: bytes, entries: bytes, *, has_crc: bool = True) -> tuple[
 
 def encode_entry(key: bytes, value: Any, expire_ms: int | None) -> bytes:
     """Return a key as an entry, or nothing if it suits no chunk. A stream could fail the checks of the reader."""
-    if added_type_of(value) or type(value) is StreamValue:
-        return b""
-    has_few_elements = not isinstance(value, (bytes, bytearray, int)) and len(value) < _MANY_ELEMENTS
-    if has_few_elements or memory_bytes(value, samples=8) > 8 * CHUNK_BYTES:
+    if added_type_of(value) or type(value) is StreamValue or memory_bytes(value, samples=8) > 8 * CHUNK_BYTES:
         return b""
     code, pieces = encode_value(value, compress_up_to=0)
     expiry = b"" if expire_ms is None else struct.pack("<Bq", Opcode.EXPIRETIME_MS, expire_ms)
