@@ -87,6 +87,7 @@ def _spop_several(client: Session, key: bytes, count: int) -> bytes:
     elif client.db.keyspace.collects_effects:
         names, step = list(popped), settings.compat_mode.members_per_srem
         client.propagated_commands = [[b"SREM", key, *names[at : at + step]] for at in range(0, len(names), step)]
+        return _set_reply(client, names)
     return _set_reply(client, popped)
 
 

@@ -5,8 +5,10 @@ A packed collection is a small one that the compiled build stores serialized, li
 
 from __future__ import annotations
 
+import marshal
 import random
 from collections.abc import Iterable
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from cluster import errors
@@ -15,6 +17,7 @@ from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.members import sample_positions
 from cluster.keyspace.sets import Distinct, SetValue
 from cluster.native.table import SET
+from cluster.resp.long_replies import BATCH
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
@@ -147,9 +150,14 @@ class Set(Collection):
         return sampled[0] if self.remove(sampled, b"spop") else None
 
     def pop_many(self, count: int, rng: random.Random) -> Iterable[bytes]:
-        """Remove and return ``count`` random members, or all if there are fewer. The set must exist."""
+        """Remove and return ``count`` random members, or all if there are fewer. The set must exist.
+
+        The result can be iterated only once.
+        """
         remaining = self.size() - count
         if remaining * _REBUILD_FACTOR > count:
+            if count > BATCH and self._value is not None:
+                return self._pop_in_batches(self._value, count, rng)
             popped = self.sample(count, rng)
             self.remove(popped, b"spop")
             return popped
@@ -164,3 +172,14 @@ class Set(Collection):
             self._store(SetValue.of(kept, self.db.keyspace.settings.set_max_intset_entries))
         self._removed(b"spop", len(value))
         return value
+
+    def _pop_in_batches(self, value: SetValue, count: int, rng: random.Random) -> Iterable[bytes]:
+        """Pop a part of the set. The members stay serialized until they are read, which takes far less memory."""
+        blocks: list[bytes] = []
+        for rest in range(count, 0, -BATCH):
+            popped = self.sample(min(rest, BATCH), rng)
+            for member in popped:
+                value.remove(member)
+            blocks.append(marshal.dumps(popped))
+        self._removed(b"spop", count)
+        return chain.from_iterable(map(marshal.loads, blocks))
