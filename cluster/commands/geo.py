@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from array import array as packed_array
+from collections.abc import Iterable, Iterator
 from functools import partial
+from itertools import chain, islice
 from typing import Final
 
 from cluster import errors
+from cluster.commands.sorted_runs import RUN, in_order
 from cluster.commands.sorted_set_ranges import store_result
 from cluster.commands.sorted_sets import add_members
 from cluster.compat.families import Family
@@ -28,10 +32,11 @@ _TWO_TO_63: Final = 2.0**63
 class Point:
     """A member that a search found."""
 
-    def __init__(self, member: bytes, score: float, distance_m: float) -> None:
+    def __init__(self, member: bytes, score: float, distance_m: float, rank: int) -> None:
         self.member = member
         self.score = score
         self.distance_m = distance_m
+        self.rank = rank
 
 
 # Arguments and replies ------------------------------------------------------------------------------------------
@@ -282,22 +287,43 @@ class Search:
         radius, unit_m = self.circle
         return Shape(longitude, latitude, unit_m, radius)
 
-    def find(self, shape: Shape) -> list[Point]:
-        """Return the matching members in the requested order."""
-        found = _points(self.source, shape, self.count if self.is_any else 0)
+    def find(self, shape: Shape) -> Iterable[Point]:
+        """Return the matching members in the requested order: few as a list, many as an iterator."""
+        matches = _points(self.source, shape)
+        if self.is_any:
+            matches = islice(matches, self.count)
+        found = list(islice(matches, RUN))
         descending = self.descending
         if descending is None and self.count and not self.is_any:
             descending = False  # COUNT without ANY returns the nearest members.
+        if len(found) == RUN:
+            matches = chain(found, matches)
+            return matches if descending is None else self._sort_many(matches, -1.0 if descending else 1.0)
         if descending is None or len(found) < 2:
-            return found[: self.count] if self.count else found
+            return found
         distances = [-point.distance_m if descending else point.distance_m for point in found]
         order = FIRST_OF(distances, self.count) if 0 < self.count < len(found) else sorted_positions(distances)
         return [found[position] for position in order]
 
+    def _sort_many(self, points: Iterable[Point], sign: float) -> Iterator[Point]:
+        """Sort as :meth:`find` does, but keep only ranks and distances, and read the members again afterwards."""
+        ranks, distances = packed_array("q"), packed_array("d")
+        for point in points:
+            ranks.append(point.rank)
+            distances.append(sign * point.distance_m)
+        order: Iterable[int]
+        if 0 < self.count < len(ranks):
+            order = FIRST_OF(distances.tolist(), self.count)
+        else:
+            order = in_order(range(len(ranks)), distances.__getitem__, False)
+        for position in order:
+            rank = ranks[position]
+            members, scores = self.source.window(rank, rank + 1)
+            yield Point(members[0], scores[0], sign * distances[position], rank)
 
-def _points(source: SortedSet, shape: Shape, limit: int) -> list[Point]:
-    """Return the members inside the area, one geohash square after the other; at most ``limit`` unless it is 0."""
-    found: list[Point] = []
+
+def _points(source: SortedSet, shape: Shape) -> Iterator[Point]:
+    """Yield the members inside the area, one geohash square after the other."""
     for low, high in geohash.scores_to_search(shape):
         start, stop = source.below_score(low, False), source.below_score(high, False)
         for first in range(start, stop, BATCH):
@@ -306,14 +332,11 @@ def _points(source: SortedSet, shape: Shape, limit: int) -> list[Point]:
                 longitude, latitude = geohash.place_of(score)
                 distance_m = shape.distance_m(longitude, latitude)
                 if distance_m is not None:
-                    found.append(Point(members[index], score, distance_m))
-                    if len(found) == limit:
-                        return found
-    return found
+                    yield Point(members[index], score, distance_m, first + index)
 
 
-def _reply(search: Search, unit_m: float, points: list[Point]) -> bytes:
-    if len(points) > BATCH:
+def _reply(search: Search, unit_m: float, points: Iterable[Point]) -> bytes:
+    if not isinstance(points, list) or len(points) > BATCH:
         return merged(map(partial(_reply, search, unit_m), batches(points)))
     if not (search.with_distance or search.with_hash or search.with_place):
         return bulk_array([point.member for point in points])
@@ -344,9 +367,9 @@ def _run(search: Search, argv: list[bytes], first_option: int) -> bytes:
             return EMPTY_ARRAY
         return _store(search, search.store_key, {}, 0)
     shape = search.shape()
-    points = search.find(shape)
     if search.store_key is None:
-        return _reply(search, shape.unit_m, points)
+        return _reply(search, shape.unit_m, search.find(shape))
+    points = list(search.find(shape))
     if search.stores_distance:
         scores = {point.member: point.distance_m / shape.unit_m for point in points}
     else:
