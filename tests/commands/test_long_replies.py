@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster.commands import sort, sorted_runs, sorted_set_ranges
+from cluster.commands import geo, sort, sorted_runs, sorted_set_ranges
 from cluster.keyspace import sets
 from cluster.resp.long_replies import BATCH
 from cluster.resp.replies import ReplyReader
@@ -60,6 +60,7 @@ def fill(client: HarnessClient, request: str, numbers: range) -> None:
 def short_lists(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sorted_runs, "RUN", BATCH)
     monkeypatch.setattr(sort, "RUN", BATCH)
+    monkeypatch.setattr(geo, "RUN", BATCH)
     monkeypatch.setattr(sorted_set_ranges, "_DICT_MEMBERS_MAX", BATCH)
     monkeypatch.setattr(sorted_runs, "_BLOCK", 16)
     monkeypatch.setattr(scanning, "STEP_MAX", BATCH)
@@ -76,6 +77,7 @@ ORDERED = {
     "SORT zset BY nothing DESC GET # GET #": doubled(DOWN),
     "SORT list BY * DESC": texts(DOWN),
     "SORT list BY * ALPHA DESC": sorted(texts(UP), reverse=True),
+    "SORT list BY * ALPHA DESC LIMIT 3 900": sorted(texts(UP), reverse=True)[3:903],
     "SORT list BY missing* ALPHA DESC": texts(UP),
     "ZRANGE zset 0 -1 WITHSCORES": doubled(UP),
     "ZREVRANGEBYSCORE zset +inf -inf LIMIT 5 700": texts(DOWN[5:705]),
@@ -141,6 +143,23 @@ def test_scan_with_a_huge_count_returns_each_element_once(client: HarnessClient,
     assert cursor == b"0" and sorted(found) == sorted(copies * texts(range(MANY)))
 
 
+def test_spop_of_many_members_returns_exactly_those_that_it_removes(client: HarnessClient) -> None:
+    fill(client, "set", UP)
+    popped = parsed(run(client, *b"SPOP set 600".split()))
+    assert len(popped) == 600 and sorted(popped + parsed(run(client, b"SMEMBERS", b"set"))) == sorted(texts(UP))
+
+
+@pytest.mark.parametrize("options", ["", "ASC", "DESC", "COUNT 700", "COUNT 9 DESC", "COUNT 700 ANY ASC", "COUNT 9999"])
+def test_geosearch_orders_many_matches_like_few(
+    client: HarnessClient, monkeypatch: pytest.MonkeyPatch, options: str
+) -> None:
+    fill(client, "zset", UP)
+    words = f"GEOSEARCH zset FROMMEMBER 500 BYRADIUS 9000 m WITHDIST WITHHASH {options}".encode().split()
+    as_many = run(client, *words)
+    monkeypatch.setattr(geo, "RUN", MANY)
+    assert as_many == run(client, *words) and len(parsed(as_many)) in (9, 700, FEW)
+
+
 def test_zmpop_of_many_members_returns_pairs_and_keeps_the_rest(client: HarnessClient) -> None:
     fill(client, "zset", UP)
     popped = parsed(run(client, *b"ZMPOP 1 zset MAX COUNT 1000".split()))
@@ -163,6 +182,8 @@ def test_zmpop_of_many_members_returns_pairs_and_keeps_the_rest(client: HarnessC
         "HSCAN hash 0 COUNT 99999",
         "SRANDMEMBER set 9999",
         "SORT list BY missing* ALPHA",
+        "GEOSEARCH zset FROMMEMBER 100000000000 BYRADIUS 9 km",
+        "GEOSEARCH zset FROMMEMBER 100000000000 BYRADIUS 9 km DESC WITHDIST",
     ],
 )
 @pytest.mark.usefixtures("without_replay")
