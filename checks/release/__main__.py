@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from checks.release.results import has_passed, is_complete, publish, table
+from checks.release.results import has_passed, is_complete, publish, summary, table
 from checks.release.runner import Runner
 from checks.release.steps import all_steps
 from cluster import __version__
@@ -40,8 +40,9 @@ def main(arguments: list[str]) -> int:
     results = runner.results(steps)
     print(f"\n{table(results)}")
     if is_complete(results):
-        publish(ROOT / "checks/CHECKS.md", f"Measured on {__version__}.\n\n{table(results)}")
-        print("No step has failed, and checks/CHECKS.md now has this table.")
+        method = f"Measured on {__version__} with `SEED={options.seed} MINUTES={options.minutes:g}`"
+        publish(ROOT / "checks/CHECKS.md", f"{method}: {summary(results)}\n")
+        print("No step has failed, and checks/CHECKS.md now says so.")
     if remaining := [step.name for step in chosen if not has_passed(results[step.name])]:
         print(f"Not passed: {' '.join(remaining)}. The same command runs only these.")
     return int(bool(remaining))

@@ -1,4 +1,4 @@
-"""The recorded results of the steps, and the table that shows them."""
+"""The recorded results of the steps, and the table and summary that show them."""
 
 from __future__ import annotations
 
@@ -62,6 +62,13 @@ def table(results: Mapping[str, Result | None]) -> str:
         minutes = f"{result.seconds / 60:.1f}" + (", over budget" if result.seconds > BUDGET_S else "")
         rows.append(f"| {name} | {result.outcome} | {minutes} | {result.commit} |")
     return "\n".join(rows) + "\n"
+
+
+def summary(results: Mapping[str, Result | None]) -> str:
+    """Return the number of steps that have passed, and the names of the others, for complete results."""
+    others = [f"`{name}`" for name, result in results.items() if not has_passed(result)]
+    passed = f"**{len(results) - len(others)} of {len(results)} steps passed.**"
+    return f"{passed} Not run: {', '.join(others)}." if others else passed
 
 
 def publish(page: Path, text: str) -> None:

@@ -4,7 +4,7 @@ The servers of a shard can differ in persistence, share a directory, or have a f
 them with a timeout, machines start late, and operators copy directories. Only the first shard has replicas, and the
 tasks concern that shard, so that a routine needs few processes.
 
-CHECKS.md cites seeds, so a change to the order or the weights of the draws means measuring its tables again. From
+CHECKS.md counts fixed seeds, so a change to the order or the weights of the draws means measuring its table again. From
 FIRST_RUNBOOK_SEED on, every second seed draws a runbook, which can also use plain replication.
 """
 

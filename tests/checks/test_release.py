@@ -139,7 +139,7 @@ def test_a_step_without_its_registry_is_reported_as_not_run_and_tried_again(root
 
 
 @pytest.mark.parametrize(("outcome", "is_published"), [(PASSED, True), (NOT_RUN, True), ("failed", False)])
-def test_the_table_is_published_unless_a_step_has_failed(outcome, is_published):
+def test_the_summary_is_published_unless_a_step_has_failed(outcome, is_published):
     assert results.is_complete({"a": Result(PASSED, 1, "abc"), "b": Result(outcome, 1, "abc")}) == is_published
 
 
@@ -150,12 +150,21 @@ def test_the_callers_variables_cannot_narrow_a_step(root, monkeypatch):
     assert run(root, step("a", "make"))[1] == [PASSED]
 
 
-def test_the_table_replaces_only_the_generated_part(tmp_path):
+def test_the_summary_replaces_only_the_generated_part(tmp_path):
     page = tmp_path / "page.md"
     page.write_text(f"before\n{results.BEGIN}old\n{results.END}after\n")
-    results.publish(page, results.table({"a": Result(PASSED, BUDGET_S + 6, "abc"), "b": None}))
-    lines = page.read_text().splitlines()
-    assert (lines[0], lines[-1], "old" in lines) == ("before", "after", False)
+    results.publish(page, "new\n")
+    assert page.read_text() == f"before\n{results.BEGIN}\nnew\n\n{results.END}after\n"
+
+
+def test_the_summary_names_the_steps_that_did_not_run():
+    passed = {"a": Result(PASSED, 1, "abc")}
+    assert results.summary(passed) == "**1 of 1 steps passed.**"
+    assert results.summary({**passed, "b": Result(NOT_RUN, 0, "abc")}) == "**1 of 2 steps passed.** Not run: `b`."
+
+
+def test_the_table_marks_a_step_that_is_over_budget_or_has_no_result():
+    lines = results.table({"a": Result(PASSED, BUDGET_S + 6, "abc"), "b": None}).splitlines()
     assert "| a | passed | 20.1, over budget | abc |" in lines
     assert "| b | not run on this source | | |" in lines
 
