@@ -1,10 +1,10 @@
 """Measure Hashslot and redis-server, and write benchmarks/results/, benchmarks/RESULTS.md and the figures of README.md.
 
-A complete run takes about 50 minutes on two cores. --quick makes a tenth of the requests, and writes nothing.
-The name `readme` stands for the parts that README.md shows. HASHSLOT_PACKAGE names the directory of the build to
-measure, and `production` adds those in HASHSLOT_PIP_PACKAGE and HASHSLOT_MIXED_PACKAGE; `make bench` sets all three.
-`changing-cluster`, `sparse-load` and `value-sizes` measure only that of HASHSLOT_PIP_PACKAGE, if it is set.
-`lost-machine` needs root, `ip` and `etcd`. Without them, a complete run leaves it out and says so.
+Without a name, this runs the parts whose figures are published, as each release does. The name `readme` stands for
+those that README.md shows. The other parts only print their figures, as all do with --quick, which makes a tenth of the
+requests. HASHSLOT_PACKAGE names the directory of the build to measure, and `production` adds those in
+HASHSLOT_PIP_PACKAGE and HASHSLOT_MIXED_PACKAGE; `make bench` sets all three. `changing-cluster`, `sparse-load` and
+`value-sizes` measure only that of HASHSLOT_PIP_PACKAGE, if it is set. `lost-machine` needs root, `ip` and `etcd`.
 `other-tools` and BullMQ in `deployment` need a package index.
 """
 
@@ -16,6 +16,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
+from typing import Final
 
 from benchmarks import (
     availability,
@@ -57,18 +58,21 @@ from benchmarks.support import headlines, report
 from benchmarks.support.figures import Progress, Section, save
 from tests.support.real_servers import real_redis_missing
 
+PUBLISHED: Final = (*report.PARTS, other_tools.NAME)
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     names = list(measurements(quick=False))
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"some of: {', '.join(names)} (default: all)")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"some of: {', '.join(names)}")
     parser.add_argument("--quick", action="store_true", help="try the measurements, without writing the results")
     parser.add_argument("--pages", action="store_true", help="measure nothing, and write the pages from the JSON files")
     options = parser.parse_args()
     if options.pages:
         write_pages()
         return 0
-    chosen = {name for word in options.names for name in (headlines.SECTIONS if word == "readme" else [word])}
+    words = options.names or PUBLISHED
+    chosen = {name for word in words for name in (headlines.SECTIONS if word == "readme" else [word])}
     if unknown := chosen.difference(names):
         parser.error(f"no such measurement: {', '.join(sorted(unknown))}")
     if reason := real_redis_missing():
@@ -77,11 +81,11 @@ def main() -> int:
     node, status = report.our_node(), 0
     failed: list[str] = []
     for name, measure in measurements(options.quick).items():
-        if chosen and name not in chosen:
+        if name not in chosen:
             continue
         if name == "lost-machine" and (reason := lost_machine.missing()):
             print(f"{name} is not measured: {reason}", file=sys.stderr)
-            status = 1 if options.names else 0
+            status = 1
             continue
         began = time.monotonic()
         try:
@@ -92,7 +96,7 @@ def main() -> int:
             continue
         progress_for(name)(f"took {time.monotonic() - began:.0f} s")
         print("", name, section.command, section.remark, "", *report.table(section, "peer"), sep="\n", flush=True)
-        if not options.quick:
+        if name in PUBLISHED and not options.quick:
             save(name, section, report.conditions(node, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
             write_pages()
     if failed:

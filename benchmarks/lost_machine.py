@@ -1,5 +1,8 @@
 """The time without writes after the master's machine is unplugged: durable shards, Redis with Sentinel, and etcd.
 
+A machine is "unplugged" by making the bridge drop its packets, and the outage lasts until a client on another machine
+can write again. To measure lost writes, a second client is unplugged along with the master and keeps writing to it.
+
 Each server has a network namespace, so this needs root and `ip`. It also needs `etcd` on PATH: Debian's etcd-server,
 or conda-forge's etcd. Units: seconds.
 """

@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from benchmarks import many_nodes, other_tools
+from benchmarks.__main__ import PUBLISHED, measurements
 from benchmarks.full_load import pause_and_loss
 from benchmarks.support import headlines, report
 from benchmarks.support.chart import chart
@@ -39,6 +40,17 @@ def test_the_comparison_of_tools_shows_the_saved_figures() -> None:
 def test_the_results_show_the_saved_figures() -> None:
     assert (DIRECTORY / "RESULTS.md").read_text() == report.results(), ADVICE
     assert (RESULTS / "results.svg").read_text() == chart(), ADVICE
+
+
+def test_only_the_parts_that_a_release_reruns_have_saved_figures() -> None:
+    assert {path.stem for path in RESULTS.glob("*.json")} <= set(PUBLISHED) <= measurements(quick=False).keys()
+
+
+def test_results_name_the_version_of_each_part_unless_all_have_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(report, "saved_version", {"a": "0.9.0", "b": "0.8.0", "c": "0.9.0"}.get)
+
+    assert report.versions(["a", "c"]) == "Measured on Hashslot 0.9.0."
+    assert report.versions(["a", "b", "c"]) == "Measured on Hashslot 0.8.0 (`b`), 0.9.0 (`a`, `c`)."
 
 
 def test_each_named_peer_belongs_to_a_shown_row() -> None:

@@ -10,13 +10,11 @@ from benchmarks.support.figures import is_saved, ratio, saved_row
 BARS: Final = (
     ("failover after a crash", "outage", "SIGKILL"),
     ("rebalancing a cluster", "cluster-life", "rebalance"),
-    ("BGSAVE", "persistence", "BGSAVE"),
     ("memory of a key", "key-memory", "string of 64 bytes"),
     ("failover after a hang", "outage", "SIGSTOP"),
     ("atomic migration, CPU time", "whole-moves", "2,000,000 keys"),
     ("everyday requests, CPU time", "everyday", "all cases, -P 16"),
     ("production node, CPU time", "production", "production, master"),
-    ("loading a snapshot", "loading", "load at start"),
     ("every command, CPU time", "every-command", "all cases, -P 16"),
     ("memory of an idle node", "memory", "resident memory"),
     ("startup time", "start", "exec to first PONG"),

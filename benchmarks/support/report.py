@@ -28,7 +28,6 @@ from benchmarks.support.figures import (
 )
 from tests.support.servers import OurNode
 
-WORST: Final = "; longest {longest s} s; lost writes: {lost}"
 CPU: Final = "; CPU time {CPU s} s"
 SHOWN: Final = {
     "Requests": (
@@ -41,25 +40,6 @@ SHOWN: Final = {
         ("the 48 cases in pipelines with Python {python}", "everyday", "all cases, -P 16, Python not optimised"),
         ("a case for each command that can be repeated, pipelines of 16", "every-command", "all cases, -P 16"),
         ("of these, the worst case (`{case}`)", "every-command", "worst case, -P 16"),
-        ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
-        ("`PUBLISH` of 100 bytes among six nodes, time of the sender", "publishing", "sender, 6 nodes, 100 bytes"),
-        ("the same, CPU time of a receiving node", "publishing", "receiver, 6 nodes, 100 bytes"),
-        ("`SET` with TLS", "tls", "SET, -P 1"),
-        ("`GET` latency, 99th percentile", "latency", "GET, -c 50, p99"),
-        ("a script with 200,000 calls", "scripts", "read and write strings"),
-        ("CPU time of `INFO` on a node of a cluster", "monitoring", "INFO default, -P 1"),
-        ("a scrape of `/metrics`, CPU time of the server", "monitoring", "scrape"),
-        ("`JSON.SET` of 1 kB, CPU time", "json", "JSON.SET, -P 1"),
-        ("`JSON.GET` of 1 kB, CPU time", "json", "JSON.GET, -P 1"),
-        ("tag query with ten results in 100,000 documents", "search", "tag query"),
-        (
-            "grouping and sorting by a `SORTABLE` tag, for each document with an embedding",
-            "search",
-            "grouping and sorting by a SORTABLE tag",
-        ),
-        ("indexing a text of 50 words; SQLite commits once for all texts", "full-text", "indexing a text"),
-        ("the same if SQLite commits each text", "full-text", "indexing a text, a commit for each"),
-        ("ranked query for a common word in 20,000 texts", "full-text", "ranked query, a common word"),
     ),
     "Production workloads": (
         ("CPU time of a web application's request on a master with a replica", "production", "replica only, master"),
@@ -71,29 +51,12 @@ SHOWN: Final = {
         ("that master with the Python build", "production", "production, Python build, master"),
         ("CPU time of a `GET` or `SET` every 2 ms on a master with a replica", "production", "light load, master"),
         ("the same every 20 ms, with the build that pip compiles", "sparse-load", "sparse load, master"),
-        ("CPU time while 3,000 clients reconnect and send `INFO`", "deployment", "reconnect storm"),
-        ("CPU time of a BullMQ job", "deployment", "BullMQ job"),
-        (
-            "peak memory over `used_memory` if 1 % of 200-byte values change during `BGSAVE`",
-            "deployment",
-            "BGSAVE, 200 bytes, 1 %",
-        ),
-        ("the same if 25 % change", "deployment", "BGSAVE, 200 bytes, 25 %"),
-        ("the same if 25 % of 3 kB values change", "deployment", "BGSAVE, 3000 bytes, 25 %"),
     ),
-    "Replicas, durable shards and the plain port": (
-        ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
+    "Durable shards": (
         ("`SET` in a durable shard", "durable", "SET, beside Redis"),
         ("the cost of durable writes: `SET`", "durable", "SET, beside an ordinary shard"),
         ("the same with one client", "durable", "SET, one client, beside an ordinary shard"),
         ("the same for `GET`", "durable", "GET, beside an ordinary shard"),
-        ("`GET` through a replica's plain port, CPU time", "passed-on", "GET, -P 1"),
-        ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
-    ),
-    "Caches": (
-        ("new key in a full cache (`allkeys-lru`), CPU time", "cache", "new keys at maxmemory, allkeys-lru"),
-        ("`SETEX` of a session, CPU time", "cache", "SETEX on existing keys"),
-        ("max latency in a full cache", "cache-waits", "new keys at maxmemory"),
     ),
     "Memory and start": (
         ("memory of a string of 64 bytes", "key-memory", "string of 64 bytes"),
@@ -101,29 +64,14 @@ SHOWN: Final = {
         ("the same with an expiry time instead", "key-memory", "string of 64 bytes with an expiry time"),
         ("the same with both", "key-memory", "string of 64 bytes with an expiry time in cluster mode"),
         ("memory of a string of 3 bytes in cluster mode", "key-memory", "string of 3 bytes in cluster mode"),
-        ("the same for 8 to 100 bytes, with the build that pip compiles", "value-sizes", "8 to 100 bytes"),
-        ("the same for 100 to 1,000 bytes", "value-sizes", "100 to 1,000 bytes"),
         ("memory of a hash of 10 fields", "key-memory", "hash of 10 fields"),
         ("memory of an idle node", "memory", "resident memory"),
         ("startup time", "start", "exec to first PONG"),
     ),
-    "Snapshots": (
-        ("`BGSAVE` of 1,000,000 keys", "persistence", "BGSAVE"),
-        ("loading them at startup", "loading", "load at start"),
-        ("full sync to a new replica", "persistence", "full synchronisation, diskless"),
-    ),
-    "Large values": (
-        ("`RESTORE` of a list of {elements} elements; Valkey {Valkey} ms", "large-values", "RESTORE, list"),
-        ("the same for a stream; Valkey {Valkey} ms", "large-values", "RESTORE, stream"),
-        ("max latency during a `SET` of 100 MB", "large-values", "wait, SET"),
-        ("the same during `RESTORE`", "large-values", "wait, RESTORE"),
-        ("the same at the target of an atomic migration of large collections", "large-values", "wait, whole move"),
-    ),
     "Failovers": (
-        ("time without writes after a master is killed, cluster", "outage", "SIGKILL"),
-        ("time without writes after a master shuts down (SIGTERM), cluster", "outage", "SIGTERM"),
-        ("time without writes after a master hangs (SIGSTOP), cluster", "outage", "SIGSTOP"),
-        ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
+        ("time without writes after a master is killed", "outage", "SIGKILL"),
+        ("time without writes after a master shuts down (SIGTERM)", "outage", "SIGTERM"),
+        ("time without writes after a master hangs (SIGSTOP)", "outage", "SIGSTOP"),
     ),
     "Replication and failover at full load": (
         ("writes of 1 kB that the master accepts", "full-load", "writes"),
@@ -134,11 +82,6 @@ SHOWN: Final = {
         ("write pause after the master is killed", "full-load", "pause, SIGKILL"),
         ("acknowledged `INCR`s lost then; worst run {highest}", "full-load", "lost, SIGKILL"),
     ),
-    "Time without writes after the master's machine is unplugged": (
-        (f"durable shard of three{WORST}", "lost-machine", "three members"),
-        (f"the same{WORST}", "lost-machine", "beside a hasty Sentinel"),
-        (f"the same{WORST}", "lost-machine", "beside etcd"),
-    ),
     "The life of a cluster with a million keys": (
         (f"create it with six nodes{CPU}", "cluster-life", "create"),
         (f"add a master{CPU}", "cluster-life", "add a node"),
@@ -147,26 +90,9 @@ SHOWN: Final = {
         (f"restore; Valkey restarts its masters from the files{CPU}", "cluster-life", "restore"),
         (f"replace a replica{CPU}", "cluster-life", "replace a replica"),
     ),
-    "Moving slots": (
-        ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
-        ("atomic migration, CPU time per million keys; max latency {wait ms} ms", "whole-moves", "200,000 keys"),
+    "Atomic slot migration": (
+        ("CPU time per million keys, moving 200,000; max latency {wait ms} ms", "whole-moves", "200,000 keys"),
         ("the same with ten times the keys; max latency {wait ms} ms", "whole-moves", "2,000,000 keys"),
-        ("`CLUSTER SETSLOT`, CPU time", "setslot", "2,000 empty slots"),
-        (
-            "latency of other clients while a hash of 1,000,000 fields moves",
-            "large-hash",
-            "p99 wait at the giving node",
-        ),
-    ),
-    "CPU time in a changing cluster, with the build that pip compiles": (
-        ("`MOVED`, pipelines of 16", "changing-cluster", "MOVED"),
-        ("`ASK`, pipelines of 16", "changing-cluster", "ASK"),
-        ("pipelined `GET` at the source of a migrating slot", "changing-cluster", "migrating slot, source"),
-        ("pipelined `ASKING` and `GET` at its target", "changing-cluster", "migrating slot, target"),
-        ("a slot of `redis-cli --cluster fix`, after 4,000 scattered ones", "changing-cluster", "fix"),
-        ("the same if the slot still has an owner", "changing-cluster", "fix, slot with an owner"),
-        ("`SET` and `CLUSTER SHARDS`, 1,024 ranges", "changing-cluster", "SHARDS"),
-        ("a master in a minority of 400 played nodes", "changing-cluster", "minority, CPU time"),
     ),
     "Restore and import": (
         ("`restore` of a million keys; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
@@ -181,20 +107,10 @@ SHOWN: Final = {
         ("CPU time in a minority", "large-cluster", "minority, CPU time"),
         ("`CLUSTER SETSLOT`, CPU time", "large-cluster", "SETSLOT"),
     ),
-    "The CLI with 1,000 played nodes": (
-        ("`check`, CPU time", "large-cluster-cli", "check, CPU time"),
-        ("`check`, peak memory", "large-cluster-cli", "check, memory"),
-        ("`doctor`, CPU time", "large-cluster-cli", "doctor, CPU time"),
-        ("`doctor`, peak memory", "large-cluster-cli", "doctor, memory"),
-        ("`rebalance --simulate`, CPU time", "large-cluster-cli", "rebalance, CPU time"),
-        ("`rebalance --simulate`, peak memory", "large-cluster-cli", "rebalance, memory"),
-    ),
-    "Servers for tests": (
-        ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
-        ("six nodes for a test, again", "test-servers", "six nodes, the next"),
-    ),
 }
 """The rows under each heading: their text, their file, and their name in this file. Braces name a note of the row."""
+PARTS: Final = (*dict.fromkeys(name for rows in SHOWN.values() for _, name, _ in rows), "many-nodes")
+"""The parts of the benchmarks that RESULTS.md shows."""
 
 REDIS: Final = "Redis 7.0"
 VALKEY: Final = "Valkey 9.1"
@@ -203,50 +119,32 @@ PEER_OF_SECTION: Final = {
     "everyday": BEST,
     "every-command": BEST,
     "key-memory": BEST + ": {peer}",
-    "json": "{peer}",
-    "full-text": "FTS5 of SQLite {sqlite}",
     "durable": "Hashslot, an ordinary shard without an AOF",
-    "passed-on": "HAProxy in front of Hashslot's master",
     "production": VALKEY,
     "sparse-load": VALKEY,
-    "changing-cluster": VALKEY,
-    "value-sizes": VALKEY,
-    "deployment": VALKEY,
-    "large-values": VALKEY,
     "large-cluster": VALKEY,
-    "large-cluster-cli": f"{REDIS}, `check` of `redis-cli`",
     "full-load": VALKEY,
-    "sentinel": f"{REDIS} with Sentinel",
-    "lost-machine": f"{REDIS} with Sentinel",
-    "resharding": f"{REDIS} with `redis-cli`",
     "cluster-life": f"{VALKEY} with `valkey-cli`",
     "whole-moves": VALKEY,
     "restore-speed": "a Hashslot node that loads the keys",
 }
 """The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
-PEER_OF_ROW: Final = {
-    ("search", "tag query"): "Hashslot with 10,000 documents",
-    ("search", "grouping and sorting by a SORTABLE tag"): "Hashslot without the embeddings",
-    ("durable", "SET, beside Redis"): f"{REDIS} with `appendfsync always`, `SET` and `WAIT 1`",
-    ("monitoring", "scrape"): f"{REDIS} with redis_exporter",
-    ("large-values", "RESTORE, list"): REDIS,
-    ("large-values", "RESTORE, stream"): REDIS,
-    ("lost-machine", "beside a hasty Sentinel"): f"{REDIS} with Sentinel, `down-after-milliseconds 1000`",
-    ("lost-machine", "beside etcd"): "etcd {etcd}",
-}
+PEER_OF_ROW: Final = {("durable", "SET, beside Redis"): f"{REDIS} with `appendfsync always`, `SET` and `WAIT 1`"}
 """The rows whose peer is not that of their section."""
 
 HEAD: Final = """\
 # Benchmark results
 
-This page compares Hashslot's throughput, latency and memory use with those of a peer, usually Redis or Valkey. Each
-ratio is Hashslot's figure divided by the peer's from the same run, so higher is better for rates (/s) and lower is
-better for everything else. Where two figures are separated by a slash, Hashslot's comes first. Each table names the
-version of Hashslot that was measured, and the *part* of the benchmarks, whose [method](#method) is given below.
+This page compares Hashslot's speed and memory use with those of a peer, usually Redis or Valkey. Each ratio is
+Hashslot's figure divided by the peer's from the same run, so higher is better for rates (/s) and lower is better for
+everything else. Where two figures are separated by a slash, Hashslot's comes first. Each table names the *part* of the
+benchmarks that it comes from, whose [method](#method) is given below.
+
+{versions}
 
 ![Hashslot's time and memory as multiples of the peer's; the tables below have the figures](results/results.svg)
 """
-CAPTIONS: Final = {"compared with": "The peer is {}.", "version": "Measured on {}.", "part": "The part is {}."}
+CAPTIONS: Final = {"compared with": "The peer is {}.", "part": "The part is {}."}
 """The sentence that replaces a column if all rows of a table have the same value in it."""
 METHOD: Final = """
 ## Method
@@ -254,7 +152,8 @@ METHOD: Final = """
 `make bench` measures Hashslot and the peer in turn, on one machine with the same settings, and generates this page.
 Clients and servers share two cores. Each figure is the median of its repetitions, means are geometric, and "Redis
 7.0" is redis-server 7.0.15. `make bench ONLY=NAME` reruns one part and writes `results/NAME.json`, which also holds
-further measurements and the date. `ONLY=readme` reruns the parts that the README shows.
+further measurements and the date. `ONLY=readme` reruns the parts that the README shows. Further parts, such as `tls`,
+`search` and `persistence`, run only by name and just print their figures; `python -m benchmarks --help` lists them.
 
 The speed of a virtual machine can change twofold within seconds. Where a method names *alternating turns*, all
 servers therefore run at the same time, and get the same work one after the other, usually for some milliseconds each.
@@ -273,44 +172,42 @@ Besides its name and value, a key takes 27 bytes of header and 16 in the index, 
 bucket at a time and picks random keys in constant time. Cluster mode adds 16 bytes that link the keys of a slot,
 where Valkey has a table for each slot, and an expiry time adds 16.
 
-After SIGSTOP the master's kernel still responds, so the failover has to wait for `cluster-node-timeout`, which is 15
-s by default.
+In `outage`, `full-load` and `many-nodes`, Hashslot runs with `failover-behavior hashslot`. By default it waits for
+`cluster-node-timeout`, which is 15 s, as its peers do. After SIGSTOP the master's kernel still responds, so every
+server has to wait for that timeout.
 
-*Played nodes* are one script that speaks for all other members of a cluster. These figures show what one real node or
-the CLI costs at that size, and not that 1,000 real nodes converge. Half of the nodes are masters, and the node timeout
+*Played nodes* are one script that speaks for all other members of a cluster. These figures show what one real node
+costs at that size, and not that 1,000 real nodes converge. Half of the nodes are masters, and the node timeout
 is 15 s. They mirror the real node's gossip, and fail in the same way for both servers. A *stall* is the CPU time that
 the node spends while a client's `PING` waits, so it excludes waits for the disk. The figures during failures include
-50 such `PING`s a second. These parts measured the build that pip compiles.
-
-A machine is "unplugged" by making the bridge drop the packets of its network namespace, and the outage lasts until a
-client on another machine can write again. Servers use their default timeouts unless the row says otherwise, and the
-Sentinel and etcd clients retry after 0.2 s. Sentinel with its default timeout is run only three times. To measure
-lost writes, another client is unplugged along with the master and keeps writing to it; every acknowledged write is
-looked up afterwards, and the losses of all runs are summed. A load above 2 means that other work kept both cores
-busy. This part needs root, `ip` and `etcd`.
+50 such `PING`s a second.
 
 """
 
 
 def results() -> str:
     """Return the text of RESULTS.md, from the saved sections. It leaves out what was never measured."""
-    parts = [HEAD]
-    names: list[str] = []
+    tables = []
     for heading, rows in SHOWN.items():
-        if measured := [(text, name, row_name) for text, name, row_name in rows if is_saved(name, row_name)]:
-            parts.append(f"\n## {heading}\n\n{_captioned_table([_columns(*each) for each in measured])}")
-            names += [name for _, name, _ in measured]
-    methods = _methods(names)
-    if (RESULTS / "many-nodes.json").exists():
-        parts += [many_nodes.page(saved("many-nodes")), f"Measured on Hashslot {saved_version('many-nodes')}.\n"]
-        names.append("many-nodes")
-    return "".join([*parts, METHOD, *methods, *_machines(names)])
+        if measured := [_columns(text, name, row_name) for text, name, row_name in rows if is_saved(name, row_name)]:
+            tables.append(f"\n## {heading}\n\n{_captioned_table(measured)}")
+    names = [name for name in PARTS if (RESULTS / f"{name}.json").exists()]
+    if "many-nodes" in names:
+        tables.append(many_nodes.page(saved("many-nodes")))
+    return "".join([HEAD.format(versions=versions(names)), *tables, METHOD, *_methods(names), *_machines(names)])
+
+
+def versions(names: list[str]) -> str:
+    """Return the sentence that names the measured version of Hashslot, for each part if they differ."""
+    groups = _grouped(names, saved_version)
+    named = (version if len(groups) == 1 else f"{version} ({groups[version]})" for version in sorted(groups))
+    return f"Measured on Hashslot {', '.join(named)}."
 
 
 def _columns(text: str, name: str, row_name: str) -> dict[str, str]:
     """Return the cells of a row of `SHOWN`, by the titles of their columns."""
     section, row = saved_row(name, row_name)
-    cells = [text.format_map(row.notes), *_cells(row, section.unit), _peer(name, row), saved_version(name), f"`{name}`"]
+    cells = [text.format_map(row.notes), *_cells(row, section.unit), peer_of(name, row), f"`{name}`"]
     return dict(zip(("", "Hashslot", "peer", "ratio", *CAPTIONS), cells, strict=True))
 
 
@@ -323,7 +220,7 @@ def _captioned_table(rows: list[dict[str, str]]) -> str:
     return "".join([caption and f"{caption}\n\n", head, "|---" * len(titles), "|\n", *body])
 
 
-def _peer(name: str, row: Row) -> str:
+def peer_of(name: str, row: Row) -> str:
     """Name the peer that gave the second figure of a row of the section ``name``."""
     if not row.real:
         return "–"
