@@ -28,7 +28,7 @@ _SMALL_BYTES: Final = 65536
 
 # The package hides its submodule ``crcmod.crcmod``, so it must be looked up in sys.modules.
 EXTENSION_MISSING: Final = not getattr(sys.modules.get("crcmod.crcmod"), "_usingExtension", True)
-"""True if crcmod is in use and runs as pure Python, which is about 35 times slower."""
+"""True if crcmod is in use and runs as pure Python, which is much slower."""
 
 short_crc64: CrcFunction = kernel.crc64
 """The function with the least overhead, for a few hundred bytes."""
