@@ -30,6 +30,12 @@ def test_the_readme_shows_the_saved_figures() -> None:
     assert readme == headlines.updated(readme), ADVICE
 
 
+def test_the_peer_of_every_row_in_the_readme_is_valkey() -> None:
+    """`key-memory` compares with whichever server needs least, so a new run could change its peer."""
+    for _, name, row_name in headlines.SHOWN:
+        assert report.VALKEY in report.peer_of(name, saved_row(name, row_name)[1]), row_name
+
+
 def test_the_comparison_of_tools_shows_the_saved_figures() -> None:
     page = other_tools.PAGE.read_text()
 
@@ -102,7 +108,7 @@ def test_the_everyday_figures_are_of_the_present_cases() -> None:
     measured = {row.name for row in saved("everyday").rows}
 
     assert {f"{name}, -P 1" for name in CASES} <= measured
-    assert f"{len(CASES)} everyday cases" in headlines.README.read_text()
+    assert f"{len(CASES)} everyday cases" in report.results()
 
 
 def test_the_claims_beside_the_table_hold() -> None:

@@ -270,7 +270,7 @@ def growth_and_upgrade_of_six_nodes(space: Workspace) -> Iterator[str]:
 
 
 def cli_through_published_ports(space: Workspace) -> Iterator[str]:
-    """Run the README's five commands. ``create`` and ``meet`` need nodes outside a cluster, so it resets all."""
+    """Run the tutorial's five commands. ``create`` and ``meet`` need nodes outside a cluster, so it resets all."""
     with _started(space, SIX_NODES, range(7000, 7006)) as cluster:
         nodes = [f"127.0.0.1:{port}" for port in cluster.ports]
         cluster.cli(7000, "-c", "SET", "b", "kept")

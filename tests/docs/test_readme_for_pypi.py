@@ -23,5 +23,5 @@ def test_the_readme_keeps_no_relative_link():
 
 def test_no_page_on_pypi_asks_for_a_clone():
     readme = with_pip((REPOSITORY / "README.md").read_text())
-    assert "pip install" in readme and "redis-cluster-cli create" in readme
+    assert "pip install" in readme and "## Features" in readme
     assert re.findall("clone|checkout", readme + (REPOSITORY / "kit/README.md").read_text()) == []

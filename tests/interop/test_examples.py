@@ -31,18 +31,6 @@ def test_the_first_cluster(tmp_path: Path) -> None:
         terminal.type_page("docs/start/first-cluster.md")
 
 
-def test_the_tutorial_runs_the_five_commands_of_the_readme() -> None:
-    shown = re.findall(r"^redis-cluster-cli (.*)", (REPOSITORY / "README.md").read_text(), re.M)
-    typed = re.findall(r"^\$ redis-cluster-cli (.*)", (REPOSITORY / "docs/start/first-cluster.md").read_text(), re.M)
-    assert shown == typed[:5]
-
-
-def test_the_tutorial_starts_the_nodes_with_the_lines_of_the_readme() -> None:
-    shown = re.findall(r"^(?:printf|for port) .*", (REPOSITORY / "README.md").read_text(), re.M)
-    assert len(shown) == 2
-    assert all(f"\n$ {line}\n" in (REPOSITORY / "docs/start/first-cluster.md").read_text() for line in shown)
-
-
 @with_redis_cli
 @pytest.mark.slow
 def test_examples_for_application_developers_print_what_the_page_shows(six_node: ExampleTerminal) -> None:
